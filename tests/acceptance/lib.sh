@@ -229,7 +229,11 @@ crash() { # UNIT: kills it, and waits until systemd has started it again
 
 journal() { journalctl --quiet --output cat --since "@$started_at" --unit "$1"; }
 client() { COORDINATOOL_CONF=$work/$active_daemon.conf ctool "$@"; }
-is_healthy() { prints '^no alerts$' client hsm status; }
+is_healthy() { prints '^alerts \[\]$' json_fields client hsm status; }
+has_alert() { prints "^alerts\.[0-9]+\.kind $1\$" json_fields client hsm status; } # KIND
+lacks_alert() { never_prints "^alerts\.[0-9]+\.kind $1\$" json_fields client hsm status; } # KIND
+waits_because() { prints "\.reasons\.[0-9]+\.kind $1\$" json_fields client file explain "$2"; } # KIND FILE
+is_running() { prints "^running\.$1 [1-9]" json_fields client hsm status; } # restore|remove|archive
 holds_requests() { equal "$(client request list | grep -c '\[0x')" "$1"; }
 has_stored_requests() { prints '^store.unstored 0$' json_fields client hsm status; }
 as_user() { setpriv --reuid $USER_ID --regid $USER_ID --clear-groups "$@"; }
@@ -312,7 +316,9 @@ start_requests() { # NAME: sets `restoring` and `archiving` to their files, and 
 
 	signal STOP "${mover_unit[1]}"
 	client hsm unlock
-	eventually prints '^running +[1-9] restore, 0 remove, [1-9] archive' client hsm status
+	eventually is_running restore
+	eventually is_running archive
+	prints '^running\.remove 0$' json_fields client hsm status
 	eventually has_stored_requests
 }
 

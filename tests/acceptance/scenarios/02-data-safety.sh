@@ -9,7 +9,7 @@ scenario_missing_copy() {
 	copy=$(copy_of file)
 	mv "$copy" "$work/copy"
 	exits_with 1 client file restore --timeout "${timeout_s}s" file
-	eventually prints 'DATA LOST' client hsm status
+	eventually has_alert copy_missing
 	mv "$work/copy" "$copy"
 	client request retry --all --wait
 	check_content file
@@ -23,7 +23,7 @@ scenario_truncated_copy() {
 	archive_and_release file
 	truncate --size 1000 "$(copy_of file)"
 	exits_with 1 client file restore --timeout "${timeout_s}s" file
-	eventually prints 'DATA LOST' client hsm status
+	eventually has_alert copy_missing
 	have_flag released file
 }
 
@@ -41,7 +41,7 @@ scenario_outdated_copy() {
 	release file
 	mv "$work/backup" "$(copy_of file)"
 	exits_with 1 client file restore --timeout "${timeout_s}s" file
-	eventually prints 'DATA LOST' client hsm status
+	eventually has_alert copy_missing
 	have_flag released file
 }
 
@@ -65,9 +65,10 @@ scenario_mover_without_its_archive() {
 	start_mover 2 "$work/unmounted"
 	client file restore --timeout "${timeout_s}s" "${files[@]}"
 	check_content "${files[@]}"
-	never_prints 'DATA LOST' client hsm status
+	lacks_alert copy_missing
 	if uses_own_mover; then
-		eventually prints 'mover2 .*is unavailable' client mover list
+		eventually has_alert archive_unavailable
+		prints 'mover2 .*is unavailable' client mover list
 	else
 		# Check that the faulty mover received a restore; otherwise the scenario proves nothing.
 		eventually prints 'No such file' journal "${mover_unit[2]}"

@@ -22,7 +22,7 @@ scenario_daemon_restart() {
 	systemctl restart "$daemon"
 	# systemd before version 244 does not tell the daemon that a restart follows.
 	if [[ $(systemctl show --property RestartKillSignal "$daemon") ]]; then
-		eventually prints 'took over the Lustre copytool registration' journal "$daemon"
+		eventually prints 'event="registration_inherited"' journal "$daemon"
 	fi
 	# The inherited root would be detached if each run had a mount namespace of its own.
 	test "/proc/$(main_pid "$daemon")/ns/mnt" -ef /proc/1/ns/mnt
@@ -73,7 +73,7 @@ scenario_daemon_crash_with_redis() {
 	start_mover 1
 	queue_archives
 	crash "$daemon"
-	eventually prints 'kept in the redis' journal "$daemon"
+	eventually prints '^store\.kind .*redis' json_fields client hsm status
 	holds_requests ${#files[@]}
 	finish_archives
 }
@@ -85,7 +85,7 @@ scenario_mover_crash() {
 	archive_and_release "${files[@]}"
 	signal STOP "${mover_unit[1]}"
 	lfs hsm_restore "${files[@]}"
-	eventually prints '^running +[1-9] restore' client hsm status
+	eventually is_running restore
 	crash "${mover_unit[1]}"
 	check_content "${files[@]}"
 }

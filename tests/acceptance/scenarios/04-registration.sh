@@ -49,5 +49,5 @@ scenario_disabled_coordinator() {
 	prints 'CRITICAL.* is disabled' client hsm status
 	set_coordinators enabled
 	eventually have_flag archived file
-	eventually never_prints 'waiting at the MDTs' client hsm status
+	eventually lacks_alert waiting_at_mdts
 }

@@ -12,7 +12,8 @@ scenario_placement_by_hint() {
 	start_mover 1
 	create file
 	lfs hsm_archive --data tag=b file
-	eventually prints 'waiting: .*mover2' client file explain file
+	eventually waits_because 'hosts?_absent' file
+	prints 'waiting: .*mover2' client file explain file
 	start_mover 2
 	eventually prints 'ARCHIVE +1 +mover2' client request history file
 }
@@ -83,7 +84,8 @@ scenario_limits() {
 	lfs hsm_archive --data project=big big1 big2
 	lfs hsm_archive other
 	eventually have_flag archived big1 other
-	eventually prints 'waiting: .*project=big' client file explain big2
+	eventually waits_because limit big2
+	prints 'waiting: .*project=big' client file explain big2
 	client request cancel --all -y
 	eventually are_idle big2
 	lack_flag archived big2

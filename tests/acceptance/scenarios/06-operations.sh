@@ -20,7 +20,8 @@ scenario_drain() {
 	client mover drain mover1 --wait
 	create file
 	lfs hsm_archive file
-	eventually prints 'mover1 is drained' client file explain file
+	eventually waits_because draining file
+	prints 'mover1 is drained' client file explain file
 	exits_with 3 client hsm capacity --archive 1
 	client mover undrain mover1
 	eventually have_flag archived file
@@ -34,7 +35,8 @@ scenario_full_archive() {
 	exits_with 1 dd if=/dev/zero of="$archive/filler" bs=64k status=none
 	files_on_all_mdts 2
 	lfs hsm_archive "${files[@]}"
-	eventually prints 'CRITICAL.*No space left' client hsm status
+	eventually has_alert archive_paused
+	prints 'CRITICAL.*No space left' client hsm status
 	rm "$archive/filler"
 	client hsm resume 1
 	eventually have_flag archived "${files[@]}"
