@@ -160,8 +160,9 @@ fn drain_a_mover_host() {
     samples.check(&["mover", "list"]);
     // Which request is still queued depends on the order in which the MDTs deliver them.
     let queued_file = files.paths().into_iter().find(|path| {
-        let output = ctool(&bed, &["file", "explain", path.to_str().unwrap()]);
-        String::from_utf8_lossy(&output.stdout).contains("queued")
+        let output = ctool(&bed, &["file", "explain", "--json", path.to_str().unwrap()]);
+        let reports: harness::Value = serde_json::from_slice(&output.stdout).unwrap();
+        reports[0]["requests"][0]["request"]["state"] == "queued"
     });
     let queued_file = queued_file.expect("one request should still be queued");
     let text = samples.check(&["file", "explain", queued_file.to_str().unwrap()]);

@@ -32,17 +32,6 @@ pub(crate) fn start_successor<'bed>(bed: &'bed Testbed, settings: Settings) -> D
     daemon
 }
 
-/// Returns the text of the alerts of this kind.
-pub(crate) fn alerts(bed: &Testbed, kind: &str) -> Vec<String> {
-    let status = status_json(bed);
-    let alerts = status["alerts"].as_array().unwrap().iter().filter(|alert| alert["kind"] == kind);
-    alerts.map(|alert| alert["text"].as_str().unwrap().to_owned()).collect()
-}
-
-pub(crate) fn status_json(bed: &Testbed) -> Value {
-    serde_json::from_slice(&bed.client(&["hsm", "status", "--json"], "").stdout).unwrap()
-}
-
 fn with_command(bed: &Testbed) -> Settings {
     Settings::new().line(reconcile_command(bed, &["agents", "active_requests"]))
 }
@@ -77,8 +66,8 @@ fn requests_of_a_killed_daemon_are_adopted_but_not_those_of_a_live_copytool() {
     lost.wait_archived();
     lost.wait_ended();
     lost.check_each_done_once("ARCHIVE");
-    assert_eq!(alerts(&bed, "predecessor_registered").len(), 1);
-    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("predecessor_registered").len(), 1);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     for names in [&["hsm.active_requests", "hsm.agents"], &["hsm.agents", "hsm.actions"]] {
         let report = upload(&bed, names);
         assert_eq!((&report["adopted"], &report["elsewhere"]), (&0.into(), &4.into()), "{names:?}");
@@ -105,7 +94,7 @@ fn requests_for_a_killed_daemon_are_adopted_after_its_successor_has_restarted() 
     let _daemon = start_successor(&bed, with_command(&bed));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     lost.wait_archived();
-    assert_eq!(alerts(&bed, "predecessor_registered").len(), 1);
+    assert_eq!(bed.alerts("predecessor_registered").len(), 1);
 
     // A restart of the MDTs' coordinators ends all registrations.
     for value in ["shutdown", "enabled"] {
@@ -123,12 +112,12 @@ fn without_a_source_a_takeover_is_an_alert_until_a_listing_is_reconciled() {
     predecessor.kill();
     let _daemon = start_successor(&bed, Settings::new());
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    bed.wait("the takeover is an alert", || alerts(&bed, "takeover_unreconciled").len() == 1);
+    bed.wait("the takeover is an alert", || bed.alerts("takeover_unreconciled").len() == 1);
     assert_eq!(crate::observers::request_run(&bed), 409);
     upload(&bed, &["hsm.max_requests"]);
-    assert_eq!(alerts(&bed, "takeover_unreconciled").len(), 1, "settings alone recover no request");
+    assert_eq!(bed.alerts("takeover_unreconciled").len(), 1, "settings alone recover no request");
     assert_eq!(upload(&bed, &["hsm.active_requests"])["adopted"], 4);
-    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     lost.wait_archived();
 }
 
@@ -145,13 +134,12 @@ fn requests_of_a_copytool_that_is_no_longer_registered_are_adopted() {
         .unwrap();
     let mut daemon = start_successor(&bed, with_command(&bed).line("reconcile_adopt none"));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    bed.wait("the stuck requests are an alert", || {
-        alerts(&bed, "requests_not_adopted").iter().any(|text| text.contains("reconcile_adopt own"))
-    });
+    let alert = bed.wait_alert("requests_not_adopted");
+    assert!(alert["text"].to_string().contains("reconcile_adopt own"), "{alert}");
     bed.configure(&with_command(&bed));
     daemon.signal(harness::Signal::HUP);
     lost.wait_archived();
-    bed.wait("the alert is cleared", || alerts(&bed, "requests_not_adopted").is_empty());
+    bed.wait("the alert is cleared", || bed.alerts("requests_not_adopted").is_empty());
 }
 
 /// The MDTs prefer the idle registration of the hung daemon, so it gets every new request.
@@ -167,7 +155,7 @@ fn new_requests_that_go_to_a_hung_daemon_are_adopted() {
     std::fs::write(&claim, "").unwrap();
     let daemon = start_successor(&bed, with_command(&bed));
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    bed.wait("the registration is an alert", || alerts(&bed, "predecessor_registered").len() == 1);
+    bed.wait("the registration is an alert", || bed.alerts("predecessor_registered").len() == 1);
     for round in 0..2 {
         let files = FileSet::create(&bed, 2 * round..2 * round + 2);
         files.archive(&Request::archive(1));
@@ -175,7 +163,7 @@ fn new_requests_that_go_to_a_hung_daemon_are_adopted() {
     }
     assert_eq!(daemon.log().matches("adopting an unknown request").count(), 4);
     predecessor.kill();
-    bed.wait("the alert is cleared", || alerts(&bed, "predecessor_registered").is_empty());
+    bed.wait("the alert is cleared", || bed.alerts("predecessor_registered").is_empty());
 }
 
 /// An MDT lists the requests that it is trying to send to a silent host, but sends no others until it evicts that client.
@@ -198,7 +186,9 @@ fn a_silent_host_blocks_its_mdt_until_it_is_evicted() {
     other_mdt.archive(&Request::archive(1));
     other_mdt.wait_archived();
     assert_eq!(blocked.entries()[0].status, Status::Waiting);
-    assert!(alerts(&bed, "predecessor_registered")[0].contains(&format!("evict_client={uuid}")));
+    assert!(
+        bed.alerts("predecessor_registered")[0]["text"].to_string().contains(&format!("evict_client={uuid}"))
+    );
     bed.lustre().client().command(&Control::Unmount { uuid }, &[]).unwrap();
     blocked.wait_archived();
 }

@@ -3,8 +3,6 @@
 
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
-use crate::adoption::{alerts, status_json};
-
 /// Runs the client and returns its stdout followed by its stderr.
 fn client_output(bed: &Testbed, arguments: &[&str]) -> String {
     let output = bed.client(arguments, "");
@@ -13,7 +11,18 @@ fn client_output(bed: &Testbed, arguments: &[&str]) -> String {
 
 /// Returns the number of failed requests that the daemon keeps.
 fn failed_requests(bed: &Testbed) -> u64 {
-    status_json(bed)["dead_letters"].as_u64().unwrap()
+    bed.api_status()["dead_letters"].as_u64().unwrap()
+}
+
+/// Returns the number of finished ARCHIVE attempts, but only while an archive is paused for all movers and
+/// `count` requests are waiting.
+fn trials_while_all_wait(bed: &Testbed, count: u64) -> Option<u64> {
+    let status = bed.api_status();
+    let classes = status["top"]["classes"].as_array()?;
+    if status["paused"][0]["whole"] != true || classes.iter().all(|class| class["waiting"] != count) {
+        return None;
+    }
+    status["done"]["archive"].as_u64()
 }
 
 /// A missing copy means lost data. The alert persists, even across daemon restarts, until an operator
@@ -63,7 +72,7 @@ fn mover_without_its_archive_is_quarantined_and_fails_no_restore() {
     files.check_contents();
     files.wait_ended();
     files.check_each_done_once("RESTORE");
-    bed.wait("the quarantine is reported", || !alerts(&bed, "quarantined").is_empty());
+    bed.wait_alert("quarantined");
     let status = client_output(&bed, &["status"]);
     assert!(status.contains("mover bad is in quarantine"), "{status}");
     assert!(!daemon.log().contains("DATA LOST"));
@@ -83,7 +92,8 @@ fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
     let truncate = |path| std::fs::File::options().write(true).open(path).unwrap().set_len(100).unwrap();
     truncate(std::fs::read_dir(mover.archive()).unwrap().next().unwrap().unwrap().path());
     files.restore(&Request::default());
-    bed.wait("the loss is reported", || client_output(&bed, &["status"]).contains("DATA LOST"));
+    bed.wait_alert("copy_missing");
+    assert!(client_output(&bed, &["status"]).contains("DATA LOST"));
     files.wait_ended();
     assert_ne!(files.states()[0] & harness::RELEASED, 0);
     assert_eq!(std::fs::metadata(files.path(0)).unwrap().len(), 5000);
@@ -93,7 +103,7 @@ fn a_truncated_copy_is_not_restored_until_its_size_is_accepted() {
     files.restore(&Request::default());
     bed.wait("the file is restored", || files.states()[0] & harness::RELEASED == 0);
     assert_eq!(std::fs::read(files.path(0)).unwrap(), [7; 100]);
-    bed.wait("the alert is cleared", || !client_output(&bed, &["status"]).contains("DATA LOST"));
+    bed.wait("the alert is cleared", || bed.alerts("copy_missing").is_empty());
 }
 
 /// A deleted file needs no copy.
@@ -130,7 +140,7 @@ fn mover_refused_for_a_duplicate_id_is_reported() {
     let files = FileSet::create(&bed, 0..1);
     files.archive(&Request::archive(2));
     daemon.wait_known(1);
-    bed.wait("an alert reports the duplicate id", || !alerts(&bed, "refused").is_empty());
+    bed.wait_alert("refused");
     for shown in [client_output(&bed, &["status"]), client_output(&bed, &["explain", &files.fids()[0]])] {
         assert!(shown.contains("another copytool already uses the id host1"), "{shown}");
         assert!(shown.contains("COORDINATOOL_CLIENT_ID"), "{shown}");
@@ -198,14 +208,22 @@ fn full_archive_is_paused_and_reported() {
     let mut full = MoverSettings::new(&bed, "agent_1", 1).argument("--fail").argument("28").start(&bed);
     daemon.wait_mover("agent_1");
     files.part(1..20).archive(&Request::archive(1));
-    let is_reported = || {
+
+    // Each trial of the archive takes a request out of the queue for a moment, so the output counts only if
+    // no trial has overlapped it.
+    let status = bed.wait_for("all requests wait for the paused archive", || {
+        let trials_before = trials_while_all_wait(&bed, 19)?;
         let status = client_output(&bed, &["status"]);
-        let is_paused = status.contains("archive 1 has been paused for")
-            && status.contains("agent_1 cannot write to it")
-            && status.contains("No space left on device");
-        (is_paused && status.contains("; 19 ARCHIVE requests waiting")).then_some(status)
-    };
-    let status = bed.wait_for("the status reports the paused archive", is_reported);
+        (trials_while_all_wait(&bed, 19)? == trials_before).then_some(status)
+    });
+    for part in [
+        "archive 1 has been paused for",
+        "agent_1 cannot write to it",
+        "No space left on device",
+        "; 19 ARCHIVE requests waiting",
+    ] {
+        assert!(status.contains(part), "{status}");
+    }
     assert!(status.contains("CRITICAL") && status.contains("ctool hsm resume 1"), "{status}");
     let why = client_output(&bed, &["explain", &files.fids()[9]]);
     assert!(why.contains("waiting: archive 1 has been paused"), "{why}");

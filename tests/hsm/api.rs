@@ -420,7 +420,7 @@ fn log_traces_a_request_from_admission_to_completion() {
     let mut mover = daemon.mover("m1");
     assert_eq!(oids(&mover.work("")), [7]);
     mover.end(0xabc, 7, 5);
-    daemon.wait_for_log("ended: done");
+    daemon.wait_for_log(" ran_ms=");
     let log = daemon.log();
     let life: Vec<&str> = log.lines().filter(|line| line.contains("cookie=0xabc")).collect();
     assert_eq!(life.len(), 3, "{log}");
@@ -473,7 +473,9 @@ fn read_group_has_read_only_access() {
     );
     assert_eq!((code(54323, "GET", status), code(54323, "POST", lock)), (403, 403));
     assert_eq!(get_ok(&daemon, status)["lock"], "unlocked");
-    assert!(daemon.wait_for_log("may only read").contains("/api/v1/hsm/lock"));
+    let logged = daemon.wait_for_event("request_refused");
+    assert!(logged.contains(lock), "{logged}");
+    assert!(logged.contains("may only read"), "{logged}");
     // Without `api_read_group`, the socket has mode 0660.
     let daemon = Setup::conf("api_group 54321\n").start();
     assert_eq!(std::fs::metadata(socket(&daemon)).unwrap().permissions().mode() & 0o777, 0o660);

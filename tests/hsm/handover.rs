@@ -17,7 +17,7 @@ use harness::{
 };
 use rustix::net::{RecvAncillaryBuffer, RecvAncillaryMessage, RecvFlags, recvmsg};
 
-use crate::adoption::{alerts, start_archives, upload};
+use crate::adoption::{start_archives, upload};
 
 /// A mock service manager that stores descriptors and starts daemons.
 struct ServiceManager<'bed> {
@@ -174,7 +174,7 @@ fn next_daemon_takes_over_the_socket_and_registration() {
         files.wait_ended();
         files.check_each_done_once("ARCHIVE");
     }
-    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     manager.stop(daemon);
     assert_eq!(bed.lustre().agents(), 0);
 }
@@ -200,7 +200,7 @@ fn a_stop_ends_the_registration_and_later_requests_wait_at_the_mdts() {
         files.wait_ended();
         files.check_each_done_once("ARCHIVE");
     }
-    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     manager.stop(daemon);
 }
 
@@ -248,9 +248,9 @@ fn a_cancelled_restart_is_an_alert_until_its_requests_are_recovered() {
 }
 
 fn check_alert_lasts_until_recovery(bed: &Testbed, lost: &FileSet<'_>) {
-    bed.wait("the daemon raises an alert", || alerts(bed, "takeover_unreconciled").len() == 1);
+    bed.wait("the daemon raises an alert", || bed.alerts("takeover_unreconciled").len() == 1);
     upload(bed, &["hsm.active_requests"]);
-    assert_eq!(alerts(bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     let _mover = MoverSettings::new(bed, "agent_1", 1).start(bed);
     lost.wait_archived();
 }
@@ -301,10 +301,10 @@ fn a_listing_of_idle_mdts_clears_the_alert_after_a_crash() {
     let mut manager = ServiceManager::new(&bed, &Settings::new().line("settle_ms 0"));
     manager.start().kill();
     let daemon = manager.start();
-    bed.wait("the daemon raises an alert", || alerts(&bed, "takeover_unreconciled").len() == 1);
+    bed.wait("the daemon raises an alert", || bed.alerts("takeover_unreconciled").len() == 1);
 
     upload(&bed, &["hsm.agents"]);
-    assert_eq!(alerts(&bed, "takeover_unreconciled"), [""; 0]);
+    assert_eq!(bed.alerts("takeover_unreconciled"), [""; 0]);
     manager.stop(daemon);
 }
 

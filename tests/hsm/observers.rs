@@ -12,7 +12,7 @@ use coordinatool_tls::pki::{Authority, Role};
 use harness::{FSNAME, FileSet, MoverSettings, Process, Request, Settings, Testbed};
 use serde_json::Value;
 
-use crate::adoption::{alerts, start_archives, start_predecessor, start_successor};
+use crate::adoption::{start_archives, start_predecessor, start_successor};
 
 const FILES: [&str; 6] = [
     "hsm_control",
@@ -159,7 +159,7 @@ fn observers_recover_a_takeover_and_explain_waiting_requests() {
         waiting.archive(&Request::archive(1));
         bed.wait("status counts the waiting request", || {
             assert_eq!(request_run(&bed), 202);
-            !alerts(&bed, "waiting_at_mdts").is_empty()
+            !bed.alerts("waiting_at_mdts").is_empty()
         });
         let status = text(&bed, &["status"]);
         assert!(status.contains("1 request waiting at the MDTs"), "{status}");
@@ -179,7 +179,7 @@ fn the_daemon_follows_an_mdt_and_rejects_a_truncated_list() {
     let _daemon = start_successor(&bed, settings);
     let reconcile = || serde_json::from_str::<Value>(&text(&bed, &["hsm", "reconcile", "--json"])).unwrap();
     assert_eq!((&reconcile()["source"], &reconcile()["waiting"]), (&"observers".into(), &2.into()));
-    let alert = bed.wait_for("the missing MDT is an alert", || alerts(&bed, "mdt_not_observed").pop());
+    let alert = bed.wait_alert("mdt_not_observed")["text"].to_string();
     assert!(
         alert.contains("MDT0001") && alert.contains(&format!("{}: cannot connect", second.address)),
         "{alert}"
@@ -187,7 +187,7 @@ fn the_daemon_follows_an_mdt_and_rejects_a_truncated_list() {
 
     first.mount(&bed, 1);
     assert_eq!(reconcile()["waiting"], 4);
-    assert_eq!(alerts(&bed, "mdt_not_observed"), [""; 0]);
+    assert_eq!(bed.alerts("mdt_not_observed"), [""; 0]);
 
     // The read fails after the observer has sent thousands of complete lines.
     let actions = directory_of(&bed, 1).join("hsm/actions");
@@ -195,11 +195,11 @@ fn the_daemon_follows_an_mdt_and_rejects_a_truncated_list() {
     std::fs::write(&actions, long.trim_end()).unwrap();
     let error = text(&bed, &["hsm", "reconcile"]);
     assert!(error.contains("the list actions is cut off"), "{error}");
-    assert_eq!(alerts(&bed, "reconcile_failed").len(), 1);
+    assert_eq!(bed.alerts("reconcile_failed").len(), 1);
     std::fs::remove_file(&actions).unwrap();
     let error = text(&bed, &["hsm", "reconcile"]);
     assert!(error.contains("debugfs is not mounted"), "{error}");
     std::fs::write(&actions, long).unwrap();
     assert_eq!(reconcile()["waiting"], 4002);
-    assert_eq!(alerts(&bed, "reconcile_failed"), [""; 0]);
+    assert_eq!(bed.alerts("reconcile_failed"), [""; 0]);
 }

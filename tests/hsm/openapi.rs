@@ -5,8 +5,6 @@ use harness::openapi::check_generated_client;
 use harness::policy::Engine;
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
-use crate::adoption::alerts;
-
 #[test]
 fn a_generated_client_reads_the_daemon() {
     let bed = Testbed::start("openapi-daemon");
@@ -20,7 +18,7 @@ fn a_generated_client_reads_the_daemon() {
     daemon.wait_known(0);
     let waiting = FileSet::create(&bed, 1..2);
     waiting.archive(&Request::archive(2));
-    bed.wait("an alert reports the request without a mover", || !alerts(&bed, "no_mover").is_empty());
+    bed.wait_alert("no_mover");
 
     let fid = waiting.fids()[0].replace(['[', ']'], "");
     let paths = [

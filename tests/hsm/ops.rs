@@ -387,8 +387,16 @@ fn drained_mover_gets_no_new_requests() {
     assert!(client_ok(&bed, &["drain", "m1"]).contains("it is still running 3 requests"));
     // The output points out an unknown mover id, which may be a typo.
     assert!(client_ok(&bed, &["drain", "m9"]).contains("m9 is not connected"));
+
+    // The new drain shows that the command has reached the daemon before the crash. The mover is at its
+    // limit, so it gets no request in between.
+    client_ok(&bed, &["undrain", "m1"]);
     let mut wait =
         command(&bed, &["drain", "m1", "--wait"]).stdin(Stdio::null()).stdout(Stdio::null()).spawn().unwrap();
+    bed.wait("the command has drained the mover", || {
+        let movers = client(&bed, &["movers", "--json"]).json();
+        movers.as_array().unwrap().iter().any(|mover| mover["id"] == "m1" && mover["drained"] == true)
+    });
     daemon.wait_stored();
     daemon.crash_and_restart();
     daemon.wait_mover("m1");

@@ -5,8 +5,6 @@ use std::process::Command;
 
 use harness::{Daemon, FileSet, MoverSettings, Process, Request, Settings, Testbed, TestbedSettings};
 
-use crate::adoption::{alerts, status_json};
-
 fn agents_of(bed: &Testbed, archive: &str) -> usize {
     bed.lustre().parameter_text("hsm.agents").matches(&format!("archive_id={archive} ")).count()
 }
@@ -45,7 +43,7 @@ fn daemon_registers_again_after_an_mdt_coordinator_restart() {
         bed.lustre().client().set_param(&mdt, value).unwrap();
     };
     control("shutdown");
-    bed.wait("an alert reports the stopped coordinator", || !alerts(&bed, "coordinator_stopped").is_empty());
+    bed.wait_alert("coordinator_stopped");
     assert_eq!(bed.lustre().agents(), 1, "the other MDT must keep the registration");
     let status = status_text(&bed);
     assert!(
@@ -68,7 +66,7 @@ fn daemon_waits_for_a_stopped_mdt_coordinator() {
     bed.configure(&Settings::new());
     let daemon = Daemon::start_without_waiting(&bed, &[]);
     bed.wait("the daemon names the parameter to set", || daemon.log().contains("hsm_control"));
-    bed.wait("status has an alert", || !alerts(&bed, "not_registered").is_empty());
+    bed.wait_alert("not_registered");
     let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
     control("enabled");
     check_archive_works(&bed, 1, 0);
@@ -90,7 +88,7 @@ fn daemon_registers_again_once_after_another_copytool_exits() {
         check_archive_works(&bed, 1, 0);
         stray.kill();
         if !released {
-            let again = || daemon.log().matches("Registered lustre copytool again").count();
+            let again = || harness::log::events(&daemon.log(), "registered_again").len();
             bed.wait("the daemon has registered again", || {
                 again() >= 1 && bed.lustre().agents() == bed.mdts()
             });
@@ -140,7 +138,7 @@ fn a_listing_without_a_copytool_raises_an_alert_until_the_registration_is_renewe
     let status = status_text(&bed);
     assert!(status.contains("no copytool is registered with") || bed.lustre().agents() == 2, "{status}");
     bed.wait("the registration is renewed", || bed.lustre().agents() == 2);
-    bed.wait("the alert is cleared", || status_json(&bed)["alerts"] == harness::json!([]));
+    bed.wait("the alert is cleared", || bed.api_status()["alerts"] == harness::json!([]));
 }
 
 /// Starts a second daemon on the test bed's mount 2, with its own address and store.
@@ -188,7 +186,7 @@ fn daemons_for_different_archives_run_side_by_side() {
     let _first = Daemon::start(&bed, &Settings::new().line("archive_id 1"));
     let _second = other_daemon(&bed, "archive_id 2");
     bed.wait("both are registered", || agents_of(&bed, "1") == 2 && agents_of(&bed, "2") == 2);
-    assert!(status_json(&bed)["alerts"] == harness::json!([]));
+    assert!(bed.api_status()["alerts"] == harness::json!([]));
 }
 
 #[test]

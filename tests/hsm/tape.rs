@@ -24,8 +24,8 @@ fn restored(mover: &Mover<'_>, files: &FileSet<'_>) -> Vec<usize> {
 /// Returns the number of located requests that the daemon has logged.
 fn located(daemon: &Daemon<'_>) -> usize {
     let log = daemon.log();
-    let counts = log.lines().filter(|line| line.contains(" located "));
-    counts.filter_map(|line| line.rsplit_once("requests=")?.1.trim().parse::<usize>().ok()).sum()
+    let lines = harness::log::events(&log, "located");
+    lines.iter().filter_map(|line| harness::log::field(line, "requests")?.parse::<usize>().ok()).sum()
 }
 
 /// Archives and releases files, and locks the daemon.

@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 use coordinatool_tls::mover::psk;
 use coordinatool_tls::pki::authority::Request as CertificateRequest;
 use coordinatool_tls::pki::{Authority, Role};
-use harness::log::has_warning;
+use harness::log::{has_any_warning, has_event, has_warning};
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, copies};
 use serde_json::json;
 
@@ -84,9 +84,8 @@ fn movers_with_tls_and_without_work_side_by_side() {
     files.wait_restored();
     files.wait_ended();
     files.check_contents();
-    bed.wait("the daemon logs the mover's certificate", || {
-        daemon.log().contains("authenticated as certificate of agent_1")
-    });
+    bed.wait("the daemon logs the mover's certificate", || has_event(&daemon.log(), "peer_authenticated"));
+    assert!(daemon.log().contains("authenticated as certificate of agent_1"), "{}", daemon.log());
     assert!(!daemon.log().contains("certificate of agent_2"));
     daemon.stop();
 }
@@ -145,7 +144,7 @@ fn mover_id_must_match_its_certificate() {
     let mover = certified(&bed, &dir, "agent_1", MOVER_1);
     let posing = mover.clone().variable("COORDINATOOL_CLIENT_ID", "agent_2").start(&bed);
     bed.wait("the id is refused in both logs", || {
-        has_warning(&posing.log(), "handshake") && has_warning(&daemon.log(), "agent_2")
+        has_any_warning(&posing.log()) && has_warning(&daemon.log(), "agent_2")
     });
     let log = posing.log();
     assert!(log.contains("rejected this mover's handshake: the mover id does not match"), "{log}");
@@ -166,7 +165,7 @@ fn mover_id_must_match_its_certificate() {
     authority.issue(&old).unwrap();
     let mut running = mover.start(&bed);
     bed.wait("the certificate is refused in both logs", || {
-        has_warning(&running.log(), "certificate") && has_warning(&daemon.log(), "TLS:")
+        has_any_warning(&running.log()) && has_event(&daemon.log(), "tls_refused")
     });
     assert!(
         running.log().contains("the server rejected this client's certificate or key"),
@@ -217,7 +216,7 @@ fn our_mover_needs_a_certificate_from_the_same_authority() {
     let stranger = certified(&bed, &other, "stranger", MOVER_2).native().own_archive(&bed).start(&bed);
     let _mover = certified(&bed, &dir, "agent_1", MOVER_1).native().start(&bed);
     check_all_actions(&FileSet::create(&bed, 0..10), &Request::default());
-    bed.wait("the stranger is rejected", || has_warning(&stranger.log(), "coordinator"));
+    bed.wait("the stranger is rejected", || has_any_warning(&stranger.log()));
     assert!(stranger.log().contains("cannot connect to the coordinator"), "{}", stranger.log());
     assert!(!stranger.log().contains("accepted the handshake"));
 }

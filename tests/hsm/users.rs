@@ -161,14 +161,20 @@ fn a_stopped_coordinator_is_waited_for() {
     let files = released(&bed, 4);
     let names = list(&files.paths(), "\n");
     bed.lustre().set_parameter("hsm_control", "shutdown");
-    for mdt in 0..bed.mdts() {
-        let message = format!("the HSM coordinator of MDT {mdt} is stopped");
-        bed.wait("the daemon logs that the MDT's coordinator is stopped", || daemon.log().contains(&message));
-    }
+    bed.wait("the daemon logs that the coordinator of each MDT is stopped", || {
+        harness::log::events(&daemon.log(), "coordinator_stopped").len() >= bed.mdts()
+    });
     let (code, _, errors) = client(&bed, &["restore", "-"], &names);
     assert_eq!((code, errors.matches("stopped or still starting").count()), (1, 4), "{errors}");
+
+    let rejected_requests = || {
+        let calls = bed.lustre().client().calls().unwrap();
+        calls.iter().filter(|call| call.name == "REQUEST" && call.result != 0).count()
+    };
+    let rejected_before = rejected_requests();
     std::thread::scope(|scope| {
         let waiting = scope.spawn(|| client(&bed, &["restore", "--wait", "-"], &names));
+        bed.wait("an MDT has rejected the command", || rejected_requests() > rejected_before);
         bed.lustre().set_parameter("hsm_control", "enabled");
         let (code, out, errors) = waiting.join().unwrap();
         assert_eq!(code, 0, "{out}{errors}");

@@ -54,11 +54,14 @@ impl Inputs {
             let Some((_, (connection, bytes))) = self.large_buffers.borrow_mut().pop_first() else { return };
             self.total_bytes.set(self.total_bytes.get() - bytes);
             let limit = self.limit;
-            self.warnings.log(format_args!(
-                "Clients: incomplete messages exceed max_input_buffers ({limit} bytes); \
+            self.warnings.log_event(
+                "input_buffers_exceeded",
+                format_args!(
+                    "Clients: incomplete messages exceed max_input_buffers ({limit} bytes); \
                      disconnecting {}, which has the oldest one ({bytes} bytes)",
-                connection.label()
-            ));
+                    connection.label()
+                ),
+            );
             connection.send_away("its message was incomplete for too long");
         }
     }

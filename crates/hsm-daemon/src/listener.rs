@@ -253,7 +253,8 @@ pub(crate) async fn accept_each<Reason: fmt::Display>(
         match listener.accept().await {
             Ok((stream, peer)) => {
                 if let Err(reason) = admit(stream, peer) {
-                    warnings.log(format_args!("Clients: {peer} refused: {reason}"));
+                    warnings
+                        .log_event("connection_refused", format_args!("Clients: {peer} refused: {reason}"));
                 }
             }
             Err(error) if is_out_of_files(&error) => {
@@ -261,7 +262,10 @@ pub(crate) async fn accept_each<Reason: fmt::Display>(
                 // descriptor, so that the connection can be accepted and closed.
                 drop(spare_descriptor.take());
                 let peer = close_next(&listener).await.map(|peer| format!("{peer} ")).unwrap_or_default();
-                warnings.log(format_args!("Clients: {peer}refused: Could not accept connection: {error}"));
+                warnings.log_event(
+                    "connection_refused",
+                    format_args!("Clients: {peer}refused: Could not accept connection: {error}"),
+                );
 
                 spare_descriptor = File::open("/dev/null").ok();
                 if spare_descriptor.is_none() {
@@ -367,7 +371,7 @@ impl Acceptor {
     pub async fn arrivals(&self, mut arrivals: Receiver<Arrival>) {
         let warnings = RateLimitedLog::default();
         while let Some(Arrival { stream, session, address, principal }) = arrivals.recv().await {
-            tracing::debug!("Clients: {address} authenticated as {principal}");
+            tracing::debug!(event = "peer_authenticated", "Clients: {address} authenticated as {principal}");
             let begun = match TcpStream::from_std(stream) {
                 Ok(stream) => self.begin(Transport::tls(stream, session), principal, Address::Inet(address)),
                 Err(error) => Err(error.into()),

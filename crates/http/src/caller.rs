@@ -96,7 +96,7 @@ pub async fn guard(ConnectInfo(caller): ConnectInfo<Caller>, request: Request, n
     };
     let method = request.method();
     let path = request.uri().path();
-    tracing::warn!(%caller, %method, path, "request refused: the caller {why}");
+    tracing::warn!(event = "request_refused", %caller, %method, path, "request refused: the caller {why}");
     refuse(request, format!("{caller} {why}")).await
 }
 

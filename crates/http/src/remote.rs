@@ -141,6 +141,6 @@ async fn authorize<R: Rules>(
 async fn log_and_refuse(peer: &Peer, request: Request, reason: String) -> Response {
     let method = request.method();
     let path = request.uri().path();
-    tracing::warn!(caller = %peer, %method, path, "request refused: {reason}");
+    tracing::warn!(event = "request_refused", caller = %peer, %method, path, "request refused: {reason}");
     refuse(request, reason).await
 }

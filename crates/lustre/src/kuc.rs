@@ -182,7 +182,10 @@ impl Copytool {
         notify: LustreCallback,
         pipe: OwnedFd,
     ) -> Result<Self, MountError> {
-        tracing::info!("took over the Lustre copytool registration from the previous daemon process");
+        tracing::info!(
+            event = "registration_inherited",
+            "took over the Lustre copytool registration from the previous daemon process"
+        );
         // An administrator who restarts the daemon expects that to repair a lost registration.
         mount.request_registration_renewal();
         Self::read(mount, archive_ids, notify, Startup::Resume(pipe))
@@ -420,7 +423,7 @@ impl PipeReader {
             }
             match self.reopen_and_register() {
                 Ok(pipe) => {
-                    tracing::warn!("Registered lustre copytool again");
+                    tracing::warn!(event = "registered_again", "Registered lustre copytool again");
                     return Some(pipe);
                 }
                 Err(error) => {

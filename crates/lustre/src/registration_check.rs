@@ -124,7 +124,11 @@ impl Prober {
         let known = std::mem::replace(&mut self.mount.health().stopped_mdts, stopped.to_vec());
         for mdt in stopped.iter().filter(|mdt| !known.contains(mdt)) {
             let advice = enable_advice(&format!("{fsname}-MDT{mdt:04x}"));
-            tracing::warn!("the HSM coordinator of MDT {mdt} is stopped: {advice}");
+            tracing::warn!(
+                event = "coordinator_stopped",
+                mdt,
+                "the HSM coordinator of MDT {mdt} is stopped: {advice}"
+            );
         }
     }
 }

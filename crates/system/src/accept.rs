@@ -85,7 +85,9 @@ impl<L: Listener> Incoming<L> {
         loop {
             match self.listener.accept().await {
                 Ok((stream, address)) => return (stream, address, Slot { _permit: permit }),
-                Err(error) => self.warnings.log(format_args!("{}: {error}", self.error_prefix)),
+                Err(error) => {
+                    self.warnings.log_event("accept_failed", format_args!("{}: {error}", self.error_prefix))
+                }
             }
             // An error such as EMFILE leaves the peer in the backlog, so an immediate retry would spin.
             tokio::time::sleep(self.retry_delay).await;

@@ -30,6 +30,15 @@ impl RateLimitedLog {
 
     /// Logs a warning, or only counts it if the rate limit is reached.
     pub fn log(&self, text: std::fmt::Arguments<'_>) {
+        self.log_within_limit(None, text);
+    }
+
+    /// Like [`Self::log`], with the field `event`, by which programs recognize the line.
+    pub fn log_event(&self, event: &str, text: std::fmt::Arguments<'_>) {
+        self.log_within_limit(Some(event), text);
+    }
+
+    fn log_within_limit(&self, event: Option<&str>, text: std::fmt::Arguments<'_>) {
         if self.window_start.get().is_none_or(|window_start| window_start.elapsed() >= WINDOW) {
             self.window_start.set(Some(Instant::now()));
             self.logged.set(0);
@@ -40,8 +49,8 @@ impl RateLimitedLog {
         }
         self.logged.set(self.logged.get() + 1);
         match self.suppressed.take() {
-            0 => tracing::warn!("{text}"),
-            suppressed => tracing::warn!("{text} ({suppressed} similar messages were suppressed)"),
+            0 => tracing::warn!(event, "{text}"),
+            suppressed => tracing::warn!(event, "{text} ({suppressed} similar messages were suppressed)"),
         }
     }
 }

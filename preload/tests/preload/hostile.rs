@@ -192,7 +192,8 @@ fn a_lack_of_memory_only_delays() {
         })
         .collect();
     peer.work(1, &items);
-    puppet.wait_error("out of memory");
+    puppet.wait_warning();
+    assert!(puppet.errors().contains("out of memory"), "{}", puppet.errors());
     assert_eq!(puppet.call("feed"), 0);
     let list = puppet.line("list");
     assert!(list.contains("count=15000"), "{:.200}", list);

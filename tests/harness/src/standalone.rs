@@ -110,7 +110,13 @@ impl Daemon {
         (output.status.code(), String::from_utf8_lossy(&output.stderr).into_owned())
     }
 
-    /// Waits for a line of the log that contains `text`, and returns it.
+    /// Waits for a line of the log that has the field `event="NAME"`, and returns it.
+    pub fn wait_for_event(&self, name: &str) -> String {
+        self.wait_for_log(&crate::log::event_field(name))
+    }
+
+    /// Waits for a line of the log that contains `text`, and returns it. The text must be a field or a frozen
+    /// line of the C version, not one of our sentences.
     pub fn wait_for_log(&self, text: &str) -> String {
         let line =
             poll(wait_limit(), || self.log().lines().find(|line| line.contains(text)).map(str::to_owned));

@@ -328,6 +328,25 @@ impl Testbed {
         peer.receive_within(Duration::from_secs(10))
     }
 
+    /// Returns the status from the daemon's API, as `ctool hsm status --json` prints it. Like that command,
+    /// it waits for a daemon that is starting.
+    pub fn api_status(&self) -> Value {
+        let output = self.client(&["hsm", "status", "--json"], "");
+        serde_json::from_slice(&output.stdout).unwrap_or_else(|error| panic!("{error}: {output:?}"))
+    }
+
+    /// Returns the daemon's alerts of this kind.
+    pub fn alerts(&self, kind: &str) -> Vec<Value> {
+        let status = self.api_status();
+        let all = status["alerts"].as_array().expect("the status has a list of alerts");
+        all.iter().filter(|alert| alert["kind"] == kind).cloned().collect()
+    }
+
+    /// Waits until the daemon has an alert of this kind, and returns it.
+    pub fn wait_alert(&self, kind: &str) -> Value {
+        self.wait_for(&format!("the daemon raises {kind}"), || self.alerts(kind).pop())
+    }
+
     /// Waits until `condition` holds. `what` describes the condition.
     ///
     /// # Panics

@@ -4,7 +4,7 @@ use std::fs;
 
 use harness::{Daemon, FileSet, Request, Settings, Testbed};
 
-use super::{archive, has_alert, native, run, wait_alert, wait_unavailable};
+use super::{archive, native, run, wait_alert_about, wait_unavailable};
 
 #[test]
 fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
@@ -24,10 +24,10 @@ fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
     fs::create_dir(&one).unwrap();
     let reader = bed.lustre().read(&files.path(0));
     wait_unavailable(&bed, "a", &one);
-    wait_alert(&bed, "no_mover", "RESTORE 1");
+    wait_alert_about(&bed, "no_mover", "RESTORE 1");
     files.part(1..2).archive(&Request::archive(2));
     files.part(1..2).wait_archived();
-    assert!(reader.is_blocked() && !has_alert(&bed, "copy_missing"));
+    assert!(reader.is_blocked() && bed.alerts("copy_missing").is_empty());
     // This fails unless the mount point is still empty.
     fs::rename(&away, &one).unwrap();
     reader.finish().unwrap();

@@ -8,7 +8,7 @@ use std::os::unix::fs::{FileExt, MetadataExt};
 use harness::{Ask, Daemon, FileSet, RELEASED, Request, Settings, Testbed, copy_path, flip_bit};
 use lustreapi_sys::abi::HS_LOST;
 
-use super::{archive, has_alert, native, wait_alert, wait_metric};
+use super::{archive, native, wait_metric};
 
 #[test]
 fn two_movers_archive_restore_and_remove_each_file_once() {
@@ -71,7 +71,7 @@ fn flipped_truncated_and_deleted_copies_raise_the_lost_data_alert() {
     fs::remove_file(copy(2)).unwrap();
     files.restore(&Request::default());
     wait_metric(&bed, "missing_copies 3");
-    let alert = wait_alert(&bed, "copy_missing", "");
+    let alert = bed.wait_alert("copy_missing");
     assert!(alert["text"].to_string().contains("DATA LOST: the archive has no copy of"), "{alert}");
     wait_metric(&bed, r#"mover_checksum_failures_total{mover="a"} 2"#);
     assert!(files.states().iter().all(|state| state & RELEASED != 0));
@@ -96,7 +96,7 @@ fn a_restore_repairs_a_damaged_copy_from_the_second_destination() {
     assert_eq!(bed.lustre().read(&files.path(0)).finish().unwrap(), fs::read(copy).unwrap());
     files.check_contents();
     wait_metric(&bed, r#"mover_repaired_copies_total{mover="a"} 1"#);
-    assert!(!has_alert(&bed, "copy_missing"));
+    assert!(bed.alerts("copy_missing").is_empty());
 }
 
 #[test]

@@ -5,7 +5,7 @@ use std::path::Path;
 
 use harness::{Daemon, FileSet, Request, Settings, Testbed, copies, copy_path};
 
-use super::{archive, native, run, wait_alert, wait_unavailable};
+use super::{archive, native, run, wait_unavailable};
 
 /// Only root can use `trusted` xattrs.
 fn is_root() -> bool {
@@ -48,7 +48,7 @@ fn a_restore_uses_the_trash_and_rejects_other_bytes() {
 
     replace_copy(&copy_path(mover.archive(), &fids[1]), "first");
     files.part(1..2).restore(&Request::default());
-    wait_alert(&bed, "copy_missing", "");
+    bed.wait_alert("copy_missing");
     assert_ne!(files.states()[1] & harness::RELEASED, 0);
 }
 

@@ -5,7 +5,7 @@ use std::fs;
 use harness::ledger::Status;
 use harness::{Daemon, FileSet, Mover, Request, Settings, Signal, Testbed, copies};
 
-use super::{archive, has_alert, native, wait_alert};
+use super::{archive, native, wait_alert_about};
 
 /// A slow mover needs 17 minutes for this.
 const FILE_BYTES: usize = 1 << 20;
@@ -86,10 +86,10 @@ fn a_frozen_mover_raises_an_alert_and_loses_its_restore() {
     slow.freeze();
     fast.start_again();
     assert!(reader.finish().unwrap() == vec![7; FILE_BYTES]);
-    wait_alert(&bed, "mover_unresponsive", "slow");
+    wait_alert_about(&bed, "mover_unresponsive", "slow");
 
     slow.signal(Signal::CONT);
-    bed.wait("the alert has cleared", || !has_alert(&bed, "mover_unresponsive"));
+    bed.wait("the alert has cleared", || bed.alerts("mover_unresponsive").is_empty());
     files.check_each_done_once("RESTORE");
 }
 

@@ -11,7 +11,6 @@ use std::io::{Read, Write};
 use std::os::unix::net::UnixStream;
 use std::path::Path;
 
-use harness::ha::http::ask;
 use harness::{FileSet, MoverSettings, Request, Testbed, Value};
 
 fn native(bed: &Testbed, id: &str) -> MoverSettings {
@@ -24,30 +23,21 @@ fn archive(files: &FileSet<'_>) {
     files.wait_archived();
 }
 
-/// Returns the daemon's alerts.
-fn alerts(bed: &Testbed) -> Vec<Value> {
-    let status: Value = ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
-    status["alerts"].as_array().unwrap().clone()
-}
-
-fn has_alert(bed: &Testbed, kind: &str) -> bool {
-    alerts(bed).iter().any(|alert| alert["kind"] == kind)
-}
-
-/// `subject` is empty for an alert about the whole daemon.
-fn wait_alert(bed: &Testbed, kind: &str, subject: &str) -> Value {
+fn wait_alert_about(bed: &Testbed, kind: &str, subject: &str) -> Value {
     bed.wait_for(&format!("the daemon raises {kind} for `{subject}`"), || {
-        alerts(bed).into_iter().find(|alert| alert["kind"] == kind && alert["subject"] == subject)
+        bed.alerts(kind).into_iter().find(|alert| alert["subject"] == subject)
     })
 }
 
 /// Waits until a mover reports a problem of its destination at `root`, and returns the alert's text.
 fn wait_unavailable(bed: &Testbed, mover: &str, root: &Path) -> String {
-    wait_alert(bed, "archive_unavailable", &format!("{mover} {}", root.display()))["text"].to_string()
+    wait_alert_about(bed, "archive_unavailable", &format!("{mover} {}", root.display()))["text"].to_string()
 }
 
 fn wait_no_critical_alert(bed: &Testbed) {
-    bed.wait("the critical alerts clear", || alerts(bed).iter().all(|alert| alert["level"] != "critical"));
+    bed.wait("the critical alerts clear", || {
+        bed.api_status()["alerts"].as_array().unwrap().iter().all(|alert| alert["level"] != "critical")
+    });
 }
 
 /// Waits for a line of the metrics, given without the prefix `lustre_hsm_`.

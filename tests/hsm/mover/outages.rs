@@ -7,7 +7,7 @@ use std::path::{Path, PathBuf};
 use harness::{Daemon, FileSet, Settings, Testbed, copy_path};
 use rustix::fs::{CWD, FileType, Mode, mknodat};
 
-use super::{archive, has_alert, native, wait_no_critical_alert, wait_unavailable};
+use super::{archive, native, wait_no_critical_alert, wait_unavailable};
 
 /// A file that is replaced with a special one.
 struct Fault {
@@ -81,7 +81,7 @@ fn a_reader_waits_during_temporary_errors_and_the_status_shows_them() {
     let reader = bed.lustre().read(&files.path(0));
     let text = wait_unavailable(&bed, "a", mover.archive());
     assert!(text.contains("is delayed by repeated errors"), "{text}");
-    assert!(reader.is_blocked() && !has_alert(&bed, "copy_missing"));
+    assert!(reader.is_blocked() && bed.alerts("copy_missing").is_empty());
 
     fault.heal();
     reader.finish().unwrap();

@@ -7,10 +7,7 @@ use harness::ha::http::ask;
 use harness::policy::Engine;
 use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed, TestbedSettings};
 
-use super::{
-    ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked, wait_blocked_by_error,
-    wait_hsm_alert,
-};
+use super::{ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked, wait_blocked_by_error};
 
 #[test]
 fn slow_archives_leave_request_slots_for_restores() {
@@ -46,7 +43,7 @@ fn a_rule_waits_for_the_daemon_a_mover_and_a_paused_archive() {
     let mover = MoverSettings::new(&bed, "mover", 1);
     let mut full = mover.clone().argument("--fail").argument(libc::ENOSPC.to_string()).start(&bed);
     by_user.archive(&Request::archive(1));
-    wait_hsm_alert(&bed, "archive_paused");
+    bed.wait_alert("archive_paused");
     engine.act("resume");
     wait_blocked(&bed, &engine, "archive", "archive_paused");
     assert!(by_rule.entries().is_empty());
@@ -75,7 +72,7 @@ fn files_are_neither_released_nor_submitted_while_the_archive_is_unmounted() {
     fs::rename(mover.archive(), &away).unwrap();
     fs::create_dir(mover.archive()).unwrap();
     old.part(0..1).restore(&Request::default());
-    wait_hsm_alert(&bed, "archive_unavailable");
+    bed.wait_alert("archive_unavailable");
     let new = FileSet::create(&bed, 2..3);
     let mut engine = Engine::start(&bed, RELEASE);
     engine.enable("release");

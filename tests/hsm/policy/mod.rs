@@ -10,7 +10,6 @@ mod recovery;
 mod tiers;
 mod watermarks;
 
-use harness::ha::http::ask;
 use harness::policy::Engine;
 use harness::{Daemon, FileSet, Mover, MoverSettings, RELEASED, Request, Settings, Testbed};
 
@@ -50,13 +49,4 @@ fn wait_blocked_by_error(bed: &Testbed, engine: &Engine<'_>, rule: &str) -> Stri
     bed.wait_for(&format!("{rule} is blocked by an error"), || {
         engine.rule(rule)["blocked"]["error"].as_str().map(str::to_owned)
     })
-}
-
-/// Waits until the HSM daemon has an alert of this kind.
-fn wait_hsm_alert(bed: &Testbed, kind: &str) {
-    bed.wait(&format!("the daemon raises {kind}"), || {
-        let status: harness::Value =
-            ask(&bed.api_socket(), "GET", "/api/v1/hsm/status", "").unwrap().response();
-        status["alerts"].as_array().unwrap().iter().any(|alert| alert["kind"] == kind)
-    });
 }

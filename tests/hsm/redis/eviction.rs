@@ -42,7 +42,11 @@ fn requests_that_a_full_redis_evicts_are_rewritten_once_they_fit() {
     let info: String = redis.ask(&["INFO", "memory"]);
     let used: u64 = info.lines().find_map(|line| line.strip_prefix("used_memory:")).unwrap().parse().unwrap();
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory", &(used - 1_000_000).to_string()]);
-    bed.wait("a rewrite fails", || ["being rewritten", "OOM"].iter().any(|text| daemon.log().contains(text)));
+    bed.wait("a rewrite fails", || {
+        // `OOM` is the error with which redis rejects a write.
+        let log = daemon.log();
+        harness::log::has_event(&log, "redis_catch_up_failed") || log.contains("OOM")
+    });
     redis.ask::<()>(&["CONFIG", "SET", "maxmemory", "0"]);
     bed.wait("redis has all requests", || redis.requests().len() == 4000);
 }

@@ -122,7 +122,7 @@ fn requests_are_served_at_the_descriptor_limit() {
     let daemon = Setup { shell, stored: true, ..Setup::default() }.start();
     let witness = Witness::start(&daemon);
     let crowd: Vec<TcpStream> = (0..600).map(|_| connect(&daemon)).collect();
-    daemon.wait_for_log("refused: ");
+    daemon.wait_for_event("connection_refused");
     witness.assert_served(&daemon, "at the limit");
     drop(crowd);
     daemon.wait_for_status("the excess connections are closed", |status| {
@@ -141,13 +141,13 @@ fn the_api_waits_for_descriptors() {
     let daemon = Setup { shell, ..Setup::default() }.start();
     let witness = Witness::start(&daemon);
     let crowd: Vec<TcpStream> = (0..60).map(|_| connect(&daemon)).collect();
-    daemon.wait_for_log("refused: ");
+    daemon.wait_for_event("connection_refused");
     let mut clients: Vec<UnixStream> =
         (0..20).map(|_| UnixStream::connect(daemon.dir().join("hsm.sock")).unwrap()).collect();
     for client in &mut clients {
         client.write_all(b"GET /api/v1/hsm/status HTTP/1.1\r\nhost: x\r\nconnection: close\r\n\r\n").unwrap();
     }
-    daemon.wait_for_log("(os error 24)");
+    daemon.wait_for_event("accept_failed");
     witness.assert_served(&daemon, "without descriptors");
     witness.end();
     // Waiting for a second uses almost no CPU time. Only a busy loop fails this check, however loaded the
@@ -155,7 +155,7 @@ fn the_api_waits_for_descriptors() {
     let before = ticks(&daemon);
     std::thread::sleep(Duration::from_secs(1));
     assert!(ticks(&daemon) - before < 60, "the daemon used {} CPU ticks", ticks(&daemon) - before);
-    let lines = daemon.log().matches("the API cannot accept a client").count();
+    let lines = harness::log::events(&daemon.log(), "accept_failed").len();
     assert!(lines <= 3, "the error was logged {lines} times");
     drop(crowd);
     for client in &mut clients {

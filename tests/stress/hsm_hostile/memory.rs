@@ -28,7 +28,8 @@ fn total_size_of_incomplete_messages_is_bounded() {
     reset_peak(&daemon);
     let begun = Instant::now();
     let mut held: Vec<Peer> = (0..24).map(|_| peer_with_partial_message(&daemon, 6 << 20)).collect();
-    daemon.wait_for_log("(33554432 bytes)");
+    let logged = daemon.wait_for_event("input_buffers_exceeded");
+    assert!(logged.contains("33554432"), "{logged}");
     witness.assert_served(&daemon, "with incomplete messages");
     // A new peer sends five megabytes without pausing.
     let items: Vec<_> = (1..=14_000).map(|n| item(20, n, n.into(), &"d".repeat(60))).collect();

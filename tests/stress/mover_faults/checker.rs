@@ -64,8 +64,9 @@ impl Run<'_> {
         if request == Ask::Restore && all_damaged && matches!(errno, libc::ENOENT | libc::EBADMSG) {
             file.is_lost = true;
             self.bed.wait(&format!("the loss of {} is reported", file.fid), || {
+                // A fault may have stopped the daemon, in which case the commands print nothing.
                 let output = |words| String::from_utf8(self.bed.client(words, "").stdout).unwrap();
-                output(&["status"]).contains("DATA LOST")
+                output(&["hsm", "status", "--json"]).contains("\"copy_missing\"")
                     && output(&["request", "failed"]).contains(&file.fid)
             });
             return self.count("Restore reported lost data");

@@ -100,7 +100,7 @@ impl Coordinator {
     }
 
     pub(super) fn apply_locations(&mut self, found: Vec<(RequestKey, Located)>, effects: &mut Effects) {
-        tracing::debug!(requests = found.len(), "located");
+        tracing::debug!(event = "located", requests = found.len(), "located");
         for (key, located) in found {
             if let Some((handle, rank)) = self.dispatch.locator_answered(&self.cx, key, located) {
                 self.reclassify(handle, rank, effects);

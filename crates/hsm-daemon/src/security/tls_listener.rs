@@ -164,7 +164,8 @@ impl Handshakes {
                 let _ = self.arrived.send(arrival).await;
             }
             Ok(Err(Failure { error, stream })) => {
-                self.warnings.log(format_args!("TLS: {address} refused: {}", explain(&error)));
+                self.warnings
+                    .log_event("tls_refused", format_args!("TLS: {address} refused: {}", explain(&error)));
                 if let Some(stream) = stream {
                     close_gracefully(stream).await;
                 }

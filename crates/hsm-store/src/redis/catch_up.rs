@@ -241,7 +241,8 @@ impl RedisStore {
     fn abandon_attempt(&mut self, behind: &mut CatchUp, error: &RedisError, now: Instant) -> Duration {
         let reason = error.to_string();
         if reason != behind.reason {
-            let event = DataLostDuringReplay::is_cause_of(error).then_some(DATA_LOST_EVENT);
+            let has_lost_data = DataLostDuringReplay::is_cause_of(error);
+            let event = if has_lost_data { DATA_LOST_EVENT } else { "redis_catch_up_failed" };
             tracing::warn!(event, "{}: {reason}", self.server);
             behind.reason = reason;
         }

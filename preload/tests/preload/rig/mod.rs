@@ -166,14 +166,14 @@ impl Puppet {
     }
 
     /// Returns the copytool's standard error output.
-    fn errors(&self) -> String {
+    pub fn errors(&self) -> String {
         std::fs::read_to_string(self.dir.path().join("errors")).unwrap_or_default()
     }
 
-    /// Waits until `text` appears on the copytool's standard error.
-    pub fn wait_error(&self, text: &str) {
-        let found = poll(wait_limit(), || self.errors().contains(text).then_some(()));
-        assert!(found.is_some(), "expected `{text}` on standard error, got: {}", self.errors());
+    /// Waits until the library has logged a warning on the copytool's standard error.
+    pub fn wait_warning(&self) {
+        let found = poll(wait_limit(), || harness::log::has_any_warning(&self.errors()).then_some(()));
+        assert!(found.is_some(), "expected a warning on standard error, got: {}", self.errors());
     }
 
     /// Returns the calls to the mock liblustreapi since the previous call of this method.
