@@ -10,6 +10,7 @@ use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
+use coordinatool_hsm_protocol::reconcile::Reconciled;
 use lustre_sim::mdt::LedgerEntry;
 
 use super::checker::key_of;
@@ -165,7 +166,16 @@ impl World {
             OperatorReply::Letters(count) => self.report.letters += count,
             _ => {}
         }
-        self.note(format_args!("operator: {reply:?}"));
+
+        // The sentences in a refusal and in the examples of a report must not be part of the fingerprint.
+        match reply {
+            OperatorReply::Refused(_) => self.note(format_args!("operator: refused")),
+            OperatorReply::Reconciled(report) => {
+                let counts = Reconciled { examples: Vec::new(), ..(**report).clone() };
+                self.note(format_args!("operator: {counts:?}"));
+            }
+            _ => self.note(format_args!("operator: {reply:?}")),
+        }
     }
 
     /// Undrains all movers.
