@@ -19,7 +19,7 @@ pub(crate) fn all(
     has_proxy: bool,
 ) -> Page {
     accounts.sort_by_cached_key(|account| NaturalKey::of(&account.name));
-    let table = view.table("All accounts", &["Name", "Role", "Logs in with", ""]).render(
+    let table = view.table("accounts", "All accounts", &["Name", "Role", "Logs in with", ""]).render(
         accounts,
         |account| format!("{} {} {}", account.name, account.role, account.login_method().name()),
         |account| account_cells(account, user),

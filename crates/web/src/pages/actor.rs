@@ -131,7 +131,7 @@ fn rate_of_other_operations(row: &Row, names: &[&str]) -> f32 {
 }
 
 fn operations_table(view: &View<'_>, row: &Row) -> Markup {
-    view.table("Operations", &["Operation", "#Rate", "#Share"]).with_short_pages().render(
+    view.table("operations", "Operations", &["Operation", "#Rate", "#Share"]).with_short_pages().render(
         &details(row).operations,
         |(name, _)| name.to_string(),
         |(name, rate)| {
@@ -160,7 +160,7 @@ fn targets_table(
     let overall = row.map(|row| row.rates).unwrap_or_default();
     loads.sort_by(|a, b| b.of_actor.largest_share(overall).total_cmp(&a.of_actor.largest_share(overall)));
 
-    view.table("Busiest targets", &rate_columns("Target")).with_short_pages().render(
+    view.table("targets", "Busiest targets", &rate_columns("Target")).with_short_pages().render(
         loads,
         |load| load.target.to_owned(),
         |load| rate_cells(link("/target", load.target), load.of_actor, load.total),

@@ -35,7 +35,8 @@ fn text(alert: &&Alert) -> String {
 }
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {
-    let table = view.table("Open alerts", &["Alert and recommended action", "Subsystem", "Since", ""]);
+    let table =
+        view.table("alerts", "Open alerts", &["Alert and recommended action", "Subsystem", "Since", ""]);
     let content = html! {
         div.row {
             (subsystem_choice(view))

@@ -20,7 +20,7 @@ pub(crate) const COLUMNS: [&str; 5] = ["Time", "Command", "User", "Reason", "Res
 pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     let content = html! {
         @for manager in view.site.managers.values() { (stale_warning(&manager.connection)) }
-        (table(view, view.table("Recent commands", &COLUMNS)))
+        (table(view, view.table("commands", "Recent commands", &COLUMNS)))
     };
     Some(Page::new("Commands", content))
 }
@@ -142,7 +142,7 @@ fn jobs_table(view: &View<'_>, jobs: &[JobStatus]) -> Markup {
         format!("{} {} {} {}", job.object, job.what, job.state, hosts.join(" "))
     };
     let columns = ["Job or step", "State", "Host", "#Exit code", "Started", "#Duration", ""];
-    view.table("Jobs and steps", &columns).render(rows, text, |(job, step)| match step {
+    view.table("steps", "Jobs and steps", &columns).render(rows, text, |(job, step)| match step {
         Some(step) => step_row(view, step),
         None => job_row(job),
     })

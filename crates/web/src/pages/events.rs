@@ -52,7 +52,7 @@ fn span_choice(view: &View<'_>) -> Markup {
 }
 
 fn table<'a>(view: &'a View<'a>) -> Table<'a> {
-    view.table("Latest events", &["Time", "Subsystem", "Object", "Event", "User"])
+    view.table("events", "Latest events", &["Time", "Subsystem", "Object", "Event", "User"])
 }
 
 /// Returns the files of the HSM requests that [`page`] shows.

@@ -53,7 +53,7 @@ fn filtered_table(view: &View<'_>, is_selected: impl Fn(&Failover<'_>) -> bool) 
         recoveries.entry(&event.subject).or_default().push(event.at);
     }
 
-    view.table("Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"])
+    view.table("failovers", "Failovers", &["Time", "Group", "From → to", "Cause", "#Duration", "Phases"])
         .with_short_pages()
         .render(
             rows,

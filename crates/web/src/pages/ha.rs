@@ -31,7 +31,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
             (groups(view, &clusters))
             (hosts(view, &clusters))
             (failovers::table(view))
-            (commands::table(view, view.table("Commands", &commands::COLUMNS).with_short_pages()))
+            (commands::table(view, view.table("commands", "Commands", &commands::COLUMNS).with_short_pages()))
             (resources(view, &clusters))
         }
         @if has_pacemaker { (pacemaker(view)) } @else if view.site.managers.is_empty() {
@@ -119,14 +119,15 @@ fn groups(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
         (group.phase == Phase::Running, !is_away_from_home(group), NaturalKey::of(group.id.as_str()))
     });
 
-    view.table("Resource groups", &["Group", "State", "Host", "Home host", "Failover hosts", ""]).render(
-        rows,
-        |(_, group)| {
-            let host = group.location.as_ref().unwrap_or(&group.home);
-            format!("{} {} {} {host}", group.id, state_name(group.phase), group.home)
-        },
-        |(address, group)| group_cells(view, address, group),
-    )
+    view.table("groups", "Resource groups", &["Group", "State", "Host", "Home host", "Failover hosts", ""])
+        .render(
+            rows,
+            |(_, group)| {
+                let host = group.location.as_ref().unwrap_or(&group.home);
+                format!("{} {} {} {host}", group.id, state_name(group.phase), group.home)
+            },
+            |(address, group)| group_cells(view, address, group),
+        )
 }
 
 /// Returns the cells of one resource group, with the two actions that suit its phase. An unmanaged group
@@ -168,7 +169,7 @@ fn hosts(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
         (host.state == HostState::Connected, NaturalKey::of(host.id.as_str()))
     });
 
-    view.table("Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).render(
+    view.table("hosts", "Hosts", &["Host", "State", "Since", "Power", "Fencing", "#Groups", ""]).render(
         rows,
         |(_, _, host)| format!("{} {}", host.id, state_name(host.state)),
         |(address, status, host)| host_cells(view, address, status, host),
@@ -223,7 +224,7 @@ fn resources(view: &View<'_>, clusters: &Clusters<'_>) -> Markup {
     }
     rows.sort_by_key(|(_, _, resource)| resource.failures.is_empty());
 
-    view.table("Resources", &["Resource", "Group", "Agent", "State", "Last failure", ""])
+    view.table("resources", "Resources", &["Resource", "Group", "Agent", "State", "Last failure", ""])
         .with_short_pages()
         .render(
             rows,
@@ -253,7 +254,7 @@ fn pacemaker(view: &View<'_>) -> Markup {
 
     let mut nodes: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.hosts).collect();
     nodes.sort_by_cached_key(|node| (node.online, NaturalKey::of(&node.name)));
-    let nodes = view.table("Pacemaker nodes", &["Node", "State"]).with_short_pages().render(
+    let nodes = view.table("nodes", "Pacemaker nodes", &["Node", "State"]).with_short_pages().render(
         nodes,
         |node| node.name.clone(),
         |node| pacemaker_node_cells(node),
@@ -262,11 +263,12 @@ fn pacemaker(view: &View<'_>) -> Markup {
     let mut resources: Vec<_> = clusters.iter().flat_map(|cluster| &cluster.resources).collect();
     resources.sort_by_key(|resource| !resource.failed && !resource.hosts.is_empty());
     let columns = ["Resource", "Agent", "State", "Node"];
-    let resources = view.table("Resources managed by Pacemaker", &columns).with_short_pages().render(
-        resources,
-        |resource| format!("{} {}", resource.id, resource.hosts.join(" ")),
-        |resource| pacemaker_resource_cells(resource),
-    );
+    let resources =
+        view.table("pacemaker", "Resources managed by Pacemaker", &columns).with_short_pages().render(
+            resources,
+            |resource| format!("{} {}", resource.id, resource.hosts.join(" ")),
+            |resource| pacemaker_resource_cells(resource),
+        );
 
     html! { (nodes) (resources) }
 }

@@ -149,7 +149,7 @@ impl<'a> Hsm<'a> {
 
     /// Renders the active daemon and the standbys.
     fn daemons(&self, group: &Failover) -> Markup {
-        self.view.table("Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).render(
+        self.view.table("daemons", "Daemons", &["Daemon", "Role", "Health", "Version", "Note", ""]).render(
             &group.daemons,
             |daemon| format!("{} {}", daemon.name, daemon_role(daemon.role)),
             |daemon| {
@@ -180,7 +180,7 @@ impl<'a> Hsm<'a> {
     }
 
     fn queues(&self) -> Markup {
-        self.view.table("Queues", &QUEUE_COLUMNS).render(
+        self.view.table("queues", "Queues", &QUEUE_COLUMNS).render(
             &self.status.top.classes,
             |queue| format!("{} {}", queue.action, queue.archive_id),
             |queue| self.queue_cells(queue),
@@ -252,7 +252,7 @@ impl<'a> Hsm<'a> {
         movers.sort_by_cached_key(|mover| {
             (mover.quarantined.is_none(), mover.connected, NaturalKey::of(&mover.id))
         });
-        self.view.table("Movers", &MOVER_COLUMNS).render(
+        self.view.table("movers", "Movers", &MOVER_COLUMNS).render(
             movers,
             |mover| format!("{} {}", mover.id, mover.state()),
             |mover| self.mover_cells(mover),
@@ -296,7 +296,7 @@ impl<'a> Hsm<'a> {
     }
 
     fn failed_table(&self) -> Table<'a> {
-        self.view.table("Failed requests", &FAILED_COLUMNS).with_short_pages()
+        self.view.table("requests", "Failed requests", &FAILED_COLUMNS).with_short_pages()
     }
 
     fn file_of(&self, failed: &DeadLetter) -> HsmFile {
@@ -352,7 +352,7 @@ impl<'a> Hsm<'a> {
 
     fn mdts(&self) -> Markup {
         self.view
-            .table("MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"])
+            .table("mdts", "MDTs", &["MDT", "Action", "In the daemon", "#Still on the MDT"])
             .with_short_pages()
             .render(
                 &self.status.top.mdts,
@@ -372,7 +372,7 @@ impl<'a> Hsm<'a> {
 
     fn users(&self) -> Markup {
         let columns = ["Owner (fair_share)", "#Queued", "#Running", "#Oldest", "#Completion rate"];
-        self.view.table("Top users", &columns).with_short_pages().render(
+        self.view.table("users", "Top users", &columns).with_short_pages().render(
             &self.status.top.owners,
             |owner| owner.name.clone(),
             |owner| {

@@ -86,7 +86,7 @@ fn evictions(view: &View<'_>, scope: &ActivityScope<'_>) -> Markup {
     let mut rows: Vec<_> = scope.targets.iter().filter(|target| target.facts.evictions > Some(0)).collect();
     rows.sort_by_key(|target| std::cmp::Reverse((last_eviction.get(target.name()), target.facts.evictions)));
 
-    view.table("Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"])
+    view.table("evictions", "Evictions", &["Target", "Server", "#Evictions since mount", "Last eviction"])
         .with_short_pages()
         .render(
             rows,

@@ -18,7 +18,7 @@ pub(crate) const REQUIRED_ROLE: Role = Role::Operator;
 pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<ScheduleError>) -> Page {
     let mut schedule: Vec<_> = view.schedule.not_ended(now()).collect();
     schedule.sort_by_key(|work| work.from);
-    let table = view.table("Schedule", &["Work on", "Start", "End", "User", "Note", ""]).render(
+    let table = view.table("schedule", "Schedule", &["Work on", "Start", "End", "User", "Note", ""]).render(
         schedule,
         |work| format!("{} {} {}", work.objects_text(), work.by, work.note),
         |work| cells(user, work),

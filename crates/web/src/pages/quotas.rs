@@ -68,7 +68,7 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
     // Only the MDTs count files. Without any, a count of 0 would be wrong.
     let has_mdt = summary.targets.iter().any(|name| matches!(split_name(name), Some((ObjectKind::Mdt, _))));
 
-    view.table(title, &COLUMNS).render(
+    view.table(&format!("{kind}s"), title, &COLUMNS).render(
         accounts,
         |account| owner(view, kind, account.id),
         |account| {
@@ -102,7 +102,7 @@ fn pool_table(view: &View<'_>, accounts: &[PoolAccount], kind: &str) -> Markup {
         Reverse((space.state(now) > QuotaState::WithinLimits, space.used))
     });
 
-    let table = view.table("Limits in OST pools", &POOL_COLUMNS).render(
+    let table = view.table("pools", "Limits in OST pools", &POOL_COLUMNS).render(
         accounts,
         |account| format!("{} {}", owner(view, kind, account.id), account.pool),
         |account| {

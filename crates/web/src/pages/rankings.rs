@@ -190,7 +190,7 @@ impl View<'_> {
         // Search before shortening the list, so that a search also finds the less busy actors.
         let rows = ranking.rows.iter().map(|row| (kind.actor(&row.id), row.rates));
         let matching = rows.filter(|(actor, _)| self.matches_search(&id, || self.site.names.label(actor)));
-        self.table(&title, &rate_columns(kind.title())).with_short_pages().render(
+        self.table(&id, &title, &rate_columns(kind.title())).with_short_pages().render(
             matching.take(MAX_TABLE_ROWS),
             |(actor, _)| self.site.names.label(actor),
             |(actor, rates)| rate_cells(self.actor_link(actor), *rates, ranking.total),

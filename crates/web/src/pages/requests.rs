@@ -17,7 +17,7 @@ pub(crate) const MAX_LISTED_REQUESTS: usize = 1000;
 const COLUMNS: [&str; 7] = ["File", "Action", "#Archive id", "State", "Mover", "#Age", "Hint"];
 
 fn table<'a>(view: &'a View<'a>) -> Table<'a> {
-    view.table("Requests", &COLUMNS)
+    view.table("requests", "Requests", &COLUMNS)
 }
 
 fn search_text(request: &&Request) -> String {

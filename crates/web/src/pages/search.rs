@@ -58,7 +58,7 @@ pub(crate) fn page(
 }
 
 fn results(view: &View<'_>, hits: &[Hit]) -> Markup {
-    view.table("Results", &["Name", "Type", "Other names"]).render(
+    view.table("results", "Results", &["Name", "Type", "Other names"]).render(
         hits,
         |hit| format!("{} {}", hit.kind, hit.name),
         |hit| {

@@ -47,7 +47,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
 }
 
 fn routes_table(view: &View<'_>, server: &Server) -> Markup {
-    view.table("LNet routes", &["Router", "Network", "State"]).render(
+    view.table("routes", "LNet routes", &["Router", "Network", "State"]).render(
         &server.network.routes,
         |route| format!("{} {} {}", route.gateway, route.net, route.state),
         |route| vec![Cell::header(&route.gateway), Cell::plain(&route.net), Cell::plain(&route.state)],
@@ -58,11 +58,8 @@ fn routes_table(view: &View<'_>, server: &Server) -> Markup {
 fn probes_table(view: &View<'_>, client: &Server) -> Markup {
     let mut results: Vec<_> = client.probe.targets.iter().collect();
     results.sort_by_key(|result| result.failure.is_none());
-    view.table("Probes", &["Target", "Result", "#Status request", "#Open", "#Write", "#Age"]).render(
-        results,
-        |result| result.target.clone(),
-        |result| probe_cells(result),
-    )
+    view.table("probes", "Probes", &["Target", "Result", "#Status request", "#Open", "#Write", "#Age"])
+        .render(results, |result| result.target.clone(), |result| probe_cells(result))
 }
 
 fn probe_cells(result: &ProbeResult) -> Vec<Cell> {
@@ -86,7 +83,7 @@ fn probe_cells(result: &ProbeResult) -> Vec<Cell> {
 }
 
 fn readings_table(view: &View<'_>, server: &Server) -> Markup {
-    view.table("Observer readings", &["Source", "#Age", "Problems"]).render(
+    view.table("readings", "Observer readings", &["Source", "#Age", "Problems"]).render(
         &server.sources,
         |(name, _)| (*name).clone(),
         |(name, source)| {
@@ -105,11 +102,12 @@ pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Mark
     servers.sort_by_cached_key(|(name, server)| {
         (server.connection == ConnectionState::Responding, NaturalKey::of(name))
     });
-    view.table("Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"]).render(
-        servers,
-        |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
-        |(name, server)| server_cells(name, server),
-    )
+    view.table("servers", "Servers", &["Server", "State", "Lustre", "LNet", "CPU", "Memory", "#Targets"])
+        .render(
+            servers,
+            |(name, server)| format!("{name} {}", server.host.version.as_deref().unwrap_or("")),
+            |(name, server)| server_cells(name, server),
+        )
 }
 
 fn server_cells(name: &str, server: &Server) -> Vec<Cell> {
@@ -128,7 +126,7 @@ fn server_cells(name: &str, server: &Server) -> Vec<Cell> {
 fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Markup {
     let recent_title = format!("#Errors in the last {}", span(WINDOW_SECONDS));
     let columns = ["NID", "State", "#Health (of 1000)", "#Failed sends", "#Dropped messages", &recent_title];
-    view.table("LNet interfaces", &columns).render(
+    view.table("interfaces", "LNet interfaces", &columns).render(
         &server.network.interfaces,
         |interface| interface.nid.clone(),
         |interface| {

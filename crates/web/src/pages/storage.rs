@@ -22,7 +22,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let nodes = worst_first(view.site.components().collect());
     let content = html! {
         (view.alerts_about(|alert| alert.page.path() == "/storage"))
-        (view.table("Components", &COLUMNS).render(nodes, text, |node| row(view, *node)))
+        (view.table("components", "Components", &COLUMNS).render(nodes, text, |node| row(view, *node)))
     };
     Some(Page::new("Storage", content))
 }
@@ -33,7 +33,9 @@ pub(crate) fn of_target(view: &View<'_>, target: &Target) -> Markup {
     if nodes.is_empty() {
         return Markup::default();
     }
-    view.table("Storage components", &COLUMNS).with_short_pages().render(nodes, text, |node| row(view, *node))
+    view.table("components", "Storage components", &COLUMNS)
+        .with_short_pages()
+        .render(nodes, text, |node| row(view, *node))
 }
 
 fn worst_first(mut nodes: Vec<Node<'_>>) -> Vec<Node<'_>> {

@@ -14,10 +14,9 @@ const SHORT_TABLE_ROWS: usize = 10;
 pub(crate) struct Table<'a> {
     view: &'a View<'a>,
     title: &'a str,
-    /// The last word of the title, in lower case. It is the element id and the URL parameter for the search;
-    /// `ID_page` and `ID_sort` are the parameters for the page number and the sort column. Changing that word
-    /// therefore breaks saved links.
-    id: String,
+    /// The element id and the URL parameter for the search. `ID_page` and `ID_sort` are the parameters for
+    /// the page number and the sort column.
+    id: &'a str,
     columns: &'a [&'a str],
     page_size: usize,
 }
@@ -33,15 +32,10 @@ pub(crate) struct VisibleRows<T> {
 }
 
 impl<'a> View<'a> {
-    /// Starts a table. A column title that begins with `#` marks a right-aligned numeric column.
-    pub(super) fn table(&'a self, title: &'a str, columns: &'a [&'a str]) -> Table<'a> {
-        Table {
-            view: self,
-            title,
-            id: title.rsplit(' ').next().unwrap_or(title).to_lowercase(),
-            columns,
-            page_size: 50,
-        }
+    /// Starts a table. `id` names it in the page and in the parameters of the URL, so it must not change. A
+    /// column title that begins with `#` marks a right-aligned numeric column.
+    pub(super) fn table(&'a self, id: &'a str, title: &'a str, columns: &'a [&'a str]) -> Table<'a> {
+        Table { view: self, title, id, columns, page_size: 50 }
     }
 
     /// Returns whether `text` contains all search words of the table `id`, ignoring case.
@@ -140,7 +134,7 @@ impl Table<'_> {
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
     ) -> VisibleRows<T> {
-        let matching = rows.into_iter().filter(|row| self.view.matches_search(&self.id, || search_text(row)));
+        let matching = rows.into_iter().filter(|row| self.view.matches_search(self.id, || search_text(row)));
         let all = self.sorted(matching, cells);
 
         let total = all.len();
@@ -170,7 +164,7 @@ impl Table<'_> {
 
     fn search_form(&self, row_count: usize) -> Markup {
         let url = self.view.url;
-        let id = &self.id;
+        let id = self.id;
         let search = url.get(id);
         if row_count <= SHORT_TABLE_ROWS && search.is_empty() {
             return Markup::default();

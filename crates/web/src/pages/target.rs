@@ -98,7 +98,7 @@ pub(crate) fn table(view: &View<'_>, targets: &[&Target]) -> Markup {
     targets.sort_by_cached_key(|target| {
         (target.state == MountState::Mounted, target.recovery().is_none(), findings(view, target).is_empty())
     });
-    view.table("Targets", &COLUMNS).render(targets, text, |target| target_cells(view, target))
+    view.table("targets", "Targets", &COLUMNS).render(targets, text, |target| target_cells(view, target))
 }
 
 fn target_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
@@ -121,7 +121,7 @@ fn target_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
 /// Renders the device of each target and its underlying disks.
 pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
     let columns = ["Device", "Target", "Backend", "#Size", "Underlying devices", "WWID"];
-    let table = view.table("Volumes", &columns).with_short_pages();
+    let table = view.table("volumes", "Volumes", &columns).with_short_pages();
     table.render(targets.iter().copied(), text, |target| volume_cells(view, target))
 }
 

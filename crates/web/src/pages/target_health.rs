@@ -75,8 +75,11 @@ pub(crate) fn comparison(view: &View<'_>, target: &Target) -> Markup {
     let rows = latency_rows(health).chain(load_rows(view, target, &peers)).filter(Row::has_values);
     let columns =
         ["Measure", "#This target", "#Median of peers", "#Usual for this target", "#Alert threshold"];
-    let table =
-        view.table("Comparison with peers", &columns).render(rows, |row| row.title.clone(), Row::cells);
+    let table = view.table("peers", "Comparison with peers", &columns).render(
+        rows,
+        |row| row.title.clone(),
+        Row::cells,
+    );
 
     let heat_map =
         Url::new("/heat").with("figure", target.latency_metric()).with("only", &target.file_system);
@@ -197,7 +200,8 @@ pub(crate) fn changelog(view: &View<'_>, target: &Target) -> Markup {
     let Some(changelog) = target.facts.changelog.as_ref().filter(|log| !log.users.is_empty()) else {
         return html! {};
     };
-    let table = view.table("Changelog consumers", &["Consumer", "#Uncleared records", "#Idle for"]);
+    let table =
+        view.table("consumers", "Changelog consumers", &["Consumer", "#Uncleared records", "#Idle for"]);
     table.render(
         changelog.backlogs(),
         |(user, _)| user.id.clone(),

@@ -25,7 +25,7 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
     page_with_tabs(view, "Configure", |cluster| {
         let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns = ["File system", "State", "Client mount source", "MGS", "#MDTs", "#OSTs", ""];
-        let table = view.table("File systems", &columns).render(
+        let table = view.table("systems", "File systems", &columns).render(
             &file_systems,
             |system| system.name.clone(),
             |system| file_system_cells(view, cluster, system),
@@ -63,7 +63,7 @@ pub(crate) fn one(view: &View<'_>) -> Option<Page> {
         let mut targets: Vec<_> = system.targets.iter().collect();
         targets.sort_by_key(|target| target.state == TargetState::Running);
         let columns = ["Target", "State", "Server", "Failover partners", "Device", "Serial", ""];
-        let table = view.table("Targets", &columns).render(
+        let table = view.table("targets", "Targets", &columns).render(
             targets,
             |target| search_text(target),
             |target| row(view, cluster, system, target),
@@ -149,7 +149,7 @@ pub(crate) fn mgts(view: &View<'_>) -> Option<Page> {
         let Listing { file_systems, warnings } = view.parsed_reply(&Query::FileSystems)?;
         let columns =
             ["Target", "State", "Server", "Failover partners", "Device", "Serial", "File systems", ""];
-        let table = view.table("MGTs", &columns).render(
+        let table = view.table("mgts", "MGTs", &columns).render(
             find_mgts(&file_systems),
             |mgt| search_text(mgt.target),
             |mgt| {

@@ -53,7 +53,7 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
         parameters.sort_by_key(|parameter| (parameter.differences.is_empty(), parameter.settings.is_empty()));
 
         let columns = ["Parameter", "State", "Setting on the MGS", "Values on servers", "Default", ""];
-        let table = view.table("Parameters", &columns).render(
+        let table = view.table("parameters", "Parameters", &columns).render(
             &parameters,
             |parameter| search_text(parameter),
             |parameter| row(view, cluster, parameter, mgs_settings),
@@ -211,23 +211,25 @@ fn facts(parameter: &ParameterStatus) -> Markup {
 }
 
 fn settings_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
-    view.table("Settings on the MGS", &["Name", "Value", "Name in conf_param"]).with_short_pages().render(
-        &parameter.settings,
-        |setting| setting.name.clone(),
-        |setting| {
-            vec![
-                Cell::header(&setting.name),
-                Cell::plain(&setting.value),
-                Cell::plain(or_dash(setting.conf_param.as_ref())),
-            ]
-        },
-    )
+    view.table("mgs", "Settings on the MGS", &["Name", "Value", "Name in conf_param"])
+        .with_short_pages()
+        .render(
+            &parameter.settings,
+            |setting| setting.name.clone(),
+            |setting| {
+                vec![
+                    Cell::header(&setting.name),
+                    Cell::plain(&setting.value),
+                    Cell::plain(or_dash(setting.conf_param.as_ref())),
+                ]
+            },
+        )
 }
 
 fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
     let mut values: Vec<_> = parameter.values.iter().collect();
     values.sort_by_cached_key(|live| NaturalKey::of(live.host.as_str()));
-    view.table("Values on the servers", &["Server", "Name", "Value"]).with_short_pages().render(
+    view.table("servers", "Values on the servers", &["Server", "Name", "Value"]).with_short_pages().render(
         values,
         |live| format!("{} {} {}", live.host, live.name, live.value),
         |live| vec![Cell::header(live.host.as_str()), Cell::unbroken(&live.name), Cell::plain(&live.value)],
@@ -235,19 +237,21 @@ fn values_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
 }
 
 fn changes_table(view: &View<'_>, parameter: &ParameterStatus) -> Markup {
-    view.table("Changes", &["Time", "Old value", "New value", "User", "Reason"]).with_short_pages().render(
-        parameter.changes.iter().rev(),
-        |change| change.by.clone(),
-        |change| {
-            vec![
-                Cell::time(seconds(change.at)),
-                Cell::plain(or_dash(change.setting.before.as_ref())),
-                Cell::plain(change.setting.value.as_deref().unwrap_or("not set")),
-                Cell::plain(&change.by),
-                Cell::plain(or_dash(change.reason.as_ref())),
-            ]
-        },
-    )
+    view.table("changes", "Changes", &["Time", "Old value", "New value", "User", "Reason"])
+        .with_short_pages()
+        .render(
+            parameter.changes.iter().rev(),
+            |change| change.by.clone(),
+            |change| {
+                vec![
+                    Cell::time(seconds(change.at)),
+                    Cell::plain(or_dash(change.setting.before.as_ref())),
+                    Cell::plain(change.setting.value.as_deref().unwrap_or("not set")),
+                    Cell::plain(&change.by),
+                    Cell::plain(or_dash(change.reason.as_ref())),
+                ]
+            },
+        )
 }
 
 fn state(parameter: &ParameterStatus, mgs_settings: MgsSettings) -> Markup {

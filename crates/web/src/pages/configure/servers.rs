@@ -28,7 +28,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         let surveys: Surveys = view.parsed_reply(&DEVICE_QUERY)?;
         let listing: Listing = view.parsed_reply(&Query::FileSystems)?;
         let rows = server_rows(cluster, &surveys, &listing);
-        let table = view.table("Servers", &COLUMNS);
+        let table = view.table("servers", "Servers", &COLUMNS);
 
         let hosts = &cluster.status.hosts;
         let connected = hosts.iter().filter(|host| host.state == HostState::Connected).count();

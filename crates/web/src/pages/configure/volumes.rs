@@ -31,7 +31,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         let mut volumes = volumes::find(&surveys, &listing.file_systems);
         volumes.sort_by_key(|volume| (!volume.is_free(), volume.target.is_none(), volume.target));
         let free = volumes.iter().filter(|volume| volume.is_free()).count();
-        let table = view.table("Volumes", &COLUMNS);
+        let table = view.table("volumes", "Volumes", &COLUMNS);
 
         Ok(html! {
             (silent_host_warnings(&surveys))

@@ -30,28 +30,30 @@ pub(crate) fn summary(status: &Status, index: &IndexStatus) -> Markup {
 }
 
 pub(crate) fn changelogs(view: &View<'_>, status: &Status) -> Markup {
-    view.table("Changelogs", &["MDT", "User", "#Last record", "#Lag"]).with_short_pages().render(
-        &status.changelogs,
-        |log| status.engine.mdt_name(log.mdt),
-        |log| {
-            let user = html! {
-                (log.user) " "
-                @if log.user_lost { (badge("critical", "lost")) }
-                @else if log.gap.is_some() { (badge("warning", "gap")) }
-            };
-            vec![
-                Cell::header(status.engine.mdt_name(log.mdt)),
-                Cell::plain(user),
-                Cell::optional_count(log.last_record),
-                Cell::duration(log.lag_seconds),
-            ]
-        },
-    )
+    view.table("changelogs", "Changelogs", &["MDT", "User", "#Last record", "#Lag"])
+        .with_short_pages()
+        .render(
+            &status.changelogs,
+            |log| status.engine.mdt_name(log.mdt),
+            |log| {
+                let user = html! {
+                    (log.user) " "
+                    @if log.user_lost { (badge("critical", "lost")) }
+                    @else if log.gap.is_some() { (badge("warning", "gap")) }
+                };
+                vec![
+                    Cell::header(status.engine.mdt_name(log.mdt)),
+                    Cell::plain(user),
+                    Cell::optional_count(log.last_record),
+                    Cell::duration(log.lag_seconds),
+                ]
+            },
+        )
 }
 
 pub(crate) fn engines(view: &View<'_>, group: &str) -> Markup {
     let engines = view.site.engines.values().filter(|engine| engine.group == group);
-    view.table("Policy engines", &["Address", "Role", "Version"]).render(
+    view.table("engines", "Policy engines", &["Address", "Role", "Version"]).render(
         engines,
         |engine| engine.address.clone(),
         |engine| {

@@ -21,7 +21,7 @@ pub(crate) fn tables(view: &View<'_>, engine: &Engine) -> Markup {
 
 fn rules(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
     let columns = ["Rule", "Mode", "Description", "Last run", "Next run", "#Done in total", ""];
-    view.table("Policy rules", &columns).render(
+    view.table("rules", "Policy rules", &columns).render(
         &status.rules,
         |rule| format!("{} {}", rule.name, rule.description),
         |rule| rule_cells(view, engine, status, rule),
@@ -77,7 +77,7 @@ fn runs(view: &View<'_>, status: &Status) -> Markup {
     runs.sort_by_key(|(_, run)| (run.end.is_some(), Reverse(run.started)));
 
     let columns = ["Rule", "Started", "#Duration", "#Selected", "#Done", "#Skipped", "#Failed", "Result"];
-    view.table("Recent runs", &columns).with_short_pages().render(
+    view.table("runs", "Recent runs", &columns).with_short_pages().render(
         runs,
         |(rule, run)| format!("{rule} {}", result_text(run)),
         |(rule, run)| run_cells(rule, run, status),

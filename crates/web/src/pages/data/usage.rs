@@ -24,11 +24,11 @@ pub(crate) fn tables(view: &View<'_>, usage: &Usage) -> Markup {
     html! {
         div.grid.wide {
             (states(view, usage))
-            (tally_table(view, usage, "Usage by age", "Last access", ages(&usage.by_age)))
+            (tally_table(view, usage, "age", "Last access", ages(&usage.by_age)))
         }
         div.grid.wide {
-            (tally_table(view, usage, "Usage by user", "User", users))
-            (tally_table(view, usage, "Usage by project", "Project", projects))
+            (tally_table(view, usage, "user", "User", users))
+            (tally_table(view, usage, "project", "Project", projects))
         }
     }
 }
@@ -36,12 +36,12 @@ pub(crate) fn tables(view: &View<'_>, usage: &Usage) -> Markup {
 fn tally_table(
     view: &View<'_>,
     usage: &Usage,
-    title: &str,
+    grouping: &str,
     first_column: &str,
     rows: Vec<(String, Tally)>,
 ) -> Markup {
     let columns = [first_column, "#Files", "#Size", "Share", "#Released", "#Without a copy"];
-    view.table(title, &columns).with_short_pages().render(
+    view.table(grouping, &format!("Usage by {grouping}"), &columns).with_short_pages().render(
         rows,
         |(name, _)| name.clone(),
         |(name, tally)| {
@@ -54,7 +54,7 @@ fn tally_table(
 }
 
 fn states(view: &View<'_>, usage: &Usage) -> Markup {
-    let table = view.table("Usage by state", &["HSM state", "#Files", "#Size", "Share", "Meaning"]);
+    let table = view.table("state", "Usage by state", &["HSM state", "#Files", "#Size", "Share", "Meaning"]);
     table.render(
         STATES,
         |(_, name, _)| (*name).to_owned(),

@@ -37,18 +37,19 @@ pub(crate) fn all(view: &View<'_>) -> Option<Page> {
 
     let open =
         view.incidents.open.iter().filter(|incident| only.is_empty() || incident.record.involves(only));
-    let open = view.table("Open incidents", &["Cause and recommended action", ""]).render(
+    let open = view.table("incidents", "Open incidents", &["Cause and recommended action", ""]).render(
         open,
         |incident| text(&incident.record),
         |incident| vec![Cell::text(summary(view, incident)), Cell::actions(buttons(view, incident))],
     );
 
     let past = view.incidents.records.iter().rev().filter(|record| record.ended.is_some());
-    let past = view.table("Incident history", &["Incident", "Began", "#Duration", "Cause"]).render(
-        past.filter(|record| only.is_empty() || record.involves(only)),
-        |record| text(record),
-        |record| past_incident_cells(record),
-    );
+    let past =
+        view.table("history", "Incident history", &["Incident", "Began", "#Duration", "Cause"]).render(
+            past.filter(|record| only.is_empty() || record.involves(only)),
+            |record| text(record),
+            |record| past_incident_cells(record),
+        );
 
     Some(Page::new("Incidents", html! { div.row { (view.file_system_choice()) } (open) (past) }))
 }
@@ -105,11 +106,13 @@ fn timeline(record: &IncidentRecord) -> Markup {
 }
 
 fn related_alerts(view: &View<'_>, alerts: &[Alert]) -> Markup {
-    view.table("Related alerts", &["Alert and recommended action", "Since"]).with_short_pages().render(
-        alerts,
-        |alert| alert.headline(),
-        |alert| vec![Cell::text(alert_details(alert, view.role)), Cell::time(alert.since())],
-    )
+    view.table("alerts", "Related alerts", &["Alert and recommended action", "Since"])
+        .with_short_pages()
+        .render(
+            alerts,
+            |alert| alert.headline(),
+            |alert| vec![Cell::text(alert_details(alert, view.role)), Cell::time(alert.since())],
+        )
 }
 
 /// Renders the form that acknowledges or mutes all alerts of an incident.
