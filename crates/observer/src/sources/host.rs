@@ -177,7 +177,7 @@ fn memory_used(meminfo: &str) -> Option<f64> {
 }
 
 /// Extracts the version number. Older Lustre versions print `lustre: 2.12.9` followed by more lines.
-fn version(text: &str) -> &str {
+pub(super) fn version(text: &str) -> &str {
     let first = text.lines().next().unwrap_or_default();
     first.strip_prefix("lustre:").unwrap_or(first).trim()
 }

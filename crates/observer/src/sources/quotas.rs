@@ -10,6 +10,7 @@ use crate::formats::quota::records;
 
 /// Limit for the usage records of one file system and quota type. The ids with the most space are kept.
 const MAX_IDS: usize = 50_000;
+pub(super) const PROJECT: &str = "project";
 
 /// The tables by file system and quota type.
 #[derive(Debug, Default)]
@@ -21,6 +22,11 @@ struct Table {
     targets: Vec<String>,
     /// KiB and files, by id.
     usage: BTreeMap<u64, [u64; 2]>,
+    /// This version of Lustre cannot report the usage on one of the server's targets.
+    is_usage_unavailable: bool,
+    /// The KiB and files that the quota master has granted, by id. They stand in for an unavailable usage, so
+    /// only projects have them.
+    granted: BTreeMap<u64, [u64; 2]>,
     /// Whether the OSTs enforce the space limits, and the MDTs the file limits. `None` if none reports it.
     is_space_enforced: Option<bool>,
     are_files_enforced: Option<bool>,
@@ -81,6 +87,12 @@ impl Quotas {
         }
     }
 
+    pub(crate) fn note_unavailable_usage(&mut self, target: &str, kind: &'static str) {
+        if let Some(table) = self.table(target, kind) {
+            table.is_usage_unavailable = true;
+        }
+    }
+
     /// Adds a target's `quota_slave/info`, which lists the enforced types by their first letters, as in
     /// `quota enabled:  ugp` (`qsd_state_seq_show`, lustre/quota/qsd_lib.c).
     pub(crate) fn add_enforcement(&mut self, target: &str, kind: &'static str, info: &str) {
@@ -103,9 +115,22 @@ impl Quotas {
             return;
         }
 
+        let granted = if kind == PROJECT { records(text, ["granted"]) } else { Vec::new() };
         match directory.split_once('-') {
-            Some(("dt", "0x0")) => table.space_limits = Some(records(text, LIMIT_FIELDS)),
-            Some(("md", "0x0")) => table.file_limits = Some(records(text, LIMIT_FIELDS)),
+            Some(("dt", "0x0")) => {
+                table.space_limits = Some(records(text, LIMIT_FIELDS));
+                for (id, [kilobytes]) in granted {
+                    let [space, _] = table.granted.entry(id).or_default();
+                    *space = kilobytes;
+                }
+            }
+            Some(("md", "0x0")) => {
+                table.file_limits = Some(records(text, LIMIT_FIELDS));
+                for (id, [inodes]) in granted {
+                    let [_, files] = table.granted.entry(id).or_default();
+                    *files = inodes;
+                }
+            }
             Some(("dt", pool)) => table.pools.extend(Pool::parse(pool, text)),
             _ => {}
         }
@@ -117,12 +142,16 @@ impl Quotas {
             let truncated = usage.len() > MAX_IDS;
             usage.sort_by_key(|(_, used)| Reverse(*used));
             usage.truncate(MAX_IDS);
+            let granted: Vec<_> =
+                table.granted.into_iter().filter(|(_, granted)| *granted != [0, 0]).collect();
             json!({
                 "file_system": file_system,
                 "kind": kind,
                 "targets": table.targets,
                 "usage": usage,
                 "truncated": truncated,
+                "is_usage_unavailable": table.is_usage_unavailable,
+                "granted": granted,
                 "is_space_enforced": table.is_space_enforced,
                 "are_files_enforced": table.are_files_enforced,
                 "space_limits": table.space_limits,
@@ -137,6 +166,18 @@ impl Quotas {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_grants_of_projects_are_reported() {
+        let mut quotas = Quotas::default();
+        for (directory, granted) in [("dt-0x0", 8192), ("md-0x0", 1024), ("dt-flash", 5)] {
+            let text =
+                format!("- id: 77\n  limits: {{ hard: 8192, soft: 0, granted: {granted}, time: 0 }}\n");
+            quotas.add_limits("a-QMT0000", directory, PROJECT, &text);
+        }
+
+        assert_eq!(quotas.into_json()["quotas"][0]["granted"], json!([[77, [8192, 1024]]]));
+    }
 
     #[test]
     fn only_pools_with_a_limit_are_reported() {

@@ -2,8 +2,8 @@
 
 use serde_json::Value;
 
-use super::component;
-use super::quotas::Quotas;
+use super::quotas::{PROJECT, Quotas};
+use super::{component, host};
 use crate::formats::quota::records;
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
@@ -26,7 +26,7 @@ static GRANTED: Family = Family::gauge(
 );
 
 /// The quota types: the abbreviation in limit file names, and the label value.
-const KINDS: [(&str, &str); 3] = [("usr", "user"), ("grp", "group"), ("prj", "project")];
+const KINDS: [(&str, &str); 3] = [("usr", "user"), ("grp", "group"), ("prj", PROJECT)];
 
 /// Adds the quota metrics and returns the JSON of this source.
 pub(crate) fn read(parameters: &Parameters, metrics: &mut Metrics) -> Value {
@@ -60,6 +60,11 @@ fn read_usage(
     let info = parameters.text(&format!("{backend}/{target}/quota_slave/info")).unwrap_or_default();
     for (_, kind) in KINDS {
         quotas.add_enforcement(target, kind, &info);
+        if kind == PROJECT && backend == "osd-zfs" && !reports_projects_on_zfs(parameters) {
+            quotas.note_unavailable_usage(target, kind);
+            continue;
+        }
+
         let text =
             parameters.text(&format!("{backend}/{target}/quota_slave/acct_{kind}")).unwrap_or_default();
         quotas.add_usage(target, kind, &text);
@@ -71,6 +76,14 @@ fn read_usage(
             metrics.add(&USED_SPACE, &labels, kilobytes);
         }
     }
+}
+
+/// Before Lustre 2.17, `acct_project` on ZFS has the space of the *user* with the project's number, and
+/// reading it fails if there is no such user (`osd_zap_cursor_retrieve_value`, lustre/osd-zfs/osd_quota.c).
+fn reports_projects_on_zfs(parameters: &Parameters) -> bool {
+    let text = parameters.text("version").unwrap_or_default();
+    let mut numbers = host::version(&text).split('.').map_while(|number| number.parse::<u32>().ok());
+    numbers.next().zip(numbers.next()).is_some_and(|version| version >= (2, 17))
 }
 
 /// Adds the quota limits of one pool to `quotas` and to `metrics`. `master` is the name of the quota master.

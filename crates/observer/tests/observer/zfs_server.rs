@@ -91,7 +91,13 @@ fn clients_jobs_and_quotas_are_read() {
     assert_facts("jobs", &[("/targets/1/target", json!("testfs-OST0000")), ("/targets/1/jobs", json!(0))]);
     assert_facts(
         "usage",
-        &[("/quotas/1/kind", json!("project")), ("/quotas/1/usage", json!([[0, [17796, 335]]]))],
+        &[
+            ("/quotas/1/kind", json!("project")),
+            ("/quotas/1/is_usage_unavailable", json!(true)),
+            ("/quotas/1/usage", json!([])),
+            ("/quotas/2/kind", json!("user")),
+            ("/quotas/2/usage", json!([[0, [17796, 335]]])),
+        ],
     );
 }
 

@@ -317,6 +317,16 @@ fn each_fault_is_one_incident_within_90_seconds() {
         ),
         (|facts| facts["s1"]["targets"]["mgs_of"] = json!([]), Fault::MgsDown, "a", Warning),
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
+        (
+            |facts| {
+                facts["s1"]["usage"]["quotas"] = json!([{"file_system": "a", "kind": "project",
+                    "is_usage_unavailable": true, "granted": [[77, [100_000, 0]]],
+                    "space_limits": [[77, [0, 100_000, 0]]], "file_limits": []}]);
+            },
+            Fault::QuotaExceeded,
+            "a",
+            Warning,
+        ),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
         (|facts| set_pool_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
     ];

@@ -142,7 +142,13 @@ fn owner(view: &View<'_>, kind: &str, id: QuotaId) -> String {
 
 fn gaps(summary: &Summary, target_count: usize) -> Markup {
     html! {
-        @if summary.targets.len() < target_count {
+        @if summary.is_estimated {
+            p {
+                (badge("warning", "estimated"))
+                "Before version 2.17, Lustre does not report the usage of projects on ZFS. These are the \
+                 amounts granted to the projects that have a limit, and include the targets' reserves."
+            }
+        } @else if summary.targets.len() < target_count {
             p {
                 (badge("warning", "partial")) "Only " (summary.targets.len()) " of " (target_count)
                 " targets report their usage."

@@ -34,6 +34,10 @@ struct Table {
     /// KiB and files, summed over `targets`.
     usage: Vec<(QuotaId, [u64; 2])>,
     truncated: bool,
+    /// Lustre cannot report the usage on one of the server's targets.
+    is_usage_unavailable: bool,
+    /// The KiB and files that the quota master has granted: the usage, and the targets' reserves.
+    granted: Vec<(QuotaId, [u64; 2])>,
     /// `None` if this server has no OST or no MDT to tell, or if its observer is too old.
     is_space_enforced: Option<bool>,
     are_files_enforced: Option<bool>,
@@ -155,6 +159,8 @@ pub(crate) struct Summary {
     pub targets: Vec<String>,
     /// Whether an observer has omitted the smallest ids.
     pub is_truncated: bool,
+    /// The usage is unavailable, and the accounts have the granted quota instead.
+    pub is_estimated: bool,
     pub are_limits_known: bool,
 }
 
@@ -178,6 +184,11 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
     let space_limits = of_master.iter().flat_map(|table| &table.space_limits).flatten().copied().collect();
     let file_limits = of_master.iter().flat_map(|table| &table.file_limits).flatten().copied().collect();
 
+    let is_estimated = tables.iter().any(|table| table.is_usage_unavailable);
+    if is_estimated {
+        usage = of_master.iter().flat_map(|table| &table.granted).copied().collect();
+    }
+
     let accounts = usage.into_iter().map(|(id, [kilobytes, files])| Account {
         id,
         space: Quota::new(id, kilobytes, &space_limits),
@@ -192,6 +203,7 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
             .collect(),
         targets: tables.iter().flat_map(|table| &table.targets).cloned().collect(),
         is_truncated: tables.iter().any(|table| table.truncated),
+        is_estimated,
         are_limits_known: of_master.is_some(),
     }
 }
@@ -259,7 +271,8 @@ fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(
     let are_files_enforced = is_enforced(|table| table.are_files_enforced);
 
     let summary = summarize(site, file_system, kind);
-    let unusable_kilobytes = UNUSABLE_KILOBYTES_PER_TARGET * summary.targets.len() as u64;
+    let target_count = site.targets.values().filter(|target| target.file_system == file_system).count();
+    let unusable_kilobytes = UNUSABLE_KILOBYTES_PER_TARGET * target_count as u64;
     let mut owners = Vec::new();
     for Account { id, space, files } in summary.accounts {
         if is_space_enforced && space.is_exhausted(unusable_kilobytes, now) {
