@@ -33,7 +33,7 @@ const QUIET_LIMITS: Limits = Limits { request: 0.5, open: 3.0, write: 3.0 };
 /// On ZFS, a synchronous write waits for up to two commits of all data that the pool has buffered.
 const BUSY_LIMITS: Limits = Limits { request: 1.5, open: 15.0, write: 15.0 };
 /// From these times, users notice that a step takes longer than usual. This raises no alert.
-const SLOWDOWN_LIMITS: Limits = Limits { request: 0.1, open: 0.5, write: 1.0 };
+const SLOWDOWN_LIMITS: Limits = Limits { request: 0.05, open: 0.25, write: 1.0 };
 
 /// The evidence from one slow attempt.
 #[derive(Debug, Clone, Copy)]
