@@ -6,7 +6,7 @@
 use coordinatool_sim::seeds::Seeds;
 use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
 
-const HSM_FINGERPRINT: u64 = 0x70a26c019915ec28;
+const HSM_FINGERPRINT: u64 = 0x7458644186e02c22;
 
 const FAILOVER_FINGERPRINT: u64 = 0x94f741bdd78bdd90;
 
