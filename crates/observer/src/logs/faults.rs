@@ -26,6 +26,8 @@ pub(super) enum FaultKind {
     OutOfMemory,
     HungThreads,
     NetworkAdapter,
+    /// The data of a read or write has changed between the client and the server.
+    BadChecksum,
     DiskError,
     LdiskfsError,
     CatalogFull,
@@ -63,6 +65,11 @@ const LUSTRE_MESSAGES: &[Pattern] = &[
     (FaultKind::LockEviction, "lock callback timer expired", ""),
     (FaultKind::LockEviction, "A client on nid ", "was evicted due to a lock"),
     (FaultKind::Evicted, "This client was evicted by", ""),
+    // lustre/osc/osc_request.c and lustre/target/tgt_handler.c. A client's other messages about writes blame
+    // its own mmap I/O.
+    (FaultKind::BadChecksum, "BAD READ CHECKSUM: ", ""),
+    (FaultKind::BadChecksum, "BAD WRITE CHECKSUM: from ", ""),
+    (FaultKind::BadChecksum, "BAD WRITE CHECKSUM: changed in transit before arrival", ""),
 ];
 
 #[rustfmt::skip]
@@ -295,6 +302,16 @@ mod tests {
             (2, "LDISKFS-fs error (device sdb): ldiskfs_lookup:1: bad", Some((LdiskfsError, "sdb"))),
             (3, "blk_update_request: I/O error, dev vdc, sector 8", Some((DiskError, "vdc"))),
             (0, "Uhhuh. NMI received for unknown reason 2d", Some((Emergency, ""))),
+            (
+                3,
+                "LustreError: 168-f: a-OST0000: BAD WRITE CHECKSUM: from 12345-10.0.0.3@tcp1 inode",
+                Some((BadChecksum, "a-OST0000")),
+            ),
+            (
+                3,
+                "LustreError: 132-0: a-OST0000-osc-ff: BAD WRITE CHECKSUM: changed on the client after",
+                None,
+            ),
             (3, "LustreError: 167-0: a-MDT0000-lwp-OST0000: This client was evicted by a-MDT0000", None),
             (4, "{1}[Hardware Error]: event severity: corrected", None),
             (6, "traps: a.out[7] general protection fault ip:1", None),

@@ -20,6 +20,8 @@ pub(crate) enum Fault {
     /// The kernel has logged I/O errors for a device that a target uses.
     IoErrors,
     Network,
+    /// Data is damaged between a client and a server. Both log that.
+    BadChecksums,
     /// Lustre has switched a target to read-only, or reports it as unhealthy.
     TargetFailed,
     ServerUnhealthy,
@@ -117,6 +119,7 @@ impl Fault {
             Storage => &[(Storage, Target)],
             IoErrors => &[(Storage, Target), (IoErrors, Target)],
             Network => &[(Network, Server)],
+            BadChecksums => &[(Network, Server), (BadChecksums, FileSystem)],
             TargetFailed => &[(Storage, Target), (IoErrors, Target), (TargetFailed, Server)],
             ServerUnhealthy => &[(Kernel, Server), (TargetFailed, Server)],
 
@@ -150,6 +153,7 @@ impl Fault {
                 (TargetFailed, Target),
                 (Kernel, Target),
                 (Network, Server),
+                (BadChecksums, Target),
                 (ServerUnhealthy, Server),
                 (TargetUnreachable, Target),
                 (JobStorm, Target),
@@ -216,6 +220,7 @@ impl Fault {
                 (TargetUnknown, Target),
                 (TargetFull, Target),
                 (TargetAvoided, Target),
+                (BadChecksums, Target),
                 (ServerUnhealthy, Server),
                 (Network, Server),
                 (Network, FileSystem),
@@ -271,7 +276,9 @@ impl Fault {
             | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
             ServerDown | Storage | IoErrors | Network | JobStorm | TargetSlow | TargetFull | Evictions
             | Kernel | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded
-            | ProbeSlow | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
+            | ProbeSlow | BadChecksums | ArchiveUnavailable | UnarchivedData | ArchivePaused => {
+                Impact::Degraded
+            }
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
             | TargetImbalance | RuleBlocked | PolicyOther | Other => Impact::Indirect,

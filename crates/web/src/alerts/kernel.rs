@@ -176,6 +176,13 @@ fn describe(kind: Kind) -> Description {
             "a network adapter stopped sending",
             "Check the adapter, its firmware and its link.",
         ),
+        Kind::BadChecksum => (
+            Fault::BadChecksums,
+            Warning,
+            "checksums",
+            "data arrives with wrong checksums, so Lustre repeats reads and writes",
+            "Check the network adapter, the cables and the memory of the host that all messages name.",
+        ),
         Kind::DiskError => (
             Fault::IoErrors,
             Warning,

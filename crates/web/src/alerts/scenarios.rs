@@ -283,6 +283,7 @@ fn each_fault_is_one_incident_within_90_seconds() {
             "s2",
             Critical,
         ),
+        (|facts| log(facts, "s2", "bad_checksum", None), Fault::BadChecksums, "s2", Warning),
         (|facts| log(facts, "s1", "hung_threads", None), Fault::HungThreads, "s1", Warning),
         (|facts| log(facts, "s1", "a_future_kind", None), Fault::Kernel, "s1", Warning),
         (

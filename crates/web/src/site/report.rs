@@ -258,6 +258,7 @@ pub(crate) enum KernelFaultKind {
     OutOfMemory,
     HungThreads,
     NetworkAdapter,
+    BadChecksum,
     DiskError,
     LdiskfsError,
     CatalogFull,
