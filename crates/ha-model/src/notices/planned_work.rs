@@ -16,7 +16,7 @@ use crate::events::EventKind;
 use crate::ids::{GroupId, HostId};
 use crate::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
 use crate::state::Event;
-use crate::status::{AlertKind, GroupStatus, Phase};
+use crate::status::{AlertKind, GroupStatus, HostState, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
@@ -54,6 +54,8 @@ pub(super) struct PlannedWork {
     rebooting_hosts: BTreeMap<HostId, Mono>,
     /// The hosts whose `ctool ha power off` has no result yet.
     requested_power_offs: BTreeSet<HostId>,
+    /// The hosts that `ctool ha power off` has switched off, and that still count as connected.
+    just_powered_off: BTreeSet<HostId>,
     /// When each open alert was first seen. Its own start time can be older, because it is the last change
     /// of its host or group.
     alerts_seen_at: BTreeMap<AlertId, Mono>,
@@ -99,10 +101,13 @@ impl PlannedWork {
             }
             EventKind::Fence => {
                 if self.requested_power_offs.remove(host) {
+                    self.just_powered_off.insert(host.into());
                     return Relation::RequestedPowerOff;
                 }
                 self.rebooting_hosts.remove(host);
             }
+            // The last heartbeat from before the power-off is still recent. The host has not returned.
+            EventKind::Connected if self.just_powered_off.contains(host) => {}
             EventKind::Connected | EventKind::FenceRequested | EventKind::FenceFailed => {
                 self.rebooting_hosts.remove(host);
                 self.requested_power_offs.remove(host);
@@ -130,6 +135,11 @@ impl PlannedWork {
                 self.interrupt(&group.id, planned);
             }
         }
+
+        self.just_powered_off.retain(|id| {
+            let host = status.hosts.iter().find(|host| host.id == *id);
+            host.is_some_and(|host| matches!(host.state, HostState::Connected | HostState::Suspect))
+        });
 
         let earlier = std::mem::take(&mut self.alerts_seen_at);
         for alert in &status.alerts {
