@@ -215,6 +215,23 @@ fn unmanaged_resources_cannot_be_started_or_stopped() {
 }
 
 #[test]
+fn a_host_that_is_lost_during_a_maintenance_is_fenced_only_afterwards() {
+    for target in [Some("pool1"), Some("h1"), None] {
+        let mut harness = Harness::at_home(pair());
+        let time = Duration::from_secs(600);
+        harness.submit(Command::Maintenance { target: target.map(str::to_owned), time }).unwrap();
+        harness.log.clear();
+
+        harness.crash("h1");
+        harness.run(Duration::from_secs(500));
+        assert!(harness.log.is_empty(), "{target:?}: {:?}", harness.log);
+
+        harness.run(Duration::from_secs(100));
+        harness.runs_on("h0", "h0");
+    }
+}
+
+#[test]
 fn resources_are_probed_again_when_maintenance_expires() {
     for target in [Some("pool0"), Some("h0"), None] {
         let mut harness = Harness::at_home(pair());

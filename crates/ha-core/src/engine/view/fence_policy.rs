@@ -259,7 +259,7 @@ impl View<'_> {
             .find(|id| self.was_last_active_on(id, host))
     }
 
-    fn was_last_active_on(&self, group: &GroupId, host: &HostId) -> bool {
+    pub(super) fn was_last_active_on(&self, group: &GroupId, host: &HostId) -> bool {
         let Some(group) = self.config.groups.get(group) else { return false };
         group
             .members

@@ -88,7 +88,13 @@ impl View<'_> {
         if self.state.hosts.values().all(|flags| flags.maintenance_until.is_none()) {
             return true;
         }
-        !self.members_by_host(group).keys().any(|host| self.in_maintenance(host))
+        if self.members_by_host(group).keys().any(|host| self.in_maintenance(host)) {
+            return false;
+        }
+
+        // The group's state becomes unknown when its host is lost, as in a forced reboot. The maintenance
+        // must still protect that host from fencing.
+        !group.hosts().any(|host| self.in_maintenance(host) && self.was_last_active_on(&group.id, host))
     }
 
     /// Returns the probes that must still show where the members of a group are, after `ctool ha manage` or
