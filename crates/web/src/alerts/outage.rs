@@ -4,6 +4,7 @@
 use coordinatool_ha_model::status::{AlertKind, HostState};
 
 use super::Severity::{Critical, Warning};
+use super::target::awaits_start;
 use super::{Alert, AlertSubject, Fault, Step, abbreviated_list, ha, recovery};
 use crate::site::outage::{Fencing, Outage, OutageEvidence, Placement};
 use crate::site::report::Recovery;
@@ -175,7 +176,10 @@ pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &st
     let in_pacemaker = site.pacemaker_host(name);
 
     let mut text = format!("the observer is not responding: {why}");
-    if in_manager.is_some_and(|host| host.state == HostState::Connected) {
+    let mut targets = unknown_targets.iter().filter_map(|name| site.targets.get(*name));
+    if targets.any(|target| awaits_start(site, target)) {
+        text += ". The HA manager reports that the server is up";
+    } else if in_manager.is_some_and(|host| host.state == HostState::Connected) {
         text += ". The HA manager reports that the server is up, so only monitoring is affected";
     } else if in_pacemaker.is_some_and(|host| host.online && !host.unclean) {
         text += ". Pacemaker last reported the server as online, so probably only monitoring is affected";

@@ -407,6 +407,17 @@ fn a_target_that_load_slows_down_is_named_without_an_alert() {
 }
 
 #[test]
+fn one_stalled_probe_is_a_slowdown_and_one_deactivated_connection_is_an_alert() {
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| set_probe_time(facts, 2, "write_seconds", 9.0));
+    assert_eq!(simulation.run(10, |_| {}), []);
+    assert_eq!(simulation.site.slowdowns("a")[0].target, OST1);
+
+    let incidents = simulation.run(10, |facts| disconnect(facts, "c", "DEACTIVATED", &[OST1]));
+    assert_eq!(incidents, [(Fault::TargetAvoided, OST1.to_owned(), Warning)]);
+}
+
+#[test]
 fn a_file_system_is_slow_only_if_its_load_falls() {
     for (requests, expected) in [(5000, vec![]), (50, vec![(Fault::FileSystemSlow, "a".to_owned(), Warning)])]
     {

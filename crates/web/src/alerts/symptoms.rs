@@ -7,7 +7,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use super::Severity::{self, Critical, Warning};
-use super::target::running_unobserved_since;
+use super::target::{awaits_start, running_unobserved_since};
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
@@ -76,7 +76,9 @@ fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
         MountState::Unmounted => running_unobserved_since(site, target)
             .is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS)),
         // The symptom is then the only evidence of whether the target works.
-        MountState::Unknown => site.is_complete() && !site.is_stopped_deliberately(target),
+        MountState::Unknown => {
+            site.is_complete() && !site.is_stopped_deliberately(target) && !awaits_start(site, target)
+        }
     }
 }
 
@@ -115,6 +117,15 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
     for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("network")) {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
+            // This is a setting, so it does not pass by itself. An OST that was removed stays deactivated
+            // forever, but has no server.
+            if connection.is_deactivated {
+                if site.targets.get(target).is_some_and(|target| target.state == MountState::Mounted) {
+                    found.push(deactivated_on_client(target, name).with_since(connection.since));
+                }
+                continue;
+            }
+
             let period = Period { from: connection.since, to: host.read_at("network") };
             if !deserves_alert(site, target, period) {
                 continue;
@@ -127,13 +138,8 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
                 continue;
             }
 
-            if !connection.is_deactivated {
-                symptoms.add(target, name, connection.since, connection);
-                lost_targets.push(target.as_str());
-            } else if server_of(site, target).is_some() {
-                // An OST that was removed stays deactivated forever, but has no server.
-                found.push(deactivated_on_client(target, name).with_since(connection.since));
-            }
+            symptoms.add(target, name, connection.since, connection);
+            lost_targets.push(target.as_str());
         }
         found.extend(isolated_host(site, name, &lost_targets));
     }

@@ -2,7 +2,7 @@
 //! MGS.
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, capacity, recovery};
@@ -90,9 +90,11 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
     if target.state == MountState::Mounted {
         return None;
     }
-    // The alert for a silent observer covers all targets of its server.
+    // The alert for a silent observer covers the targets of its server, unless they are known to be down.
     let is_observer_silent = site.servers.get(&target.server).is_some_and(|server| server.is_silent());
-    if is_observer_silent || site.is_stopped_deliberately(target) || manager_reports_running(site, target) {
+    let awaits_start = is_observer_silent && awaits_start(site, target);
+    let is_covered = is_observer_silent && !awaits_start;
+    if is_covered || site.is_stopped_deliberately(target) || manager_reports_running(site, target) {
         return None;
     }
 
@@ -103,7 +105,7 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
                                 responds, run on a Lustre client:";
     let server = &target.server;
     // A target without a server is only known from the history.
-    let (kind, text, advice) = if target.state == MountState::Unmounted {
+    let (kind, text, advice) = if target.state == MountState::Unmounted || awaits_start {
         (Fault::TargetDown, format!("target is not mounted; it was last mounted on {server}"), SEE_HA_PAGE)
     } else if server.is_empty() {
         (Fault::TargetUnknown, "target is not mounted on any responding server".to_owned(), SEE_HA_PAGE)
@@ -114,6 +116,13 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
 
     let alert = AlertSubject::target(target.name()).alert(kind, Critical, "gone", text);
     Some(alert.with_since(target.read_at).with_advice(advice).with_command("lfs check servers"))
+}
+
+/// Returns whether a manager reports that the target's last server is up, and that the target is not running.
+/// That is the case if the server has rebooted before the end of the failover.
+pub(super) fn awaits_start(site: &Site, target: &Target) -> bool {
+    site.managed_host(&target.server).is_some_and(|host| host.state == HostState::Connected)
+        && site.group_of(target).is_some_and(|group| group.phase != Phase::Running)
 }
 
 /// Returns since when a target has been running that no observer reports as mounted, if a manager has

@@ -206,6 +206,18 @@ fn a_silent_observer_is_one_alert_and_critical_only_without_a_cluster_manager() 
 }
 
 #[test]
+fn a_target_is_down_while_its_rebooted_server_has_no_observer() {
+    let mut monitor = Monitor::default();
+    receive_targets(&mut monitor.site, "x", 100, 100, json!([{"name": MDT}]));
+    monitor.lose_observer("x", 118);
+    monitor.set_manager("connected", None, json!([]), &[]);
+
+    let groups = group(rules::find(&monitor.site));
+    let causes: Vec<_> = groups.iter().map(|group| (group.cause.kind, group.severity())).collect();
+    assert_eq!(causes, [(Fault::TargetDown, Critical), (Fault::ObserverSilent, Warning)]);
+}
+
+#[test]
 fn a_failover_is_one_incident_with_a_timeline() {
     let event = |at: i64, event: &str, comment: &str| {
         json!({"at": at * 1_000_000_000, "event": event,

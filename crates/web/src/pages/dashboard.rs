@@ -100,7 +100,7 @@ pub(crate) fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
                 span.warning { "Slower than usual: " } (link("/target", &worst.target)) " on " (worst.server)
                 @if !others.is_empty() { ", and " (others.len()) " more" }
                 ". It takes " (time(worst.seconds)) " for " (worst.operation.noun())
-                ", and usually " (time(worst.usual_seconds)) ". Its page shows the top jobs."
+                ", and usually " (time(worst.usual_seconds)) ". Its page shows its disks and its top jobs."
             }
         }
     }

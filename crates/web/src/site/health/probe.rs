@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, HashSet};
 
 use super::Servers;
 use super::episode::Episode;
-use super::slow::UsualLatency;
+use super::slow::{SLOWDOWN_FACTOR, UsualLatency};
 use crate::metrics::ObjectKind;
 use crate::site::interval::Period;
 use crate::site::report::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
@@ -34,6 +34,8 @@ const QUIET_LIMITS: Limits = Limits { request: 0.5, open: 3.0, write: 3.0 };
 const BUSY_LIMITS: Limits = Limits { request: 1.5, open: 15.0, write: 15.0 };
 /// From these times, users notice that a step takes longer than usual. This raises no alert.
 const SLOWDOWN_LIMITS: Limits = Limits { request: 0.05, open: 0.25, write: 1.0 };
+/// One step of this duration is a slowdown by itself. Lost or damaged messages delay only some attempts.
+const STALL_SECONDS: f64 = 8.0;
 
 /// The evidence from one slow attempt.
 #[derive(Debug, Clone, Copy)]
@@ -98,16 +100,13 @@ impl ProbeCheck {
         }
         self.checked_attempts = result.attempts;
 
-        let slow = self.find_slow_step(timing, limits);
+        let slow = self.find_slow_step(timing, limits, HISTORY_FACTOR);
         let to = read_at.saturating_sub(result.age_seconds.unwrap_or(0));
         let from =
             to.saturating_sub((timing.request_seconds + timing.open_seconds + timing.write_seconds) as u64);
         self.episode.observe(Period { from, to }, slow.is_some());
 
-        let slowdown =
-            self.find_slow_step(timing, SLOWDOWN_LIMITS).filter(|step| step.usual_seconds.is_some());
-        self.slowdown.observe(Period { from, to }, slowdown.is_some());
-        self.last_slowdown = slowdown.or(self.last_slowdown);
+        self.observe_slowdown(timing, Period { from, to });
 
         // A slow attempt must not raise the usual times, or a lasting fault would become normal.
         if slow.is_some() {
@@ -119,16 +118,31 @@ impl ProbeCheck {
         }
     }
 
+    fn observe_slowdown(&mut self, timing: ProbeTiming, period: Period) {
+        let step = self.find_slow_step(timing, SLOWDOWN_LIMITS, SLOWDOWN_FACTOR);
+        let Some(step) = step.filter(|step| step.usual_seconds.is_some()) else {
+            self.slowdown.observe(period, false);
+            return;
+        };
+
+        self.last_slowdown = Some(step);
+        if step.seconds >= STALL_SECONDS {
+            self.slowdown = Episode::Confirmed(period);
+        } else {
+            self.slowdown.observe(period, true);
+        }
+    }
+
     /// The request comes first, because a slow network also delays the other steps. The open comes last,
     /// because it is no evidence against an OST.
-    fn find_slow_step(&self, timing: ProbeTiming, limits: Limits) -> Option<SlowProbe> {
+    fn find_slow_step(&self, timing: ProbeTiming, limits: Limits, factor: f64) -> Option<SlowProbe> {
         let steps = [
             (ProbeStep::Request, timing.request_seconds, self.usual_request.get(), limits.request),
             (ProbeStep::Write, timing.write_seconds, self.usual_write.get(), limits.write),
             (ProbeStep::Open, timing.open_seconds, self.usual_open.get(), limits.open),
         ];
         steps.into_iter().find_map(|(step, seconds, usual_seconds, limit)| {
-            let threshold = limit.max(usual_seconds.unwrap_or(0.0) * HISTORY_FACTOR);
+            let threshold = limit.max(usual_seconds.unwrap_or(0.0) * factor);
             if seconds >= threshold { Some(SlowProbe { step, seconds, usual_seconds }) } else { None }
         })
     }

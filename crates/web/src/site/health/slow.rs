@@ -10,6 +10,8 @@ use crate::site::target::Load;
 /// A slow target takes this many times as long as its peers, and [`HISTORY_FACTOR`] times as long as usual.
 const PEER_FACTOR: f64 = 10.0;
 const HISTORY_FACTOR: f64 = 5.0;
+/// A slowdown wakes nobody, so it begins at a lower factor.
+pub(super) const SLOWDOWN_FACTOR: f64 = 3.0;
 /// Below this latency, a large factor can be the mere difference between a cache hit and a disk seek.
 const MIN_SLOW_MICROSECONDS: f64 = 50_000.0;
 /// From this latency, the comparison with either the peers or the history is sufficient.
@@ -205,9 +207,8 @@ impl LatencyCheck {
 
     /// Unlike a slow interval, a slowdown enters the history, so that a lasting load becomes usual.
     fn observe_slowdown(&mut self, period: Period, comparison: Comparison) {
-        let factor = if self.slowdown.confirmed().is_some() { CLEAR_FACTOR } else { 1.0 };
-        let threshold = comparison.usual.map(|usual| (usual * HISTORY_FACTOR).max(MIN_SLOW_MICROSECONDS));
-        let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold * factor);
+        let threshold = comparison.usual.map(|usual| (usual * SLOWDOWN_FACTOR).max(MIN_SLOW_MICROSECONDS));
+        let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold);
 
         self.slowdown.observe(period, is_slower);
         if is_slower {
