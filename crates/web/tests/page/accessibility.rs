@@ -16,7 +16,8 @@ fn no_page_has_a_serious_accessibility_problem() {
         site.page.wait_for_text("/server?name=oss2", "OST0001");
         site.crash("oss2");
         site.page.wait_for_text("/ha", "oss2 → oss1");
-        site.page.wait_for_ha_states("groups", "running", 4);
+        // The file systems `testfs0` and `home` have four groups each.
+        site.page.wait_for_ha_states("groups", "running", 8);
         site.page.wait_for_text("/data", " id=\"project\"");
         let mut check = |path: &str| {
             browser.open(path);
