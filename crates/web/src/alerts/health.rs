@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::status::Phase;
+
 use super::Severity::{self, Critical, Warning};
 use super::fault::Fault;
 use super::{Alert, AlertSubject, abbreviated_list};
@@ -135,10 +137,23 @@ fn reported_states(site: &Site) -> Vec<Alert> {
             continue;
         }
         for (state, servers) in reported_states {
+            // An MDT deactivates all its OSTs while it is being unmounted, which can take minutes.
+            if *state == ReportedState::Deactivated
+                && servers.iter().all(|name| is_stopping_an_mdt(site, name))
+            {
+                continue;
+            }
             found.extend(reported_state(target, *state, servers));
         }
     }
     found
+}
+
+/// Returns whether an HA manager reports that an MDT, which the server last had, is no longer running.
+fn is_stopping_an_mdt(site: &Site, server: &str) -> bool {
+    let Some(server) = site.servers.get(server) else { return false };
+    let mut mdts = server.targets.values().filter(|target| target.kind == ObjectKind::Mdt);
+    mdts.any(|mdt| site.group_of(mdt).is_some_and(|group| group.phase != Phase::Running))
 }
 
 fn target_alert(

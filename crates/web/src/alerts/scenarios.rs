@@ -418,6 +418,17 @@ fn one_stalled_probe_is_a_slowdown_and_one_deactivated_connection_is_an_alert() 
 }
 
 #[test]
+fn an_ost_counts_as_deactivated_from_the_second_reading() {
+    let deactivate = |facts: &mut Value| {
+        facts["s1"]["targets"]["restrictions"] = json!([{"target": OST1, "reason": "deactivated"}]);
+    };
+
+    let mut simulation = Simulation::new();
+    assert_eq!(simulation.run(10, deactivate), []);
+    assert_eq!(simulation.run(10, deactivate), [(Fault::TargetAvoided, OST1.to_owned(), Warning)]);
+}
+
+#[test]
 fn a_file_system_is_slow_only_if_its_load_falls() {
     for (requests, expected) in [(5000, vec![]), (50, vec![(Fault::FileSystemSlow, "a".to_owned(), Warning)])]
     {
