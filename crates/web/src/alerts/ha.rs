@@ -57,7 +57,7 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
         *number += 1;
 
         let mut alert = with_stored_keys(&status.cluster, reported, *number)
-            .with_since(seconds(reported.since))
+            .with_since(start_time(reported))
             .with_action(suggested_action(at, status, reported));
         // Unlike that number, the manager's id stays the same when another alert clears.
         let id = AlertId::new(&alert.kind.name(), &alert.subject);
@@ -66,6 +66,13 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
         found.push(with_involved_objects(alert, site, status));
     }
     found
+}
+
+/// Returns when the fault began, or 0 to date it from its detection.
+fn start_time(reported: &DetailedAlert) -> u64 {
+    // The manager gives only the last time at which a host connected or was lost. For a host that an operator
+    // has just deactivated, that would date the alert before the planned work.
+    if reported.kind == AlertKind::NoFailoverHost { 0 } else { seconds(reported.since) }
 }
 
 /// Creates the alert under the keys that `alerts.json` and `incidents.json` have for it.

@@ -106,6 +106,17 @@ mod tests {
     }
 
     #[test]
+    fn a_missing_failover_host_is_dated_from_its_detection() {
+        for (kind, since) in [("no_failover_host", 900), ("host_lost", 100)] {
+            let mut alerts = manager_alerts(json!([{"kind": kind, "severity": "warning", "object": "oss1",
+                "text": "", "since": 100_000_000_000_i64}]));
+
+            AlertLedger::default().update(&mut alerts, true, 900);
+            assert_eq!(alerts[0].since(), since, "{kind}");
+        }
+    }
+
+    #[test]
     fn a_manager_alert_keeps_its_id_when_a_similar_one_clears() {
         let alert = |id: &str| {
             json!({"id": id, "kind": "fence_device_failing", "severity": "warning", "object": "oss1",
