@@ -39,6 +39,7 @@ const LOADS: &[(&str, Load)] = &[
     ("page::false_alarms::", Load::Computing),
     ("properties::", Load::Computing),
     ("seeds::", Load::Computing),
+    ("ha::managers::etcd_faults::a_standby_detaches", Load::Heavy),
     ("page::accessibility::", Load::Heavy),
     ("page::actions::", Load::Heavy),
     ("page::configure::", Load::Heavy),
