@@ -49,7 +49,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "ha",
         models_hsm: false,
         fixed_seeds: 1_000,
-        fingerprint: "0xf77078d2aa24b4d",
+        fingerprint: "0x6085afd498a4623a",
         new_seeds: 6_000,
     },
     FullRun {
