@@ -35,7 +35,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0x82d95e6939eb544d",
+        fingerprint: "0xb9fb5aa80ad971a9",
         new_seeds: 10_000,
     },
     FullRun {
