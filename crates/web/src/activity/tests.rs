@@ -11,7 +11,7 @@ use super::ranking::{Details, Ranking, Rates, Row, Selection};
 use super::record::Record;
 use super::recorder;
 use super::scope::ActivityScope;
-use crate::alerts::{Alert, rules};
+use crate::alerts::{Alert, Fault, rules};
 use crate::site::Site;
 use crate::time::{DAY, HOUR};
 
@@ -61,7 +61,7 @@ fn storm_alerts(loads: &[Load]) -> Vec<(u64, Alert)> {
     let mut site = Site::default();
     let alerts = (200..900).step_by(10).filter_map(|now| {
         poll(&mut site, MDT, now, 1, loads);
-        Some((now, rules::find(&site).into_iter().find(|alert| alert.text.contains("metadata storm"))?))
+        Some((now, rules::find(&site).into_iter().find(|alert| alert.kind == Fault::JobStorm)?))
     });
     alerts.collect()
 }
