@@ -79,6 +79,11 @@ fn digits(value: f64) -> String {
     }
 }
 
+/// Formats a measured time, such as `2.10 ms`.
+pub(crate) fn duration(seconds: f64) -> String {
+    Unit::Microseconds.show((seconds * 1e6) as f32)
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -16,7 +16,7 @@ use crate::site::interval::Period;
 use crate::site::report::{ConnectionOwner, ProbeFailure, ProbeStep};
 use crate::site::target::{MountState, Target, split_name};
 use crate::site::{LostConnection, Site};
-use crate::units::Unit;
+use crate::units::duration;
 
 /// A symptom raises an alert when it has lasted this long. One failed probe is not enough.
 const MIN_SYMPTOM_SECONDS: u64 = 25;
@@ -118,7 +118,7 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
             // This is a setting, so it does not pass by itself. An OST that was removed stays deactivated
-            // forever, but has no server.
+            // forever, but is not mounted.
             if connection.is_deactivated {
                 if site.targets.get(target).is_some_and(|target| target.state == MountState::Mounted) {
                     found.push(deactivated_on_client(target, name).with_since(connection.since));
@@ -346,10 +346,6 @@ fn slow_probe(site: &Site, target: &str, reports: &Reports<'_, SlowProbe>) -> Al
         .with_since(reports.since)
         .with_advice(format!("Programs that use this target are delayed. {}", what_to_check(step)))
         .with_command("journalctl -k")
-}
-
-fn duration(seconds: f64) -> String {
-    Unit::Microseconds.show((seconds * 1e6) as f32)
 }
 
 fn step_noun(step: ProbeStep) -> &'static str {

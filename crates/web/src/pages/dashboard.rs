@@ -14,7 +14,7 @@ use crate::site::Site;
 use crate::site::checks::{Check, CheckState};
 use crate::site::slowdowns::Slowdown;
 use crate::site::target::Target;
-use crate::units::Unit;
+use crate::units::duration;
 use crate::url::Url;
 use crate::widget::Widget;
 
@@ -92,15 +92,15 @@ fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup 
 /// Renders the worst of the `slowdowns`, which must be the first.
 pub(crate) fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
     let Some((worst, others)) = slowdowns.split_first() else { return html! {} };
-    let time = |seconds: f64| Unit::Microseconds.show((seconds * 1e6) as f32);
 
     html! {
         div.checks {
             p {
                 span.warning { "Slower than usual: " } (link("/target", &worst.target)) " on " (worst.server)
                 @if !others.is_empty() { ", and " (others.len()) " more" }
-                ". It takes " (time(worst.seconds)) " for " (worst.operation.noun())
-                ", and usually " (time(worst.usual_seconds)) ". Its page shows its disks and its top jobs."
+                ". It takes " (duration(worst.seconds)) " for " (worst.operation.noun())
+                ", and usually " (duration(worst.usual_seconds))
+                ". Its page shows its disks and its top jobs."
             }
         }
     }
