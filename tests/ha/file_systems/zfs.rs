@@ -190,6 +190,7 @@ fn an_existing_pool_is_checked_and_keeps_its_datasets() {
     let create = "fs create fs --yes";
 
     assert_refused(&cluster, create, "zpool import -o cachefile=none tank");
+    assert_refused(&cluster, create, "zpool export tank");
     assert_eq!(site.count("imported", "tank"), 0);
     site.run("h1", "zpool import tank");
     assert_refused(&cluster, create, "zpool set multihost=on tank");
@@ -368,7 +369,7 @@ fn an_imported_file_system_stops_starts_and_gets_new_nids() {
     let file = cluster.directory().join("ha.d/fs.yaml");
     fs::write(&file, fs::read_to_string(&file).unwrap().replace("10.0.0.", "10.9.9.")).unwrap();
     let command = begin(&cluster, "file-systems/fs/nids");
-    wait_job(&cluster, command, "h0", "10.9.9.1@tcp");
+    wait_nid_request(&cluster, command, "h0", "10.9.9.1@tcp");
     site.set_host("h0", &["10.9.9.1@tcp"]);
     site.set_host("h1", &["10.9.9.2@tcp"]);
     finish(&mut cluster, command);

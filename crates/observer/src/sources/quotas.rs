@@ -3,12 +3,14 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
+use serde::Serialize;
 use serde_json::{Value, json};
 
 use crate::formats::quota::records;
 
 /// Limit for the usage records of one file system and quota type. The ids with the most space are kept.
 const MAX_IDS: usize = 50_000;
+pub(super) const PROJECT: &str = "project";
 
 /// The tables by file system and quota type.
 #[derive(Debug, Default)]
@@ -20,15 +22,46 @@ struct Table {
     targets: Vec<String>,
     /// KiB and files, by id.
     usage: BTreeMap<u64, [u64; 2]>,
+    /// This version of Lustre cannot report the usage on one of the server's targets.
+    is_usage_unavailable: bool,
+    /// The KiB and files that the quota master has granted, by id. They stand in for an unavailable usage, so
+    /// only projects have them.
+    granted: BTreeMap<u64, [u64; 2]>,
     /// Whether the OSTs enforce the space limits, and the MDTs the file limits. `None` if none reports it.
     is_space_enforced: Option<bool>,
     are_files_enforced: Option<bool>,
     space_limits: Option<Limits>,
     file_limits: Option<Limits>,
+    /// The OST pools that have a limit.
+    pools: Vec<Pool>,
+}
+
+/// The space limits of an OST pool. The quota master does not have the usage in a pool.
+#[derive(Debug, Serialize)]
+struct Pool {
+    name: String,
+    limits: Limits,
+    /// The KiB that the quota master has granted to the pool's OSTs, by id.
+    granted: Vec<(u64, u64)>,
+}
+
+impl Pool {
+    /// Parses a pool's `glb-*` file. Returns `None` if it sets no limit, because every pool has a record for
+    /// each id that writes to its OSTs (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
+    fn parse(name: &str, text: &str) -> Option<Self> {
+        let limits = records(text, LIMIT_FIELDS);
+        if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {
+            return None;
+        }
+
+        let granted = records(text, ["granted"]).into_iter().map(|(id, [kilobytes])| (id, kilobytes));
+        Some(Self { name: name.to_owned(), limits, granted: granted.collect() })
+    }
 }
 
 /// Each id with its soft limit, its hard limit and Lustre's `time` field.
 type Limits = Vec<(u64, [u64; 3])>;
+const LIMIT_FIELDS: [&str; 3] = ["soft", "hard", "time"];
 
 impl Quotas {
     fn table(&mut self, device: &str, kind: &'static str) -> Option<&mut Table> {
@@ -54,6 +87,12 @@ impl Quotas {
         }
     }
 
+    pub(crate) fn note_unavailable_usage(&mut self, target: &str, kind: &'static str) {
+        if let Some(table) = self.table(target, kind) {
+            table.is_usage_unavailable = true;
+        }
+    }
+
     /// Adds a target's `quota_slave/info`, which lists the enforced types by their first letters, as in
     /// `quota enabled:  ugp` (`qsd_state_seq_show`, lustre/quota/qsd_lib.c).
     pub(crate) fn add_enforcement(&mut self, target: &str, kind: &'static str, info: &str) {
@@ -67,19 +106,34 @@ impl Quotas {
         *is_enforced.get_or_insert(false) |= letters.chars().any(|letter| kind.starts_with(letter));
     }
 
-    /// Adds a `glb-*` file from a `directory` of the quota master. The limits of OST pools are ignored.
+    /// Adds a `glb-*` file from a `directory` of the quota master: `dt-0x0` for space on all targets,
+    /// `md-0x0` for files, or `dt-POOL` (`qmt_pool_alloc`, lustre/quota/qmt_pool.c).
     pub(crate) fn add_limits(&mut self, master: &str, directory: &str, kind: &'static str, text: &str) {
         let Some(table) = self.table(master, kind) else { return };
         // The file was unreadable, so the limits stay unknown.
         if text.is_empty() {
             return;
         }
-        let limits = match directory {
-            "dt-0x0" => &mut table.space_limits,
-            "md-0x0" => &mut table.file_limits,
-            _ => return,
-        };
-        *limits = Some(records(text, ["soft", "hard", "time"]));
+
+        let granted = if kind == PROJECT { records(text, ["granted"]) } else { Vec::new() };
+        match directory.split_once('-') {
+            Some(("dt", "0x0")) => {
+                table.space_limits = Some(records(text, LIMIT_FIELDS));
+                for (id, [kilobytes]) in granted {
+                    let [space, _] = table.granted.entry(id).or_default();
+                    *space = kilobytes;
+                }
+            }
+            Some(("md", "0x0")) => {
+                table.file_limits = Some(records(text, LIMIT_FIELDS));
+                for (id, [inodes]) in granted {
+                    let [_, files] = table.granted.entry(id).or_default();
+                    *files = inodes;
+                }
+            }
+            Some(("dt", pool)) => table.pools.extend(Pool::parse(pool, text)),
+            _ => {}
+        }
     }
 
     pub(crate) fn into_json(self) -> Value {
@@ -88,16 +142,21 @@ impl Quotas {
             let truncated = usage.len() > MAX_IDS;
             usage.sort_by_key(|(_, used)| Reverse(*used));
             usage.truncate(MAX_IDS);
+            let granted: Vec<_> =
+                table.granted.into_iter().filter(|(_, granted)| *granted != [0, 0]).collect();
             json!({
                 "file_system": file_system,
                 "kind": kind,
                 "targets": table.targets,
                 "usage": usage,
                 "truncated": truncated,
+                "is_usage_unavailable": table.is_usage_unavailable,
+                "granted": granted,
                 "is_space_enforced": table.is_space_enforced,
                 "are_files_enforced": table.are_files_enforced,
                 "space_limits": table.space_limits,
                 "file_limits": table.file_limits,
+                "pools": table.pools,
             })
         });
         Value::from_iter([("quotas", tables.collect::<Value>())])
@@ -107,6 +166,35 @@ impl Quotas {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn the_grants_of_projects_are_reported() {
+        let mut quotas = Quotas::default();
+        for (directory, granted) in [("dt-0x0", 8192), ("md-0x0", 1024), ("dt-flash", 5)] {
+            let text =
+                format!("- id: 77\n  limits: {{ hard: 8192, soft: 0, granted: {granted}, time: 0 }}\n");
+            quotas.add_limits("a-QMT0000", directory, PROJECT, &text);
+        }
+
+        assert_eq!(quotas.into_json()["quotas"][0]["granted"], json!([[77, [8192, 1024]]]));
+    }
+
+    #[test]
+    fn only_pools_with_a_limit_are_reported() {
+        let mut quotas = Quotas::default();
+        for (directory, hard) in [("dt-0x0", 9000), ("dt-fast-ssd", 2048), ("dt-unlimited", 0)] {
+            let text = format!(
+                "global_index_copy:\n- id:      7\n  limits:  {{ hard: {hard}, soft: 0, granted: 1024, \
+                 time: 0 }}\n"
+            );
+            quotas.add_limits("a-QMT0000", directory, "user", &text);
+        }
+
+        let table = &quotas.into_json()["quotas"][0];
+        let pool = json!({"name": "fast-ssd", "limits": [[7, [0, 2048, 0]]], "granted": [[7, 1024]]});
+        assert_eq!(table["pools"], json!([pool]));
+        assert_eq!(table["space_limits"], json!([[7, [0, 9000, 0]]]));
+    }
 
     #[test]
     fn enforcement_is_read_for_each_type() {

@@ -17,7 +17,11 @@ pub(crate) enum Fault {
     Kernel,
     /// A disk, path, array or pool is degraded or has failed.
     Storage,
+    /// The kernel has logged I/O errors for a device that a target uses.
+    IoErrors,
     Network,
+    /// Data is damaged between a client and a server. Both log that.
+    BadChecksums,
     /// Lustre has switched a target to read-only, or reports it as unhealthy.
     TargetFailed,
     ServerUnhealthy,
@@ -113,8 +117,10 @@ impl Fault {
             ObserverSilent => &[(ServerDown, Server), (ObserverSilent, FileSystem)],
             Kernel => &[(Kernel, Server)],
             Storage => &[(Storage, Target)],
+            IoErrors => &[(Storage, Target), (IoErrors, Target)],
             Network => &[(Network, Server)],
-            TargetFailed => &[(Storage, Target), (TargetFailed, Server)],
+            BadChecksums => &[(Network, Server), (BadChecksums, FileSystem)],
+            TargetFailed => &[(Storage, Target), (IoErrors, Target), (TargetFailed, Server)],
             ServerUnhealthy => &[(Kernel, Server), (TargetFailed, Server)],
 
             // The availability and the speed of targets.
@@ -122,6 +128,7 @@ impl Fault {
                 (DoubleMount, Target),
                 (ServerDown, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (HostState, Server),
                 (TargetDown, Target),
                 (TargetDown, Server),
@@ -135,15 +142,18 @@ impl Fault {
                 (Network, Server),
                 (Kernel, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (Network, FileSystem),
                 (TargetUnreachable, Server),
             ],
-            FileSystemSlow => &[(Storage, Target), (JobStorm, Target)],
+            FileSystemSlow => &[(Storage, Target), (IoErrors, Target), (JobStorm, Target)],
             TargetStalled | TargetSlow => &[
                 (Storage, Target),
+                (IoErrors, Target),
                 (TargetFailed, Target),
                 (Kernel, Target),
                 (Network, Server),
+                (BadChecksums, Target),
                 (ServerUnhealthy, Server),
                 (TargetUnreachable, Target),
                 (JobStorm, Target),
@@ -154,6 +164,7 @@ impl Fault {
             ServerOverloaded | HungThreads => &[
                 (Kernel, Server),
                 (Storage, Server),
+                (IoErrors, Server),
                 (TargetStalled, Server),
                 (JobStorm, Server),
                 (TargetSlow, Server),
@@ -177,6 +188,7 @@ impl Fault {
             TargetAvoided => &[
                 (ServerDown, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (TargetFailed, Target),
                 (TargetDown, Target),
                 (Recovery, Target),
@@ -198,6 +210,7 @@ impl Fault {
                 (TargetUnreachable, Target),
                 (TargetFailed, Target),
                 (Storage, Target),
+                (IoErrors, Target),
                 (Kernel, Target),
                 (TargetStalled, Target),
                 (TargetSlow, Target),
@@ -207,6 +220,7 @@ impl Fault {
                 (TargetUnknown, Target),
                 (TargetFull, Target),
                 (TargetAvoided, Target),
+                (BadChecksums, Target),
                 (ServerUnhealthy, Server),
                 (Network, Server),
                 (Network, FileSystem),
@@ -260,9 +274,11 @@ impl Fault {
             DoubleMount => Impact::DataAtRisk,
             TargetFailed | ServerUnhealthy | TargetDown | Recovery | TargetStalled | TargetUnknown
             | TargetUnreachable | ProbeFailed | HsmDaemonDown | NoMover => Impact::Unavailable,
-            ServerDown | Storage | Network | JobStorm | TargetSlow | TargetFull | Evictions | Kernel
-            | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded | ProbeSlow
-            | ArchiveUnavailable | UnarchivedData | ArchivePaused => Impact::Degraded,
+            ServerDown | Storage | IoErrors | Network | JobStorm | TargetSlow | TargetFull | Evictions
+            | Kernel | MgsDown | FileSystemSlow | ServerOverloaded | HungThreads | QuotaExceeded
+            | ProbeSlow | BadChecksums | ArchiveUnavailable | UnarchivedData | ArchivePaused => {
+                Impact::Degraded
+            }
             HostState | NoFailoverHost | ObserverSilent | ReadBlocked | ChangelogBacklog | TargetAvoided
             | MoverUnavailable | HsmDelayed | PolicyEngineDown | PolicyStalled | ChangelogIncomplete
             | TargetImbalance | RuleBlocked | PolicyOther | Other => Impact::Indirect,

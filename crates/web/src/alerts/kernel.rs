@@ -35,25 +35,19 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) -> bool {
     match fault.kind {
         // A passive path or the disk of another server's target can reject reads by design.
-        Kind::DiskError => !targets_of(site, name, fault).is_empty() && !is_known_faulty(site, name, fault),
+        Kind::DiskError => !targets_of(site, name, fault).is_empty(),
         // A client's programs hang because of a target, which has its own alert.
         Kind::HungThreads => {
             let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
-            !server.targets.is_empty() && !was_logged_during_failover(site, server, logged_at)
+            // An MDT's threads wait for an OST or another MDT that is failing over.
+            !server.targets.is_empty() && !was_during_failover(site, server, logged_at)
         }
         _ => true,
     }
 }
 
-/// Returns whether the device of a message already has an alert as a faulty component. That alert says more,
-/// so it should be the cause of the incident.
-fn is_known_faulty(site: &Site, server: &str, fault: &KernelFault) -> bool {
-    let Some(device) = &fault.device else { return false };
-    site.storage_faults().any(|node| node.server == server && node.component().id == *device)
-}
-
-/// An MDT's threads wait for an OST or another MDT that is failing over.
-fn was_logged_during_failover(site: &Site, server: &Server, logged_at: u64) -> bool {
+/// Returns whether a target of the server's file systems was failing over at the time `logged_at`.
+pub(super) fn was_during_failover(site: &Site, server: &Server, logged_at: u64) -> bool {
     let file_systems: BTreeSet<_> = server.file_systems().collect();
     let mut targets = site.targets.values().filter(|target| file_systems.contains(&*target.file_system));
     targets.any(|target| logged_at < end_of_failover(site, target, logged_at))
@@ -106,12 +100,20 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
         text += &format!("; {label}: {}", abbreviated_list(targets.iter().map(ToString::to_string)));
     }
 
+    // A client learns only that it was evicted. The target logs why.
+    let mut hosts_with_messages = BTreeSet::from([name]);
+    if kind == Kind::Evicted {
+        let servers = targets.iter().filter_map(|target| Some(site.targets.get(*target)?.server.as_str()));
+        hosts_with_messages.extend(servers.filter(|server| !server.is_empty()));
+    }
+    let hosts = abbreviated_list(hosts_with_messages.iter().map(ToString::to_string));
+
     let age = faults.iter().map(|fault| fault.age_seconds).max().unwrap_or(0);
     let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
     AlertSubject::server(name)
         .alert(alert_kind, severity, rule, text)
         .with_since(server.read_at("kernel").saturating_sub(age))
-        .with_advice(format!("{advice} To read the messages, run on {name}:"))
+        .with_advice(format!("{advice} To read the messages, run on {hosts}:"))
         .with_command("journalctl -k -p warning")
         .with_file_systems(file_systems)
         .with_targets(targets)
@@ -174,8 +176,15 @@ fn describe(kind: Kind) -> Description {
             "a network adapter stopped sending",
             "Check the adapter, its firmware and its link.",
         ),
+        Kind::BadChecksum => (
+            Fault::BadChecksums,
+            Warning,
+            "checksums",
+            "data arrives with wrong checksums, so Lustre repeats reads and writes",
+            "Check the network adapter, the cables and the memory of the host that all messages name.",
+        ),
         Kind::DiskError => (
-            Fault::Storage,
+            Fault::IoErrors,
             Warning,
             "io errors",
             "the kernel reports I/O errors",

@@ -8,6 +8,7 @@ use super::Severity::{Critical, Warning};
 use super::{Fault, Severity, rules};
 use crate::incidents::group;
 use crate::site::checks::{CheckKind, CheckState};
+use crate::site::slowdowns::SlowOperation;
 use crate::site::{ConnectionState, Site, quotas};
 
 const MDT: &str = "a-MDT0000";
@@ -176,6 +177,15 @@ fn set_quota(facts: &mut Value, used_kilobytes: u64, is_enforced: bool) {
         "space_limits": [[7, [50_000, 100_000, 0]]], "file_limits": []}]);
 }
 
+/// The user 7 has no limit in the file system, and the default limit in the pool `flash`.
+fn set_pool_quota(facts: &mut Value, granted_kilobytes: u64, is_enforced: bool) {
+    set_quota(facts, granted_kilobytes, is_enforced);
+    let table = &mut facts["s1"]["usage"]["quotas"][0];
+    table["space_limits"] = json!([]);
+    table["pools"] = json!([{"name": "flash", "granted": [[0, 900_000], [7, granted_kilobytes]],
+        "limits": [[0, [0, 100_000, 604_800]], [7, [0, 0, 1_u64 << 48]]]}]);
+}
+
 #[test]
 fn each_fault_is_one_incident_within_90_seconds() {
     // Each case is a change to the healthy readings, and the kind, subject and severity of its incident.
@@ -263,7 +273,17 @@ fn each_fault_is_one_incident_within_90_seconds() {
             "s2",
             Critical,
         ),
-        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::Storage, "s2", Warning),
+        (|facts| log(facts, "s2", "disk_error", Some("vdb")), Fault::IoErrors, "s2", Warning),
+        (
+            |facts| {
+                log(facts, "s2", "disk_error", Some("vdb"));
+                fail_probe(facts, 2, "write");
+            },
+            Fault::IoErrors,
+            "s2",
+            Critical,
+        ),
+        (|facts| log(facts, "s2", "bad_checksum", None), Fault::BadChecksums, "s2", Warning),
         (|facts| log(facts, "s1", "hung_threads", None), Fault::HungThreads, "s1", Warning),
         (|facts| log(facts, "s1", "a_future_kind", None), Fault::Kernel, "s1", Warning),
         (
@@ -278,9 +298,38 @@ fn each_fault_is_one_incident_within_90_seconds() {
             MDT,
             Critical,
         ),
+        (
+            |facts| {
+                facts["s1"]["host"]["queue_waits"]["mdt+"] = json!([5000, 9_000_000]);
+                facts["s1"]["host"]["rate_limited"] = json!(["mdt"]);
+            },
+            Fault::ServerOverloaded,
+            "s1",
+            Warning,
+        ),
+        (
+            |facts| {
+                facts["s2"]["network"]["tcp_segments+"] = json!([1000, 150]);
+                target(facts, 2)["operations"]["read+"] = json!([10, 12_000_000]);
+            },
+            Fault::Network,
+            "s2",
+            Warning,
+        ),
         (|facts| facts["s1"]["targets"]["mgs_of"] = json!([]), Fault::MgsDown, "a", Warning),
         (|facts| target(facts, 2)["available_kilobytes"] = json!(25), Fault::TargetImbalance, OST1, Warning),
+        (
+            |facts| {
+                facts["s1"]["usage"]["quotas"] = json!([{"file_system": "a", "kind": "project",
+                    "is_usage_unavailable": true, "granted": [[77, [100_000, 0]]],
+                    "space_limits": [[77, [0, 100_000, 0]]], "file_limits": []}]);
+            },
+            Fault::QuotaExceeded,
+            "a",
+            Warning,
+        ),
         (|facts| set_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
+        (|facts| set_pool_quota(facts, 99_000, true), Fault::QuotaExceeded, "a", Warning),
     ];
 
     for (number, (change, kind, subject, severity)) in cases.iter().enumerate() {
@@ -288,6 +337,21 @@ fn each_fault_is_one_incident_within_90_seconds() {
         assert_eq!(simulation.run(90, change), [(*kind, (*subject).to_owned(), *severity)], "case {number}");
         assert_eq!(simulation.run(150, |_| {}), [], "after case {number}");
     }
+}
+
+#[test]
+fn a_failed_disk_is_the_cause_of_the_io_errors_that_were_logged_before() {
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| {
+        log(facts, "s2", "disk_error", Some("vdb"));
+        facts["s2"]["kernel"]["faults"][0]["age_seconds"] = json!(60);
+        facts["s2"]["storage"]["components"][2]["state"] = json!("failed");
+    });
+
+    let groups = group(rules::find(&simulation.site));
+    let kinds: Vec<Vec<_>> =
+        groups.iter().map(|group| group.iter().map(|alert| alert.kind).collect()).collect();
+    assert_eq!(kinds, [[Fault::Storage, Fault::IoErrors]]);
 }
 
 #[test]
@@ -301,10 +365,14 @@ fn harmless_states_raise_nothing() {
             facts["s2"]["disks"]["pools"][OST1]["syncing_txg+"] = json!(1);
         },
         |facts| log(facts, "s2", "disk_error", Some("sr0")),
+        |facts| facts["s2"]["network"]["tcp_segments+"] = json!([100_000, 900]),
+        |facts| facts["s2"]["network"]["tcp_segments+"] = json!([20, 10]),
         |facts| log(facts, "c", "hung_threads", None),
         |facts| set_routes(facts, &["up"]),
         |facts| set_quota(facts, 60_000, true),
         |facts| set_quota(facts, 200_000, false),
+        |facts| set_pool_quota(facts, 90_000, true),
+        |facts| set_pool_quota(facts, 200_000, false),
         |facts| target(facts, 2)["available_kilobytes"] = json!(35),
     ];
     for (number, change) in cases.iter().enumerate() {
@@ -313,6 +381,51 @@ fn harmless_states_raise_nothing() {
             assert_eq!(simulation.run(10, change), [], "case {number}");
         }
     }
+}
+
+#[test]
+fn a_target_that_load_slows_down_is_named_without_an_alert() {
+    let cases: &[(Change, Option<SlowOperation>)] = &[
+        (|facts| set_ost_load(facts, 5000, 100), Some(SlowOperation::Read)),
+        (|facts| set_probe_time(facts, 2, "write_seconds", 1.3), Some(SlowOperation::ProbeWrite)),
+        (|facts| set_probe_time(facts, 2, "request_seconds", 0.2), Some(SlowOperation::ProbeRequest)),
+        // Much slower than usual, but still too fast to be noticed.
+        (|facts| set_ost_load(facts, 5000, 30), None),
+        (|facts| set_probe_time(facts, 2, "write_seconds", 0.8), None),
+    ];
+
+    for (number, (change, expected)) in cases.iter().enumerate() {
+        let mut simulation = Simulation::new();
+        simulation.run(600, |_| {});
+        assert_eq!(simulation.run(60, change), [], "case {number}");
+        let slowdown = simulation.site.slowdowns("a").into_iter().find(|slowdown| slowdown.target == OST1);
+        assert_eq!(slowdown.map(|slowdown| slowdown.operation), *expected, "case {number}");
+
+        simulation.run(60, |_| {});
+        assert_eq!(simulation.site.slowdowns("a"), [], "after case {number}");
+    }
+}
+
+#[test]
+fn one_stalled_probe_is_a_slowdown_and_one_deactivated_connection_is_an_alert() {
+    let mut simulation = Simulation::new();
+    simulation.run(10, |facts| set_probe_time(facts, 2, "write_seconds", 9.0));
+    assert_eq!(simulation.run(10, |_| {}), []);
+    assert_eq!(simulation.site.slowdowns("a")[0].target, OST1);
+
+    let incidents = simulation.run(10, |facts| disconnect(facts, "c", "DEACTIVATED", &[OST1]));
+    assert_eq!(incidents, [(Fault::TargetAvoided, OST1.to_owned(), Warning)]);
+}
+
+#[test]
+fn an_ost_counts_as_deactivated_from_the_second_reading() {
+    let deactivate = |facts: &mut Value| {
+        facts["s1"]["targets"]["restrictions"] = json!([{"target": OST1, "reason": "deactivated"}]);
+    };
+
+    let mut simulation = Simulation::new();
+    assert_eq!(simulation.run(10, deactivate), []);
+    assert_eq!(simulation.run(10, deactivate), [(Fault::TargetAvoided, OST1.to_owned(), Warning)]);
 }
 
 #[test]
@@ -459,7 +572,9 @@ fn missing_data_is_unknown_or_not_set_up() {
     // The last column is false for a check that is not set up.
     let cases: &[(Change, CheckKind, bool)] = &[
         (|facts| target(facts, 2)["operations"] = Value::Null, CheckKind::Speed, true),
+        (|facts| facts["s2"]["targets"]["targets"] = json!([]), CheckKind::Targets, true),
         (|facts| facts["s2"]["network"]["problems"] = json!(["denied"]), CheckKind::Network, true),
+        (|facts| facts["s2"]["kernel"]["problems"] = json!(["killed"]), CheckKind::Kernel, true),
         (|facts| fail_probe(facts, 2, "create"), CheckKind::Probe, true),
         (|facts| facts["c"]["probe"]["targets"] = json!([]), CheckKind::Probe, true),
         (|facts| facts["c"] = json!({"network": {}}), CheckKind::Probe, false),

@@ -12,6 +12,7 @@ pub(crate) mod policy;
 pub(crate) mod quotas;
 pub(crate) mod report;
 mod server;
+pub(crate) mod slowdowns;
 pub(crate) mod storage;
 pub(crate) mod storms;
 pub(crate) mod target;
@@ -173,6 +174,11 @@ impl Site {
     /// Returns the address and latest status of each HSM daemon.
     pub(crate) fn hsm(&self) -> impl Iterator<Item = (&str, &ApiStatus)> {
         self.daemons.iter().filter_map(|(at, daemon)| Some((at.as_str(), daemon.status.as_deref()?)))
+    }
+
+    /// Returns the address and latest status of the HSM daemon of a file system.
+    pub(crate) fn hsm_of(&self, file_system: &str) -> Option<(&str, &ApiStatus)> {
+        self.hsm().find(|(_, status)| status.fsname == file_system)
     }
 
     /// Returns the address and latest status of each HA manager.

@@ -7,11 +7,11 @@ use serde_json::from_str;
 
 use super::ConnectionState;
 use super::activity::Activity;
-use super::interval::{Disks, Period, QueueWait};
+use super::interval::{Disks, Period, QueueWait, TcpSegments};
 use super::quotas::Quotas;
 use super::report::{
     self, ConnectionOwner, Host, Kernel, Network, Pacemaker, Pools, Probe, Problems, Report, Restriction,
-    Storage, Targets,
+    RestrictionReason, Storage, Targets,
 };
 use super::storage::{self, Components};
 use super::target::{MountState, Target, split_name};
@@ -40,6 +40,8 @@ pub struct Server {
     pub(crate) disks: Arc<Disks>,
     /// The targets that the MDTs of this server avoid.
     pub(crate) restrictions: Arc<[Restriction]>,
+    /// The targets that were deactivated in the latest reading, even if `restrictions` lacks them.
+    pub(crate) last_deactivated: BTreeSet<String>,
     pub(crate) pools: Pools,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) has_mgs: bool,
@@ -48,6 +50,7 @@ pub struct Server {
     pub(crate) jobs: Arc<Activity>,
     pub(crate) clients: Arc<Activity>,
     pub(crate) network: Arc<Network>,
+    pub(crate) tcp_segments: Option<TcpSegments>,
     /// By target name.
     pub(crate) lost_connections: Arc<BTreeMap<String, LostConnection>>,
     pub(crate) storage: Arc<Storage>,
@@ -78,6 +81,13 @@ struct ReadingTime {
     at: u64,
     /// `None` after a gap in the readings or a reboot, across which no rates are computed.
     seconds_since_previous: Option<f64>,
+}
+
+impl ReadingTime {
+    /// Returns the period since the previous reading, if rates can be computed across it.
+    fn period(self) -> Option<Period> {
+        Some(Period { from: self.at.saturating_sub(self.seconds_since_previous? as u64), to: self.at })
+    }
 }
 
 /// The status of one observer source.
@@ -213,11 +223,8 @@ impl Server {
 
     fn store_host(&mut self, host: Host, time: ReadingTime) {
         self.cpu = cpu_usage(&self.host, &host);
-        self.queue_waits = match time.seconds_since_previous {
-            Some(seconds) => {
-                let period = Period { from: time.at.saturating_sub(seconds as u64), to: time.at };
-                QueueWait::between(&self.host, &host, period).into()
-            }
+        self.queue_waits = match time.period() {
+            Some(period) => QueueWait::between(&self.host, &host, period).into(),
             None => Arc::default(),
         };
         self.host = host;
@@ -245,6 +252,8 @@ impl Server {
             );
         }
         self.lost_connections = lost.into();
+        self.tcp_segments =
+            time.period().and_then(|period| TcpSegments::between(&self.network, &network, period));
         self.network = network.into();
     }
 
@@ -276,8 +285,25 @@ impl Server {
         self.targets_read_at = read_at;
         self.has_mgs = reported.has_mgs;
         self.mgs_of = reported.mgs_of;
-        self.restrictions = reported.restrictions.into();
+        self.store_restrictions(reported.restrictions, is_first_reading);
         self.pools = reported.pools;
+    }
+
+    /// An MDT deactivates all its OSTs while it is being unmounted (`osp_disconnect`, lustre/osp/osp_dev.c).
+    /// A new deactivation therefore counts only from its second reading.
+    fn store_restrictions(&mut self, reported: Vec<Restriction>, is_first_reading: bool) {
+        let deactivated_before = std::mem::take(&mut self.last_deactivated);
+        let mut restrictions = Vec::new();
+        for restriction in reported {
+            if matches!(restriction.reason, RestrictionReason::Deactivated) {
+                self.last_deactivated.insert(restriction.target.clone());
+                if !is_first_reading && !deactivated_before.contains(&restriction.target) {
+                    continue;
+                }
+            }
+            restrictions.push(restriction);
+        }
+        self.restrictions = restrictions.into();
     }
 
     /// Returns the file system of each target that the server last reported, and those that it probes.

@@ -44,8 +44,22 @@ fn the_states_that_lustre_reports_are_shown_on_their_targets() {
     ] {
         page.wait_for_all(&format!("/target?name=project-{target}"), texts);
     }
-    let alerts = page.wait_for_text("/alerts.csv", "cl1 has not cleared 3 M records");
+    page.wait_for_alert("changelog_backlog", "cl1");
+    let alerts = page.get("/alerts.csv");
+    assert_contains(&alerts, &["cl1 has not cleared 3 M records"]);
     assert!(!alerts.contains("cl2"), "{alerts}");
+}
+
+#[test]
+fn an_exhausted_pool_quota_is_shown_and_raises_an_alert() {
+    let limits =
+        "global_index_copy:\n- id: 1041\n  limits: { hard: 20480, soft: 0, granted: 20480, time: 0 }";
+    let (_observer, page) = start(&[
+        ("qmt/project-QMT0000/dt-flash/glb-usr", limits),
+        ("osd-ldiskfs/project-OST0000/quota_slave/info", "quota enabled:  u"),
+    ]);
+    page.wait_for_all("/api/v1/site", &["\"quota_exceeded\"", "lfs quota -h -u 1041 --pool flash MOUNT"]);
+    assert_contains(between(&page.get("/quotas"), ">flash<", "</tr>"), &["badge critical", ">20 MiB<"]);
 }
 
 #[test]
@@ -56,8 +70,10 @@ fn unreadable_values_make_sums_partial() {
     ]);
     page.wait_for_text("/", "partial: 3 of 4");
     assert!(!page.get("/alerts.csv").contains("space usage"));
-    page.wait_for_text("/widget?figure=used", "Some targets sent no metrics");
-    page.wait_for_all("/quotas?type=group", &["Only 4 of 5 targets", ">78.0 TiB<"]);
+    let widget =
+        page.wait_for_text("/widget?figure=used", r#"<p class="note"><span class="badge warning">partial<"#);
+    assert_contains(&widget, &["Some targets sent no metrics"]);
+    assert_contains(&page.wait_for_text("/quotas?type=group", ">78.0 TiB<"), &["Only 4 of 5 targets"]);
 
     // Space is summed over all targets, but the objects on OSTs are not files.
     let users = page.get("/quotas");
