@@ -4,7 +4,7 @@ use harness::ha::http::ask;
 use harness::s3::{ColdClass, Proxy, S3Server};
 use harness::{Daemon, FileSet, Mover, Request, Settings, Testbed, Value};
 
-use super::{archive, has_alert, native, wait_alert, wait_metric};
+use super::{archive, native, wait_metric};
 
 /// Returns settings whose only destination is behind the proxy. Each of the `options` starts with `&`.
 fn settings(server: &S3Server, proxy: &Proxy, options: &str) -> Settings {
@@ -93,14 +93,14 @@ fn the_daily_limit_holds_for_two_movers_and_after_a_crash_until_it_is_raised() {
     let mut second_mover = start_mover(&bed, "b");
     let second_reader = bed.lustre().read(&files.path(1));
     bed.wait("the second restore is decided", || {
-        has_alert(&bed, "recall_limit") || proxy.recalls().len() == 2
+        !bed.alerts("recall_limit").is_empty() || proxy.recalls().len() == 2
     });
     // A test that runs over midnight gets the limit of a second day.
     if today() != first_day {
         return;
     }
     assert_eq!(proxy.recalls().len(), 1);
-    wait_alert(&bed, "recall_limit", "");
+    bed.wait_alert("recall_limit");
     wait_reason(&bed, &files.part(1..2), "recall_limit");
 
     bed.configure(&settings(&server, &proxy, "&recall_limit=12"));
@@ -109,7 +109,7 @@ fn the_daily_limit_holds_for_two_movers_and_after_a_crash_until_it_is_raised() {
     proxy.finish_recalls();
     first_reader.finish().unwrap();
     second_reader.finish().unwrap();
-    assert!(!has_alert(&bed, "recall_limit"));
+    assert!(bed.alerts("recall_limit").is_empty());
 }
 
 #[test]
@@ -123,7 +123,8 @@ fn restore_ahead_starts_no_recall() {
 
     file.restore(&Request::data("ahead=1"));
     file.wait_ended();
-    assert!(proxy.recalls().is_empty() && !has_alert(&bed, "failed") && !has_alert(&bed, "copy_missing"));
+    assert!(proxy.recalls().is_empty());
+    assert!(bed.alerts("failed").is_empty() && bed.alerts("copy_missing").is_empty());
 
     let reader = bed.lustre().read(&file.path(0));
     bed.wait("the recall has started", || proxy.recalls().len() == 1);

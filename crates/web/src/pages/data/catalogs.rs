@@ -10,7 +10,7 @@ use crate::pages::parts::{badge, or_dash};
 use crate::time::span;
 
 pub(crate) fn table(view: &View<'_>, status: &Status) -> Markup {
-    view.table("Catalogs", &["Destination", "State", "Age", "Size"]).render(
+    view.table("catalogs", "Catalogs", &["Destination", "State", "Age", "Size"]).render(
         &status.catalogs,
         |catalog| catalog.destination.clone(),
         |catalog| {
