@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::os::unix::ffi::OsStringExt;
 use std::path::PathBuf;
 
-use coordinatool_archive::{Fid, Result};
+use coordinatool_archive::{Error, Fid, Result};
 use coordinatool_system::parallel;
 
 use crate::client::Client;
@@ -42,7 +42,11 @@ pub(crate) fn read_all(client: &Client) -> Result<BTreeMap<Fid, PathBuf>> {
 fn read(client: &Client, key: Key) -> Result<Option<Vec<u8>>> {
     let Some(object) = client.head_if_found(&key.to_string())? else { return Ok(None) };
     if metadata::side_fields(&object.headers).any(|field| field == PATH) {
-        return client.content(&key.side_object(PATH));
+        // A lifecycle rule can have made the side object cold. The file then comes back without its path.
+        return match client.content(&key.side_object(PATH)) {
+            Err(error) if !matches!(error, Error::Unavailable(_)) => Ok(None),
+            result => result,
+        };
     }
     Ok(metadata::inline_path(&object.headers))
 }

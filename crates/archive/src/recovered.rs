@@ -3,7 +3,7 @@
 use crate::old_destinations::{OldArchive, not_configured};
 use crate::owner::RecordOwner;
 use crate::restore::RestoreSources;
-use crate::{Archive, Control, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result};
+use crate::{Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result};
 
 /// The name in a [`Finding`] if no destination has been found for an origin.
 const UNKNOWN_DESTINATION: &str = "old_destination";
@@ -15,9 +15,11 @@ impl Archive {
 
         // Another copytool stores no reference. Only its copy shows that it has archived the file since.
         for index in 0..self.destinations().len() {
-            match self.has_copy_in(index, fid) {
-                Ok(true) => return Ok(None),
-                Ok(false) => {}
+            match self.copies_in(index, fid) {
+                Ok(copies) if copies.iter().any(|copy| may_be_own(copy.as_ref(), &origin, expected)) => {
+                    return Ok(None);
+                }
+                Ok(_) => {}
                 // With the size and the mtime of its origin, the file has not been written to.
                 Err(Error::Unavailable(_)) if expected.mtime == Some(origin.mtime) => {}
                 Err(error) => return Err(error),
@@ -29,19 +31,21 @@ impl Archive {
     /// Returns whether any destination has a copy under this FID, even a damaged one or one in the trash.
     pub fn has_any_copy(&self, fid: Fid) -> Result<bool> {
         for index in 0..self.destinations().len() {
-            if self.has_copy_in(index, fid)? {
+            if !self.copies_in(index, fid)?.is_empty() {
                 return Ok(true);
             }
         }
         Ok(false)
     }
 
-    fn has_copy_in(&self, index: usize, fid: Fid) -> Result<bool> {
+    /// Returns the current copy, or else those in the trash. `None` stands for a damaged one.
+    fn copies_in(&self, index: usize, fid: Fid) -> Result<Vec<Option<CopyInfo>>> {
         self.require_owner(index, RecordOwner::Never)?;
         let destination = &self.destinations()[index];
         match destination.stat(fid) {
-            Ok(Some(_)) | Err(Error::Damaged(_)) => Ok(true),
-            Ok(None) => Ok(!destination.trashed(fid)?.is_empty()),
+            Ok(Some(copy)) => Ok(vec![Some(copy)]),
+            Err(Error::Damaged(_)) => Ok(vec![None]),
+            Ok(None) => Ok(destination.trashed(fid)?.into_iter().map(|trashed| Some(trashed.copy)).collect()),
             Err(error) => Err(error),
         }
     }
@@ -81,4 +85,22 @@ impl Archive {
             vec![Finding { destination: UNKNOWN_DESTINATION.to_owned(), result: Err(error) }]
         }))
     }
+}
+
+/// Returns whether a copy under the FID of a recovered file can be that file's. It can also be left over from
+/// an earlier file with the same FID, and must then not be restored in place of the origin.
+fn may_be_own(copy: Option<&CopyInfo>, origin: &Origin, expected: &Expected) -> bool {
+    let may_have_changed = expected.mtime != Some(origin.mtime);
+    let Some(copy) = copy else { return may_have_changed };
+
+    // If our mover had archived other content, the file would have a reference to it.
+    if let Some(record) = copy.version
+        && !copy.mtime_was_reset
+    {
+        return origin
+            .version()
+            .is_some_and(|own| (own.size, own.checksum) == (record.size, record.checksum));
+    }
+    let has_reference_of_file = expected.reference.is_some() && copy.copied_reference == expected.reference;
+    may_have_changed || copy.attributes.mtime == origin.mtime || has_reference_of_file
 }

@@ -133,6 +133,8 @@ pub struct IndexerState {
     pub refreshed: u64,
     /// Why the last unreadable file or directory could not be read.
     pub last_error: Option<String>,
+    /// Since when every change has been queued for the catalogs. An engine without catalogs drops this field.
+    pub queues_for_catalogs_since: Option<Uptime>,
 }
 
 impl IndexerState {

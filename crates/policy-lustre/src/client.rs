@@ -85,6 +85,13 @@ impl Lustre {
         self.mount.path()
     }
 
+    /// Without the mount option `user_xattr`, Lustre neither lists nor sets the attributes `user.*`.
+    pub fn has_user_xattrs(&self) -> Result<bool> {
+        let probed = attributes::extended(self.mount.root(), "user.coordinatool");
+        let probed = probed.none_on_errno(Errno::OPNOTSUPP);
+        Ok(probed.or_cannot(|| format!("read an xattr of {}", self.mount_point().display()))?.is_some())
+    }
+
     /// Returns the MDTs that are not deactivated. Blocks while one of them is down.
     pub fn mdts(&self) -> Result<Vec<MdtIndex>> {
         let mdts =

@@ -16,6 +16,7 @@ use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::names::is_internal;
+use crate::saved_xattrs;
 use crate::walk::{self, Tree};
 
 impl Lustre {
@@ -35,8 +36,14 @@ impl Lustre {
         let paths = self.paths(&info)?;
 
         // An exact size keeps the OSTs from being asked for it.
-        let attributes =
-            self.full_attributes(&self.entry_by_fid(fid)?, FileInfo { is_exact: true, ..info })?;
+        let dir_entry = self.entry_by_fid(fid)?;
+        let mut attributes = self.full_attributes(&dir_entry, FileInfo { is_exact: true, ..info })?;
+
+        // The file is about to be replaced, so the index's limit would destroy the other xattrs.
+        if attributes.saved_xattrs.is_incomplete {
+            let names = dir_entry.xattr_names()?;
+            attributes.saved_xattrs = saved_xattrs::read_up_to(&dir_entry, &names, usize::MAX)?;
+        }
         Ok(Some(Details { fid, attributes, paths, ..Details::default() }))
     }
 }

@@ -242,7 +242,7 @@ pub(crate) fn finish(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> 
 }
 
 /// A file loses its set-id bits, because its content may not be the version that was given them.
-fn restored_mode(attributes: &Attributes) -> io::Result<Mode> {
+pub(crate) fn restored_mode(attributes: &Attributes) -> io::Result<Mode> {
     let permissions = match saved_xattrs::access_acl(attributes)? {
         Some(acl) => attributes.permissions & 0o7000 | acl.mode(),
         None => attributes.permissions,

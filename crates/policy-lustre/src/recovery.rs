@@ -7,7 +7,7 @@ use std::os::fd::{AsFd, OwnedFd};
 use coordinatool_lustre::{attributes, striping};
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::documents::MdtIndex;
-use coordinatool_policy_core::file::{Attributes, DEFAULT_ACL, Entry, FileType};
+use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType};
 use coordinatool_policy_core::ports::{
     Creation, DefaultLayouts, DirectoryInfo, Result, Target, TargetDirectory,
 };
@@ -123,12 +123,10 @@ impl OpenDirectory<'_> {
     }
 
     /// Creates a directory on the MDTs on which it has been. Returns `false` if that is left to Lustre, as in
-    /// a file system with fewer MDTs.
-    fn create_on_former_mdts(&self, dir_entry: &DirectoryEntry<'_>, layout: &DirectoryLayout) -> bool {
+    /// a file system with fewer MDTs. A plain `mkdir` does not even stay on the parent's MDT: from Lustre
+    /// 2.15, the root's default striping spreads new directories.
+    fn create_on_former_mdts(dir_entry: &DirectoryEntry<'_>, layout: &DirectoryLayout) -> bool {
         let stripe_count = striping::stripe_count(&layout.striping).unwrap_or(1);
-        if layout.mdt == self.info.mdt.0 && stripe_count <= 1 {
-            return false;
-        }
         striping::create_directory(
             dir_entry.directory,
             &dir_entry.name,
@@ -185,8 +183,10 @@ impl TargetDirectory for OpenDirectory<'_> {
 
     fn create_directory(&self, name: &[u8], wanted: &CatalogEntry) -> Result<Option<DirectoryInfo>> {
         self.at("create", name, |dir_entry| {
-            let is_created =
-                wanted.directory.as_ref().is_some_and(|layout| self.create_on_former_mdts(dir_entry, layout));
+            let is_created = wanted
+                .directory
+                .as_ref()
+                .is_some_and(|layout| Self::create_on_former_mdts(dir_entry, layout));
             let directory = if is_created {
                 rebuild::open_new_directory(dir_entry)?
             } else {
@@ -273,6 +273,18 @@ impl TargetDirectory for OpenDirectory<'_> {
             Ok(true)
         };
         make().or_cannot(|| format!("prepare the directory {}", quoted(&self.path)))
+    }
+
+    fn has_access_of(&self, wanted: &Attributes) -> Result<bool> {
+        let compare = || -> io::Result<bool> {
+            let stat = fs::fstat(&self.descriptor)?;
+            let acl = attributes::extended(&self.descriptor, ACCESS_ACL).none_on_errno(Errno::OPNOTSUPP)?;
+            let wanted_acl = wanted.saved_xattrs.values.iter().find(|(name, _)| name == ACCESS_ACL);
+            Ok((stat.st_uid, stat.st_gid) == (wanted.uid, wanted.gid)
+                && Mode::from_raw_mode(stat.st_mode) == rebuild::restored_mode(wanted)?
+                && acl.flatten().as_ref() == wanted_acl.map(|(_, value)| value))
+        };
+        compare().or_cannot(|| format!("read the attributes of {}", quoted(&self.path)))
     }
 
     fn finish(&self, wanted: &CatalogEntry) -> Result<DefaultLayouts> {

@@ -14,6 +14,7 @@ use crate::formats::acl::Acl;
 
 /// Bounds what a user can add to the index per file. ACLs do not count, because they decide about access.
 const MAX_SAVED_BYTES: usize = 4096;
+const SELINUX_LABEL: &str = "security.selinux";
 
 /// The starts of the names of attributes that describe one inode, and must not pass to another. Most are
 /// Lustre's (`XATTR_NAME_*` in lustre_idl.h). Copytools store the identity of a copy in the others.
@@ -49,7 +50,7 @@ pub fn is_restored_by_undelete(name: &str) -> bool {
         Some(("trusted", _)) => {
             name == ORIGIN || !INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         }
-        _ => is_acl(name) || name == "security.selinux",
+        _ => is_acl(name) || name == SELINUX_LABEL,
     }
 }
 
@@ -136,8 +137,13 @@ pub(crate) fn restore(file: impl AsFd, attributes: &Attributes, inherited: Inher
 }
 
 fn set(file: impl AsFd, name: &str, value: &[u8]) -> io::Result<()> {
-    fsetxattr(file, name, value, XattrFlags::empty())
-        .map_err(|errno| io::Error::other(format!("cannot set the attribute {name:?}: {errno}")))
+    match fsetxattr(file, name, value, XattrFlags::empty()) {
+        // A client without SELinux can set no label, which must not cost the file.
+        Err(Errno::OPNOTSUPP) if name == SELINUX_LABEL => Ok(()),
+        result => {
+            result.map_err(|errno| io::Error::other(format!("cannot set the attribute {name:?}: {errno}")))
+        }
+    }
 }
 
 fn remove_if_present(file: impl AsFd, name: &str) -> io::Result<()> {

@@ -52,6 +52,19 @@ fn a_later_copy_of_another_copytool_supersedes_the_origin() {
 }
 
 #[test]
+fn the_copy_of_an_earlier_file_with_the_same_fid_does_not_supersede_the_origin() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let new = successor_of(&old);
+    new.store(b"our");
+    assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"old");
+
+    let new = successor_of(&old);
+    replace(&new.copy(0), b"its", MTIME - 1);
+    assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"old");
+}
+
+#[test]
 fn a_damaged_old_copy_is_passed_over_and_not_repaired() {
     let old = Site::new(2);
     old.store(b"whole");

@@ -14,6 +14,8 @@ pub(super) struct Freshness {
     pub current_until: Option<Timestamp>,
     /// A scan has made up for all changelog records that are known to be lost.
     pub is_complete: bool,
+    /// See [`IndexerState::queues_for_catalogs_since`].
+    pub queue_since: Option<Uptime>,
 }
 
 impl Freshness {
@@ -23,6 +25,7 @@ impl Freshness {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         let cursors = Cursors::load(index, mdts)?;
         self.is_complete = indexer.is_complete(&cursors);
+        self.queue_since = indexer.queues_for_catalogs_since;
 
         // Without changelogs, only a scan finds changes.
         if mdts.is_empty() {

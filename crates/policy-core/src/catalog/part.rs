@@ -121,8 +121,27 @@ struct OpenPart<'a> {
 }
 
 impl<'a> LayerReader<'a> {
-    pub(super) fn new(layer: &'a Layer, store: &'a dyn CatalogStore) -> Self {
+    pub(super) fn new(layer: &'a [Part], store: &'a dyn CatalogStore) -> Self {
         Self { store, unread_parts: layer.iter(), open_part: None, last_fid: Fid::default() }
+    }
+
+    /// Skips the unread parts that have only lower FIDs. A binary search reads the first line of a few parts.
+    pub(super) fn skip_parts_before(&mut self, fid: Fid) -> Result<(), CatalogError> {
+        let mut parts = self.unread_parts.as_slice();
+        let mut candidates = parts.len();
+        while candidates > 1 {
+            let middle = candidates / 2;
+            let first = LayerReader::new(&parts[middle..], self.store).next_item(&mut Vec::new())?;
+            if first.is_some_and(|item| item.fid() <= fid) {
+                parts = &parts[middle..];
+                candidates -= middle;
+            } else {
+                candidates = middle;
+            }
+        }
+
+        self.unread_parts = parts.iter();
+        Ok(())
     }
 
     /// Returns the next item, whose FID is higher than all before it. `line` is only a buffer.

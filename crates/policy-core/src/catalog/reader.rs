@@ -1,11 +1,11 @@
 //! Finds catalogs, and merges the layers of one into a sequence of entries.
 
 use std::cmp::Reverse;
-use std::collections::BinaryHeap;
+use std::collections::{BinaryHeap, VecDeque};
 
 use super::id::MANIFESTS;
 use super::part::LayerReader;
-use super::{CatalogEntry, CatalogError, CatalogId, Damage, Item, Layer, Manifest};
+use super::{CatalogEntry, CatalogError, CatalogId, Damage, Item, Layer, Manifest, Tree};
 use crate::Fid;
 use crate::ports::{self, CatalogStore};
 
@@ -72,6 +72,39 @@ impl Catalog {
             consumed_layers: (0..self.layers.len()).collect(),
             line: Vec::new(),
         }
+    }
+
+    /// Like [`Self::entries`], but takes an entry of each MDT in turn. In FID order, all files of one MDT come
+    /// before those of the next. `tree` must be that of this catalog. Stop reading at the first error.
+    pub fn entries_across_mdts<'a>(
+        &'a self,
+        store: &'a dyn CatalogStore,
+        tree: &Tree,
+    ) -> Result<impl Iterator<Item = Result<CatalogEntry, CatalogError>> + use<'a>, CatalogError> {
+        let firsts = tree.first_fids_of_mdts();
+        let mut readers = VecDeque::new();
+        for (position, &first) in firsts.iter().enumerate() {
+            let mut entries = self.entries(store);
+            entries.layers.iter_mut().try_for_each(|layer| layer.skip_parts_before(first))?;
+
+            let end = firsts.get(position + 1).copied();
+            let is_before =
+                move |entry: &Result<CatalogEntry, _>| entry.as_ref().is_ok_and(|one| one.fid < first);
+            let is_after = move |entry: &CatalogEntry| end.is_some_and(|end| entry.fid >= end);
+            readers.push_back(
+                entries.skip_while(is_before).take_while(move |entry| !entry.as_ref().is_ok_and(is_after)),
+            );
+        }
+
+        Ok(std::iter::from_fn(move || {
+            loop {
+                let mut reader = readers.pop_front()?;
+                if let Some(entry) = reader.next() {
+                    readers.push_back(reader);
+                    return Some(entry);
+                }
+            }
+        }))
     }
 }
 

@@ -88,6 +88,33 @@ fn a_layer_of_several_parts_comes_back_whole() {
 }
 
 #[test]
+fn the_entries_of_several_mdts_come_in_turns_and_each_once() {
+    let on_mdt = |mdt: u64, number| {
+        let fid = Fid::new(0x2_0000_0401 + (mdt << 30), number, 0);
+        CatalogEntry { fid, ..file(number, &[(ROOT, "name")]) }
+    };
+    let store = MemoryStore::default();
+    let entries: Vec<_> = (0..3).flat_map(|mdt| (2..7).map(move |number| on_mdt(mdt, number))).collect();
+
+    // The parts do not end where the FIDs of an MDT do.
+    let mut parts = Vec::new();
+    for (number, entries) in entries.chunks(2).enumerate() {
+        let mut writer = LayerWriter::new(id(1, 0), number);
+        entries.iter().for_each(|entry| writer.add(entry.clone().into(), &store).unwrap());
+        parts.extend(writer.finish(&store).unwrap());
+    }
+    Manifest { version: 1, id: id(1, 0), layers: vec![parts], ..Manifest::default() }.write(&store).unwrap();
+    write(&store, id(1, 1), Timestamp(0), vec![Item::Deleted(on_mdt(0, 6).fid), on_mdt(2, 7).into()]);
+
+    let catalog = Catalog::open(&store, id(1, 1)).unwrap();
+    let tree = Tree::read(&catalog, &store).unwrap();
+    let mut mixed: Vec<_> = catalog.entries_across_mdts(&store, &tree).unwrap().map(Result::unwrap).collect();
+    assert_eq!(mixed[..4], [on_mdt(0, 2), on_mdt(1, 2), on_mdt(2, 2), on_mdt(0, 3)]);
+    mixed.sort_by_key(|entry| entry.fid);
+    assert!(catalog.entries(&store).map(Result::unwrap).eq(mixed));
+}
+
+#[test]
 fn no_change_of_a_byte_changes_the_tree_unnoticed() {
     let store = store_with(vec![directory(ROOT, &[]), file(2, &[(ROOT, "a")])]);
     let expected = paths(&store, id(1, 0)).unwrap();

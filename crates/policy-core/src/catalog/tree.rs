@@ -32,6 +32,7 @@ pub struct Tree {
     /// The position of [`ORPHANS_DIRECTORY`], if there is an orphan.
     orphans: Option<usize>,
     others: Amount,
+    first_fids_of_mdts: Vec<Fid>,
 }
 
 #[derive(Debug)]
@@ -46,14 +47,25 @@ struct Node {
 type Unplaced = FxHashMap<Fid, Vec<CatalogEntry>>;
 
 const ROOT: usize = 0;
+/// Each MDT takes its FIDs from ranges of this many sequences (`LUSTRE_SEQ_SUPER_WIDTH`).
+const SEQUENCES_PER_MDT: u64 = 1 << 30;
+/// Each range gets a reader, which holds a part of each layer in memory.
+const MAX_RANGES: usize = 64;
 
 impl Tree {
     /// Reads and thereby checks the whole catalog. Memory grows with the number of directories.
     pub fn read(catalog: &Catalog, store: &dyn CatalogStore) -> Result<Self, CatalogError> {
         let mut directories = Vec::new();
         let mut others = Amount::default();
+        let mut firsts: Vec<Fid> = Vec::new();
         for entry in catalog.entries(store) {
             let entry = entry?;
+            let range = entry.fid.seq / SEQUENCES_PER_MDT;
+            let is_new_range = firsts.last().is_none_or(|first| first.seq / SEQUENCES_PER_MDT != range);
+            if is_new_range && firsts.len() < MAX_RANGES {
+                firsts.push(entry.fid);
+            }
+
             if entry.is_directory() {
                 directories.push(entry);
             } else {
@@ -61,9 +73,12 @@ impl Tree {
             }
         }
 
-        let mut tree = Self::from_directories(directories);
-        tree.others = others;
-        Ok(tree)
+        Ok(Self { others, first_fids_of_mdts: firsts, ..Self::from_directories(directories) })
+    }
+
+    /// Returns the lowest FID of the catalog in each range that Lustre has given to an MDT, in ascending order.
+    pub(super) fn first_fids_of_mdts(&self) -> &[Fid] {
+        &self.first_fids_of_mdts
     }
 
     /// Returns the directories with their paths, each after its parent. The first is the root, whose path is
@@ -135,6 +150,7 @@ impl Tree {
             positions: FxHashMap::default(),
             orphans: None,
             others: Amount::default(),
+            first_fids_of_mdts: Vec::new(),
         };
         tree.push(root.unwrap_or_else(stand_in), ROOT, Vec::new());
         tree.place_descendants(ROOT, &mut unplaced);

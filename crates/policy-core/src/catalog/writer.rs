@@ -206,7 +206,8 @@ impl Writer {
         let is_newest = catalogs.contains(&last.id)
             && catalogs.last().is_some_and(|newest| (newest.series, newest.number) == (series, number));
         let has_room = last.layers < MAX_LAYERS && (number as usize) < MAX_LAYERS;
-        if !is_newest || !has_room || has_lost_changes_after(last.position, ports)? {
+        let is_same_queue = last.queue_since == self.freshness.queue_since;
+        if !is_newest || !has_room || !is_same_queue || has_lost_changes_after(last.position, ports)? {
             return Ok(None);
         }
 
@@ -274,6 +275,7 @@ impl Writer {
             written,
             current_until,
             position,
+            queue_since: self.freshness.queue_since,
             series_written: previous.map_or(written, |previous| previous.series_written),
             layers: previous.map_or(0, |previous| previous.layers) + layers.len(),
             bytes: previous.map_or(0, |previous| previous.bytes) + bytes,

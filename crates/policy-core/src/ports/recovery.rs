@@ -17,6 +17,12 @@ pub trait OldCopies {
 
     /// Prepares the archive for a new file that is about to become a released file with this copy.
     fn attach(&self, copy: &OldCopy, placeholder: Fid) -> Result<()>;
+
+    /// Returns whether a file from an earlier run has what [`Self::attach`] would give it. A rehearsal gives
+    /// less.
+    fn is_attached(&self, _copy: &OldCopy, _file: Fid) -> Result<bool> {
+        Ok(true)
+    }
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -70,6 +76,9 @@ pub trait TargetDirectory {
 
     /// Makes the directory unfinished if it holds nothing of a user. Returns whether it did.
     fn make_unfinished_if_empty(&self) -> Result<bool>;
+
+    /// Returns whether the directory has the owner, group, mode and ACL that [`Self::finish`] would give it.
+    fn has_access_of(&self, directory: &Attributes) -> Result<bool>;
 
     /// Gives the directory its attributes. The mode comes last, so an interrupted call leaves it unfinished.
     fn finish(&self, directory: &CatalogEntry) -> Result<DefaultLayouts>;

@@ -86,9 +86,36 @@ pub(super) fn provide(
     }
 
     match place {
-        Place::Existing(_) => (place, Outcome::Present(BTreeSet::new())),
+        Place::Existing(info) => {
+            let compared = compare_existing(target, options, path, entry, info);
+            (place, compared.map_or_else(Outcome::Failed, Outcome::Present))
+        }
         Place::Unknown => (place, Outcome::Skipped(Obstacle::NoDirectory)),
         _ => (place, Outcome::Created(shortcomings(entry, options))),
+    }
+}
+
+/// An existing directory keeps its attributes, but the files below it can have relied on stricter ones.
+fn compare_existing(
+    target: &dyn Target,
+    options: &Options,
+    path: &[u8],
+    entry: &CatalogEntry,
+    info: DirectoryInfo,
+) -> Result<BTreeSet<Shortcoming>> {
+    let is_guess = options.source == Source::Copies || entry.fid.is_zero();
+    let is_original = options.source == Source::CatalogOfTarget && info.fid == entry.fid;
+    let path = options.in_target(path);
+    // A real run can take over the root.
+    let is_undecided = options.dry_run && path.is_empty();
+    if is_guess
+        || is_original
+        || is_undecided
+        || open(target, &path, info)?.has_access_of(&entry.attributes)?
+    {
+        Ok(BTreeSet::new())
+    } else {
+        Ok([Shortcoming::OtherAccess].into())
     }
 }
 

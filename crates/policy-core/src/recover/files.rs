@@ -198,6 +198,12 @@ impl Creator<'_> {
             }
         }
 
+        if let (Some(fid), Some(copy)) = (fid, &plan.copy)
+            && !self.ports.copies.is_attached(copy, fid)?
+        {
+            plan.shortcomings.insert(Shortcoming::NoOwnCopy);
+        }
+
         let new_names = if self.options.dry_run { free.len() } else { self.add_names(&free, fid, &plan)? };
         lacks_names |= new_names < free.len();
         has_changed |= new_names > 0;

@@ -75,4 +75,8 @@ pub enum Shortcoming {
     LayoutRejected,
     #[error("is open only to root, because its owner is unknown")]
     OwnerUnknown,
+    #[error("existed already, and keeps another owner, group, mode or ACL than it had")]
+    OtherAccess,
+    #[error("is from a rehearsal, and has no copy of its own; delete it, and repeat the command")]
+    NoOwnCopy,
 }

@@ -95,6 +95,19 @@ fn every_version_but_that_of_the_catalog_is_reported() {
 }
 
 #[test]
+fn a_copy_that_can_belong_to_another_file_is_not_taken_for_a_later_version() {
+    let mut of_other_user = copy(200);
+    of_other_user.stored.uid = 7;
+    assert_eq!(chosen(&file(0), &Copies { latest: Some(of_other_user), restorable: None }, Latest), None);
+
+    // The file was extracted with an old mtime, after another copytool had written the copy.
+    let mut left_over = copy(50);
+    left_over.stored.record = CopyRecord::Missing { checksum_of_zeros: 0 };
+    let extracted = Attributes { mtime: Timestamp(10), ..file(0) };
+    assert_eq!(chosen(&extracted, &Copies { latest: Some(left_over), restorable: None }, Latest), None);
+}
+
+#[test]
 fn a_truncated_copy_of_another_copytool_is_not_used() {
     let mut truncated = copy(CATALOGED);
     truncated.stored =

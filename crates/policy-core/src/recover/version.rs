@@ -35,6 +35,7 @@ pub(super) fn choose(
 ) -> Result<Option<(OldCopy, Age)>> {
     // Usually this is the only lookup.
     let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
+    let latest = latest.filter(|copy| !may_be_of_other_file(copy.stored, file));
     match latest {
         Some(copy) if has_referenced_content(copy.stored, file) => {
             return Ok(Some(same_unless_changed(copy, file)));
@@ -67,6 +68,18 @@ pub(super) fn choose(
         return Ok(None);
     }
     Ok(Some((copy, Age::Older)))
+}
+
+/// Returns whether a copy that seems to be newer than the catalog can belong to another file with the same
+/// FID: one of an earlier file system, or one that was created after an MDT had been restored from a backup.
+fn may_be_of_other_file(copy: StoredCopy, file: &Attributes) -> bool {
+    if has_referenced_content(copy, file) || has_size_and_mtime_of(copy, file) || !is_newer(copy, file) {
+        return false;
+    }
+
+    // A write after the catalog sets an mtime that is not before the catalog's ctime.
+    let is_undated = matches!(copy.record, CopyRecord::Missing { .. }) && !file.hsm.may_have_copy();
+    copy.uid != file.uid || (is_undated && copy.mtime < file.ctime)
 }
 
 /// Dates the copy that the catalog names for a file.

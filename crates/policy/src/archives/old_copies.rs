@@ -70,6 +70,10 @@ impl KnownDestinations {
         self.lines.iter().any(|line| line.is_old && line.is_for(location))
     }
 
+    pub fn is_current_destination(&self, location: &str) -> bool {
+        self.lines.iter().any(|line| !line.is_old && line.is_for(location))
+    }
+
     /// Returns the archive id of the files in `location`, if nothing else shows it.
     pub fn archive_id_of(&self, location: &str) -> ArchiveId {
         self.lines.iter().find(|line| line.is_for(location)).map_or(DEFAULT_ARCHIVE, |line| line.id)
@@ -204,6 +208,14 @@ impl OldCopies for OldArchives {
             archive.duplicate_origin(&origin, placeholder, &Control::default()).map_err(archive_error)?;
         }
         Ok(())
+    }
+
+    fn is_attached(&self, copy: &OldCopy, file: Fid) -> Result<bool> {
+        let Attachment::OwnCopy(own) = &self.attachment else { return Ok(true) };
+        if Origin::parse(&copy.origin).is_some_and(|origin| origin.file_system != self.owner) {
+            return Ok(true);
+        }
+        own.archive(copy.stored.archive)?.has_any_copy(file).map_err(archive_error)
     }
 }
 

@@ -35,6 +35,10 @@ impl CatalogJob {
         engine: &'a Engine,
         term: &'a Term,
     ) -> Result<impl FnMut() -> Result<Step> + 'a> {
+        if !engine.lustre.has_user_xattrs()? {
+            tracing::warn!("the catalogs lack the xattrs of users; mount Lustre with `-o user_xattr`");
+        }
+
         let first_nonce = coordinatool_system::random()
             .map_err(|error| Error::Archive(format!("cannot choose a name for the catalog: {error}")))?;
         let settings = catalog::Settings {

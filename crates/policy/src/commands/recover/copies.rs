@@ -57,14 +57,16 @@ pub(super) fn read_tree(
 /// Returns `None` if the copy has been removed since it was listed.
 fn describe(destination: &dyn Destination, fid: Fid, id: ArchiveId) -> archive::Result<Option<Attributes>> {
     let hsm = Hsm { flags: HS_EXISTS | HS_ARCHIVED, archive: id };
-    let copy = match destination.stat(fid) {
-        Ok(Some(copy)) => copy,
-        Ok(None) => return Ok(None),
-        Err(archive::Error::Damaged(_)) => {
-            return Ok(Some(Attributes { size: UNKNOWN_SIZE, hsm, ..Attributes::default() }));
-        }
-        Err(error) => return Err(error),
-    };
+    match read_attributes(destination, fid) {
+        Ok(attributes) => Ok(attributes.map(|attributes| Attributes { hsm, ..attributes })),
+        Err(error @ archive::Error::Unavailable(_)) => Err(error),
+        // One bad copy must not stop the others.
+        Err(_) => Ok(Some(Attributes { size: UNKNOWN_SIZE, hsm, ..Attributes::default() })),
+    }
+}
+
+fn read_attributes(destination: &dyn Destination, fid: Fid) -> archive::Result<Option<Attributes>> {
+    let Some(copy) = destination.stat(fid)? else { return Ok(None) };
 
     let mut saved_xattrs = SavedXattrs::default();
     for (name, value) in destination.xattrs(&copy)? {
@@ -74,7 +76,7 @@ fn describe(destination: &dyn Destination, fid: Fid, id: ArchiveId) -> archive::
             Err(_) => saved_xattrs.is_incomplete = true,
         }
     }
-    Ok(Some(Attributes { hsm, saved_xattrs, ..attributes_of(&copy) }))
+    Ok(Some(Attributes { saved_xattrs, ..attributes_of(&copy) }))
 }
 
 fn attributes_of(copy: &CopyInfo) -> Attributes {

@@ -39,6 +39,10 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<Exit> {
     let mut report = Report::new(lustre.mount_point(), options);
     let fids = find_files(site, &lost_osts, &mut report)?;
 
+    if fids.is_empty() {
+        warn("no file in this directory has data on these OSTs");
+    }
+
     report.start(fids.len() as u64);
     let dry_run = options.dry_run;
     for batch in fids.chunks(FILES_PER_BATCH) {

@@ -84,6 +84,11 @@ impl<'a> Site<'a> {
             ));
         }
 
+        // A repeated run would not add the attributes that the first one has left out.
+        if !options.list && !lustre.has_user_xattrs()? {
+            return Err(unusable(&"its mount hides the xattrs of users; mount it with `-o user_xattr`"));
+        }
+
         let id = mount.get(FileSystemId::XATTR).map_err(|error| unusable(&error))?;
         let id = id.and_then(|id| String::from_utf8(id).ok()?.parse().ok());
         let destinations = KnownDestinations::load(lustre.fsname())?;
@@ -107,6 +112,12 @@ impl<'a> Site<'a> {
         if !is_own_archive {
             if self.options.own_copies {
                 return Err(Exit::Usage.because("--own-copies needs the file system's own archive"));
+            }
+            if self.destinations.is_current_destination(location) {
+                return Err(Exit::Usage.because(format!(
+                    "{location} is a `destination` in coordinatool.conf, but is not marked as the archive of \
+                     this file system, whose copies would replace the old ones; make it an `old_destination`"
+                )));
             }
             if !self.destinations.is_old_destination(location) {
                 warn(&format!(
@@ -182,7 +193,8 @@ fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) 
     } else {
         report.start(count_selected(&plan, tree, catalog.entries(&store))?);
     }
-    Threads { site, copies, report }.run(&plan, tree, catalog.entries(&store))
+    let entries = catalog.entries_across_mdts(&store, tree).map_err(|error| error.to_string())?;
+    Threads { site, copies, report }.run(&plan, tree, entries)
 }
 
 /// Returns the number of files and directories that are to come back. Fails if there is none, before anything

@@ -266,6 +266,11 @@ impl TargetDirectory for OpenDirectory<'_> {
         Ok(directory.children.is_empty())
     }
 
+    fn has_access_of(&self, wanted: &Attributes) -> Result<bool> {
+        let found = &self.file_system.step()?.nodes[self.node].attributes;
+        Ok((found.uid, found.gid, found.permissions) == (wanted.uid, wanted.gid, wanted.permissions))
+    }
+
     fn finish(&self, directory: &CatalogEntry) -> Result<DefaultLayouts> {
         self.finish_node(self.node, &directory.attributes).map(|()| DefaultLayouts::Applied)
     }

@@ -141,14 +141,15 @@ fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
     for name in &names {
         site.write(&[(name, name)]);
     }
-    site.write(&[("mine", "old"), ("linked/f", "old"), ("foreign/f", "old")]);
+    site.write(&[("mine", "old"), ("linked/f", "old"), ("foreign/f", "old"), ("closed/f", "old")]);
+    fs::set_permissions(site.path("closed"), Permissions::from_mode(0o700)).unwrap();
     site.archive_with_catalog();
     drop(site);
 
     let archive = archive_of(&lost);
     let bed = Testbed::start("recover-kill-new");
     let site = Site::successor(&bed, &[&archive]);
-    site.write(&[("mine", "new"), ("elsewhere/keep", ""), ("foreign/keep", "")]);
+    site.write(&[("mine", "new"), ("elsewhere/keep", ""), ("foreign/keep", ""), ("closed/keep", "")]);
     symlink("elsewhere", site.path("linked")).unwrap();
     chown(site.path("foreign"), Some(USER), None).unwrap();
 
@@ -174,6 +175,7 @@ fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
 
     let reasons = ["mine", "linked", "foreign"].map(|name| listed[name]["reason"].as_str().unwrap());
     assert_eq!(reasons, ["name_in_use", "name_in_use", "other_owner"]);
+    assert_eq!(listed["closed"]["shortcomings"][0], "other_access");
     assert_eq!(site.read("mine"), "new");
     assert!(!site.path("elsewhere/f").exists() && !site.path("foreign/f").exists());
 }

@@ -16,6 +16,8 @@ fn deleting_a_rehearsal_does_not_harm_the_copies_of_the_originals() {
 
     site.run(&format!("recover --from {archive} ."), 2);
     site.recover(&format!("--from {archive} spare"), 0);
+    let (_, listed) = site.recover(&format!("--from {archive} --own-copies spare"), 1);
+    assert_eq!(listed["spare/d/read"]["shortcomings"][0], "no_own_copy");
     assert_eq!(site.read("spare/d/read"), "one");
     site.run("file remove --wait spare/d/read", 0);
     site.delete_and_remove("spare/d/unread");

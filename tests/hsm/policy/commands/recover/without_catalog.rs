@@ -3,9 +3,11 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
 
+use harness::Settings;
+use harness::policy::Engine;
 use rustix::fs::{XattrFlags, getxattr, setxattr};
 
-use super::{Site, USER, copies_in, start_testbed};
+use super::{Site, USER, attributes_below, copies_in, start_testbed};
 
 #[test]
 fn the_shadow_tree_and_the_copies_give_paths_and_attributes() {
@@ -41,10 +43,27 @@ fn the_shadow_tree_and_the_copies_give_paths_and_attributes() {
     assert_eq!(["home", "home/a", "home/a/f"].map(access), [(0, 0o700), (USER, 0o700), (USER, 0o750)]);
     assert_eq!(getxattr(site.path("home/a/f"), "user.color", &mut [0; 8]), Ok(4));
     assert_eq!(site.read("home/b/g"), "file 2");
+    site.release("home/b/g");
+    assert_eq!(site.read("home/b/g"), "file 2");
     assert_eq!(site.read("lost+found.catalog/0x200000401:0x3:0x0.unnamed"), "file 3");
 
     site.rewrite_and_archive("home/a/f", "changed");
     site.delete_and_remove("home/a/f");
     assert_eq!(copies_in(&archive), copies);
     assert!(!root.join(".coordinatool").exists());
+}
+
+#[test]
+fn an_archive_that_the_new_file_system_would_write_to_is_refused() {
+    let Some(bed) = start_testbed("recover-shared-archive") else { return };
+    let root = bed.directory().join("lhsmtool");
+    let copy = harness::copy_path(&root, "0x200000401:0x1:0x0");
+    fs::create_dir_all(copy.parent().unwrap()).unwrap();
+    fs::write(copy, "data").unwrap();
+
+    bed.configure(&Settings::new().line(format!("destination 1 {}", root.display())));
+    let engine = Engine::new(&bed, "policy", "");
+    let output = engine.command("ctool").args(["recover", "--from"]).arg(&root).arg(bed.mount(0)).output();
+    assert_eq!(output.unwrap().status.code(), Some(2));
+    assert!(attributes_below(bed.mount(0)).is_empty());
 }
