@@ -339,6 +339,8 @@ pub mod ioctl {
     /// `OBD_IOC_GETUUID`: 40 bytes with the UUID of the client mount. It is served for every Lustre version, because it
     /// replaces `/sys/fs/lustre/llite/*/uuid`.
     pub const GETUUID: u64 = ioc(2, 127, 40);
+    /// `LL_IOC_LOV_SETEA`: like `LL_IOC_LOV_SETSTRIPE`, with room for one object, and only for root.
+    pub const LOV_SETEA: u64 = ioc(1, 156, 8);
     /// `LL_IOC_GET_MDTIDX`: returns the MDT index of an open file as an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
     /// `IOC_OBD_STATFS`: `struct obd_ioctl_data` with a target's type and index. The reply for an OST

@@ -38,7 +38,7 @@ pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
 
 /// Turns an empty file that was created with [`DELAY_LAYOUT`] into a released one. The last step sets the
 /// size, owner, mode and times together. Until then, an interrupted call can be repeated.
-pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
+pub fn import_into(file: impl AsFd, attributes: hsm_user_import) -> io::Result<()> {
     let size = attributes.hui_size.to_string();
     match fsetxattr(&file, SIZE_XATTR, size.as_bytes(), XattrFlags::empty()) {
         // Without the permission, the restore works as after an import by another tool.
@@ -46,6 +46,11 @@ pub fn import_into(file: impl AsFd, mut attributes: hsm_user_import) -> io::Resu
         Err(errno) => return Err(errno.into()),
     }
 
+    import_without_recording_size(file, attributes)
+}
+
+/// Like [`import_into`], with one request less, for a file that has the size of its copy in another xattr.
+pub fn import_without_recording_size(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
     sys::import(file.as_fd(), &mut attributes)
 }
 

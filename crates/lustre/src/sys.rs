@@ -240,22 +240,41 @@ struct PlainLayout {
 
 const _: () = assert!(size_of::<PlainLayout>() == 32);
 
+/// The argument of `LL_IOC_LOV_SETEA`, which always has room for one `struct lov_user_ost_data_v1`.
+#[repr(C)]
+struct LayoutWithObject {
+    layout: PlainLayout,
+    object: [u64; 3],
+}
+
 /// Turns a new file without a layout into a released one (`llapi_hsm_import`, liblustreapi_hsm.c).
 pub(super) fn import(file: BorrowedFd<'_>, attributes: &mut hsm_user_import) -> io::Result<()> {
-    const RAID0_RELEASED: u32 = 0x8000_0001;
-    let mut layout = PlainLayout {
-        magic: LOV_MAGIC_V1,
-        pattern: RAID0_RELEASED,
-        stripe_offset: -1,
-        ..PlainLayout::default()
-    };
     // An interrupted import may have set the layout already.
-    if let Err(error) = call(file, ioctl::LOV_SETSTRIPE, &raw mut layout)
+    if let Err(error) = set_released_layout(file)
         && error.kind() != io::ErrorKind::AlreadyExists
     {
         return Err(error);
     }
     call(file, ioctl::HSM_IMPORT, std::ptr::from_mut(attributes)).map(|_| ())
+}
+
+fn set_released_layout(file: BorrowedFd<'_>) -> io::Result<()> {
+    /// `_IOW('f', 156, long)`.
+    const LL_IOC_LOV_SETEA: u64 = 0x4008_669c;
+    const RAID0_RELEASED: u32 = 0x8000_0001;
+    let layout = PlainLayout {
+        magic: LOV_MAGIC_V1,
+        pattern: RAID0_RELEASED,
+        stripe_offset: -1,
+        ..PlainLayout::default()
+    };
+    let mut request = LayoutWithObject { layout, object: [0; 3] };
+
+    // The usual call also fetches the new layout, with a lock that the import then revokes. That takes three
+    // more requests (`ll_lov_setstripe`, llite/file.c). The other one needs root.
+    call(file, LL_IOC_LOV_SETEA, &raw mut request)
+        .or_else(|_| call(file, ioctl::LOV_SETSTRIPE, &raw mut request.layout))
+        .map(|_| ())
 }
 
 /// Returns the data version, after all clients have written their dirty pages.

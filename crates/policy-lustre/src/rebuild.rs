@@ -287,16 +287,16 @@ fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result
 
     // The open must not create a layout, because the import gives the file a released one.
     let file = File::from(dir_entry.open(OFlags::WRONLY | DELAY_LAYOUT)?);
-    import_open_file(&file, current.fid, attributes, InheritedAcls::Possible)
+    import_into(&file, prepare_import(&file, current.fid, attributes, InheritedAcls::Possible)?)
 }
 
-/// Turns the open placeholder `file` into a released file.
-pub(crate) fn import_open_file(
+/// Gives the open placeholder `file` the attributes that an import does not set, and returns the others.
+pub(crate) fn prepare_import(
     file: &File,
     fid: Fid,
     attributes: &Attributes,
     inherited: InheritedAcls,
-) -> io::Result<()> {
+) -> io::Result<hsm_user_import> {
     set_project(file, attributes)?;
     saved_xattrs::restore(file, attributes, inherited)?;
     // The reference names the length and checksum of the archived version, so that a restore can reject a
@@ -307,7 +307,7 @@ pub(crate) fn import_open_file(
 
     // The import comes last. It sets the size, owner and mode together, after which the file is no
     // placeholder any more.
-    let request = hsm_user_import {
+    Ok(hsm_user_import {
         hui_size: attributes.size,
         hui_atime: attributes.atime.0.cast_unsigned(),
         hui_mtime: attributes.mtime.0.cast_unsigned(),
@@ -317,8 +317,7 @@ pub(crate) fn import_open_file(
         hui_gid: attributes.gid,
         hui_mode: restored_mode(attributes)?.bits(),
         hui_archive_id: attributes.hsm.archive.0,
-    };
-    import_into(file, request)
+    })
 }
 
 fn link(file: &DirectoryEntry<'_>, new: &DirectoryEntry<'_>) -> io::Result<()> {

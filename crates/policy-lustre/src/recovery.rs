@@ -4,6 +4,7 @@ use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
+use coordinatool_lustre::import::import_without_recording_size;
 use coordinatool_lustre::{attributes, striping};
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::documents::MdtIndex;
@@ -159,7 +160,9 @@ impl OpenDirectory<'_> {
         if wanted.hsm.has(HS_NOARCHIVE) {
             attributes::mark_no_archive(file)?;
         }
-        rebuild::import_open_file(file, fid, wanted, self.inherited_acls)
+
+        // The origin has the size of the copy.
+        import_without_recording_size(file, rebuild::prepare_import(file, fid, wanted, self.inherited_acls)?)
     }
 }
 

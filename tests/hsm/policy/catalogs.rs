@@ -6,8 +6,8 @@ use std::fs;
 use coordinatool_archive::posix::{Options, Posix};
 use coordinatool_policy::archives::DestinationCatalogs;
 use coordinatool_policy_core::catalog::{self, Catalog, CatalogEntry, Tree};
-use harness::Testbed;
 use harness::policy::Engine;
+use harness::{FileSet, Testbed};
 
 use super::{archived_files, start_hsm};
 
@@ -52,4 +52,22 @@ fn the_catalog_follows_renames_and_hard_links_across_a_crash() {
     bed.wait("the catalog has the new path", || find("after/link").is_some());
     assert_eq!(find("before/link"), None);
     bed.wait("the status has the age", || engine.status()["catalogs"][0]["latest"]["age_seconds"].is_u64());
+}
+
+#[test]
+fn a_destination_that_takes_no_catalog_holds_up_no_rule() {
+    let bed = Testbed::start("policy-catalog-rejected");
+    let (_daemon, _mover) = start_hsm(&bed);
+    let _first = archived_files(&bed, 1);
+
+    // Permissions would not stop root.
+    let obstacle = bed.directory().join("archive/.coordinatool/catalog");
+    fs::write(&obstacle, "").unwrap();
+    let rules = "catalog_interval: 1s\nrules: [{name: archive, action: archive, quiet: 0s, every: 1s}]";
+    let engine = Engine::start(&bed, rules);
+    bed.wait("the status has the error", || engine.status()["catalogs"][0]["error"].is_string());
+    FileSet::create(&bed, 1..2).wait_archived();
+
+    fs::remove_file(obstacle).unwrap();
+    engine.wait_for_catalogs();
 }

@@ -24,6 +24,16 @@ fn recovered_from(old: &Site, owner: Option<FileSystemId>) -> Expected {
 }
 
 #[test]
+fn an_origin_of_format_1_is_read() {
+    let sample = include_bytes!("../../../../tests/data/formats/copy-records-1/origin");
+    let origin = Origin::parse(sample).unwrap();
+    assert_eq!(origin.file_system, Some(FileSystemId(0x0123_4567_89ab_cdef_0123_4567_89ab_cdef)));
+    assert_eq!((origin.fid, origin.size, origin.mtime), (FID, 9, 1_700_000_000));
+    assert_eq!(origin.version().unwrap().checksum, Checksum::of(b"123456789"));
+    assert_eq!(origin.to_string().as_bytes(), sample);
+}
+
+#[test]
 fn archives_and_removes_of_a_recovered_file_leave_the_old_copy_alone() {
     let old = Site::new(1);
     old.store(b"old");

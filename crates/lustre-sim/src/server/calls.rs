@@ -228,7 +228,8 @@ impl<'a> Server<'a> {
                 Ok((0, state.tree.size_on_mdt(fid).map_err(|_| Errno::NODATA)?))
             }
             // Only an import uses this. The default layout already shows whether a file is released.
-            num::LOV_SETSTRIPE => self.file(fd).map(|_| (0, Vec::new())),
+            protocol::ioctl::LOV_SETEA if !self.cred.admin => Err(Errno::PERM),
+            num::LOV_SETSTRIPE | protocol::ioctl::LOV_SETEA => self.file(fd).map(|_| (0, Vec::new())),
             protocol::OP_SET_LAYOUT => {
                 /// `LOV_USER_MAGIC_V1`, `_V3`, `_COMP_V1`, `_SPECIFIC`.
                 const MAGICS: [u32; 4] = [0x0bd1_0bd0, 0x0bd3_0bd0, 0x0bd6_0bd0, 0x0bd5_0bd0];
@@ -634,6 +635,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::OP_GET_LAYOUT => "GET_LAYOUT",
         protocol::OP_GET_SOM => "GET_SOM",
         num::LOV_SETSTRIPE => "LOV_SETSTRIPE",
+        protocol::ioctl::LOV_SETEA => "LOV_SETEA",
         protocol::OP_SET_LAYOUT => "SET_LAYOUT",
         protocol::OP_GETATTR | protocol::ioctl::GETFILEINFO => "GETFILEINFO",
         protocol::OP_GET_XATTR => "GET_XATTR",

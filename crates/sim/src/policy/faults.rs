@@ -2,7 +2,7 @@
 
 use coordinatool_policy_core::documents::{Controls, IndexerState};
 use coordinatool_policy_core::file::ArchiveId;
-use coordinatool_policy_core::ports::Change;
+use coordinatool_policy_core::ports::{Change, Queue};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_LOST};
 
 use super::namespace::{ROOT, mdt_of};
@@ -116,6 +116,7 @@ impl Site {
             8 => self.daemon.pending.retain(|request| request.is_delivered),
             9..12 => self.unhealthy_osts[self.rng.below(4) as usize] ^= true,
             12 if self.catalogs.is_enabled => self.lose_catalog_file(),
+            13 if self.catalogs.is_enabled => self.run_engine_without_catalogs(),
             12..15 => self.damage_archive(),
             _ if self.scenario.scan_only => {}
             15 => self.purge_changelog(mdt, false),
@@ -125,6 +126,16 @@ impl Site {
                 self.crash_mdt(mdt, lost_records);
             }
         }
+    }
+
+    /// Leaves the index as an older engine does that has applied the latest changes.
+    fn run_engine_without_catalogs(&mut self) {
+        let Some(text) = self.database.documents.get_mut(IndexerState::KEY) else { return };
+        let Ok(state) = serde_json::from_str(text) else { return };
+        *text = serde_json::json!(IndexerState { queues_for_catalogs_since: None, ..state }).to_string();
+        self.database.batches.retain(|(queue, _)| *queue != Queue::Catalog);
+        self.note(format_args!("an engine without catalogs has run"));
+        self.stop_engine();
     }
 
     fn jump_clock(&mut self) {
