@@ -100,7 +100,8 @@ fn record_owner(
     if when != RecordOwner::Always && has_copies_but_none_matches(destination, files)? {
         return Err(Error::Unavailable(format!(
             "the copies in the archive {} belong to no file of this file system; use another archive, or run \
-             `coordinatool-mover --adopt` with the usual options if this is the right one",
+             `coordinatool-mover --adopt` with the usual options if this file system has written them. The \
+             archive of a lost file system must be an `old_destination`; see `ctool recover --help`",
             destination.name()
         )));
     }

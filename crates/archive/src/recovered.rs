@@ -1,9 +1,13 @@
 //! The operations on a recovered file, which uses the copy of its [`Origin`] until it has one of its own.
 
+use rustix::io::Errno;
+
 use crate::old_destinations::{OldArchive, not_configured};
 use crate::owner::RecordOwner;
 use crate::restore::RestoreSources;
-use crate::{Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result};
+use crate::{
+    Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result, Version,
+};
 
 /// The name in a [`Finding`] if no destination has been found for an origin.
 const UNKNOWN_DESTINATION: &str = "old_destination";
@@ -15,17 +19,63 @@ impl Archive {
 
         // Another copytool stores no reference. Only its copy shows that it has archived the file since.
         for index in 0..self.destinations().len() {
-            match self.copies_in(index, fid) {
-                Ok(copies) if copies.iter().any(|copy| may_be_own(copy.as_ref(), &origin, expected)) => {
-                    return Ok(None);
-                }
-                Ok(_) => {}
+            match self.has_own_copy_in(index, fid, &origin, expected) {
+                Ok(true) => return Ok(None),
+                Ok(false) => {}
                 // With the size and the mtime of its origin, the file has not been written to.
                 Err(Error::Unavailable(_)) if expected.mtime == Some(origin.mtime) => {}
                 Err(error) => return Err(error),
             }
         }
         Ok(Some(origin))
+    }
+
+    /// Returns whether a destination has a copy that was made for the recovered file `fid`. One that is left
+    /// over from an earlier file with this FID must not be restored in place of the origin. Fails if nothing
+    /// shows which of the two a copy is.
+    fn has_own_copy_in(&self, index: usize, fid: Fid, origin: &Origin, expected: &Expected) -> Result<bool> {
+        let is_unchanged = expected.mtime == Some(origin.mtime);
+        let mut unclear = None;
+        for copy in self.copies_in(index, fid)? {
+            let Some(copy) = copy else { return Ok(!is_unchanged) };
+
+            // If our mover had archived other content, the file would have a reference to it.
+            if let Some(record) = copy.version
+                && !copy.mtime_was_reset
+            {
+                let content = |version: Version| (version.size, version.checksum);
+                if origin.version().map(content) == Some(content(record)) {
+                    return Ok(true);
+                }
+                continue;
+            }
+
+            // The outputs of one job have neighboring FIDs and equal mtimes, so the origin's mtime is no
+            // evidence. A recovery from the own archive is the exception: it accepts no FID that has a copy.
+            let has_mtime_of_file = expected.mtime.is_none_or(|mtime| mtime == copy.attributes.mtime);
+            if (has_mtime_of_file && !is_unchanged)
+                || self.is_own(origin)?
+                || self.has_copied_origin(index, &copy, origin)?
+            {
+                return Ok(true);
+            }
+            if !is_unchanged && expected.size.is_none_or(|size| size == copy.attributes.size) {
+                unclear = Some(copy.location);
+            }
+        }
+
+        let Some(location) = unclear else { return Ok(false) };
+        let message = format!(
+            "the copy {location} can be a later version of the recovered file, or belong to an earlier file \
+             with its FID; give it the file's mtime in the first case, and move it away in the second"
+        );
+        Err(Error::other(Errno::NOTUNIQ, message))
+    }
+
+    /// `lhsmtool_posix` gives a copy all xattrs of its file.
+    fn has_copied_origin(&self, index: usize, copy: &CopyInfo, origin: &Origin) -> Result<bool> {
+        let xattrs = self.destinations()[index].xattrs(copy)?;
+        Ok(xattrs.iter().any(|(name, value)| name == Origin::XATTR && Origin::parse(value) == Some(*origin)))
     }
 
     /// Returns whether any destination has a copy under this FID, even a damaged one or one in the trash.
@@ -85,22 +135,4 @@ impl Archive {
             vec![Finding { destination: UNKNOWN_DESTINATION.to_owned(), result: Err(error) }]
         }))
     }
-}
-
-/// Returns whether a copy under the FID of a recovered file can be that file's. It can also be left over from
-/// an earlier file with the same FID, and must then not be restored in place of the origin.
-fn may_be_own(copy: Option<&CopyInfo>, origin: &Origin, expected: &Expected) -> bool {
-    let may_have_changed = expected.mtime != Some(origin.mtime);
-    let Some(copy) = copy else { return may_have_changed };
-
-    // If our mover had archived other content, the file would have a reference to it.
-    if let Some(record) = copy.version
-        && !copy.mtime_was_reset
-    {
-        return origin
-            .version()
-            .is_some_and(|own| (own.size, own.checksum) == (record.size, record.checksum));
-    }
-    let has_reference_of_file = expected.reference.is_some() && copy.copied_reference == expected.reference;
-    may_have_changed || copy.attributes.mtime == origin.mtime || has_reference_of_file
 }

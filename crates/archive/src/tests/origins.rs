@@ -57,8 +57,20 @@ fn a_later_copy_of_another_copytool_supersedes_the_origin() {
     let old = Site::new(1);
     old.store(b"old");
     let new = successor_of(&old);
-    replace(&new.copy(0), b"new", MTIME);
-    assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"new");
+    let recovered = recovered_from(&old, OLD_ID);
+    let with_mtime = |mtime| Expected { mtime: Some(mtime), ..recovered };
+    replace(&new.copy(0), b"new", MTIME + 1);
+    assert_eq!(new.restore(with_mtime(MTIME + 1)).unwrap(), b"new");
+
+    // After a `touch`, only the xattrs that the copytool has copied show whose copy it is.
+    assert!(matches!(new.restore(with_mtime(MTIME + 2)), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
+    if rustix::process::geteuid().is_root() {
+        let origin = recovered.origin.unwrap().to_string();
+        let flags = rustix::fs::XattrFlags::empty();
+        rustix::fs::setxattr(new.copy(0), Origin::XATTR, origin.as_bytes(), flags).unwrap();
+        assert_eq!(new.restore(with_mtime(MTIME + 2)).unwrap(), b"new");
+        assert_eq!(new.restore(recovered).unwrap(), b"new");
+    }
 }
 
 #[test]
@@ -70,7 +82,7 @@ fn the_copy_of_an_earlier_file_with_the_same_fid_does_not_supersede_the_origin()
     assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"old");
 
     let new = successor_of(&old);
-    replace(&new.copy(0), b"its", MTIME - 1);
+    replace(&new.copy(0), b"its", MTIME);
     assert_eq!(new.restore(recovered_from(&old, OLD_ID)).unwrap(), b"old");
 }
 
