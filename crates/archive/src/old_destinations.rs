@@ -125,7 +125,9 @@ impl OldArchive<'_> {
 }
 
 fn first_usable(candidates: &[Result<Candidate>]) -> Result<Option<CopyInfo>> {
-    match candidates.iter().flatten().next() {
+    // A restore would compare such a copy with the other one, but an origin cannot record that condition.
+    let is_conditional = |one: &&Candidate| one.version.is_none() && one.other_copy_checksum.is_some();
+    match candidates.iter().flatten().find(|one| !is_conditional(one)) {
         Some(candidate) => Ok(Some(candidate.described_copy())),
         None => check_reachable(candidates).map(|()| None),
     }

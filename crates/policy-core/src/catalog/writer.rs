@@ -114,8 +114,9 @@ impl Writer {
 
         match self.work(ports) {
             Err(error @ (Error::Archive(_) | Error::Lustre(_))) => {
+                // The text names a file, and so differs for each attempt.
                 let error = error.to_string();
-                if self.state.error.as_ref() != Some(&error) {
+                if self.state.error.is_none() {
                     tracing::warn!("cannot write the catalog to {}: {error}", self.settings.destination);
                 }
                 self.state.error = Some(error);

@@ -155,7 +155,7 @@ impl Creator<'_> {
         };
 
         // A file that was emptied after its last archive needs no copy.
-        let chosen = chosen.filter(|(_, age)| file.size > 0 || *age != Age::Older);
+        let chosen = chosen.filter(|(_, age)| file.size > 0 || matches!(age, Age::Same | Age::Newer));
         let (attributes, copy) = match chosen {
             None if file.file_type == FileType::File && file.size > 0 => return Ok(Err(Obstacle::NoCopy)),
             None => (version::attributes_without_copy(file), None),
@@ -164,6 +164,7 @@ impl Creator<'_> {
                     Age::Same => {}
                     Age::Older => shortcomings.extend([Shortcoming::OlderVersion]),
                     Age::Newer => shortcomings.extend([Shortcoming::NewerVersion]),
+                    Age::Unknown => shortcomings.extend([Shortcoming::UnverifiedCopy]),
                 }
 
                 // A released file of the size 0 would look like a placeholder.

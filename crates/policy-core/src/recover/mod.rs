@@ -213,7 +213,13 @@ impl<'a, D: Driver> Recovery<'a, D> {
     }
 }
 
-fn finding(options: &Options, path: &[u8], entry: &CatalogEntry, outcome: Outcome) -> Finding {
+fn finding(options: &Options, path: &[u8], entry: &CatalogEntry, mut outcome: Outcome) -> Finding {
+    if let Outcome::Created(shortcomings) | Outcome::Present(shortcomings) = &mut outcome
+        && paths::split(path).0 == ORPHANS_DIRECTORY.as_bytes()
+    {
+        shortcomings.insert(Shortcoming::Orphan);
+    }
+
     let attributes = &entry.attributes;
     Finding {
         fid: entry.fid,

@@ -65,6 +65,10 @@ pub enum Shortcoming {
     OlderVersion,
     #[error("comes back from a copy that was written after the catalog")]
     NewerVersion,
+    #[error("comes back from a copy without a checksum, which is another version or is damaged")]
+    UnverifiedCopy,
+    #[error("has no known place in the tree")]
+    Orphan,
     #[error("loses its setuid or setgid bit")]
     SetIdCleared,
     #[error("lacks some of its hard links")]

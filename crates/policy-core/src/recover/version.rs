@@ -24,6 +24,8 @@ pub(super) enum Age {
     Same,
     Older,
     Newer,
+    /// The copy can be another copytool's later version, or be damaged.
+    Unknown,
 }
 
 /// Returns the best copy of the regular file `fid`, whose state in the catalog is `file`.
@@ -40,7 +42,7 @@ pub(super) fn choose(
         Some(copy) if has_referenced_content(copy.stored, file) => {
             return Ok(Some(same_unless_changed(copy, file)));
         }
-        Some(copy) if preference == Preference::Latest && is_newer(copy.stored, file) => {
+        Some(copy) if preference == Preference::Latest && is_newer(copy.stored, file) && !is_suspect(copy.stored, file) => {
             return Ok(Some(newer_unless_equal(copy, file)));
         }
         _ => {}
@@ -53,11 +55,15 @@ pub(super) fn choose(
             || file.origin() == Some(copy.origin.as_slice())
             || is_plausible(copy.stored, file, preference))
     {
+        // The reference stands in for a lost record, unless the copy proves to be a later version.
+        if is_suspect(copy.stored, file) {
+            return Ok(Some((copy, Age::Newer)));
+        }
         return Ok(Some(same_unless_changed(copy, file)));
     }
 
     let Some(copy) = latest else { return Ok(None) };
-    if is_newer(copy.stored, file) {
+    if is_newer(copy.stored, file) && !is_suspect(copy.stored, file) {
         return Ok(Some(newer_unless_equal(copy, file)));
     }
 
@@ -67,7 +73,15 @@ pub(super) fn choose(
     if !file.hsm.may_have_copy() || (is_truncated && !file.hsm.has(HS_DIRTY)) {
         return Ok(None);
     }
-    Ok(Some((copy, Age::Older)))
+    let age = if is_suspect(copy.stored, file) { Age::Unknown } else { Age::Older };
+    Ok(Some((copy, age)))
+}
+
+/// Returns whether a copy lacks the record with which our mover has archived the file. Damage can change an
+/// mtime, so only that of a file that was waiting for its next archive counts as evidence.
+fn is_suspect(copy: StoredCopy, file: &Attributes) -> bool {
+    let was_waiting = !file.hsm.has_current_copy() && has_size_and_mtime_of(copy, file);
+    matches!(copy.record, CopyRecord::Missing { .. }) && file.reference.is_some() && !was_waiting
 }
 
 /// Returns whether a copy that seems to be newer than the catalog can belong to another file with the same

@@ -91,7 +91,8 @@ impl CatalogStatus {
             None if self.writing_full => "being written".to_owned(),
             None => "none yet".to_owned(),
         };
-        format!("{age} in {}", self.destination)
+        let failure = self.error.as_ref().map(|error| format!(" (the last attempt has failed: {error})"));
+        format!("{age} in {}{}", self.destination, failure.unwrap_or_default())
     }
 }
 

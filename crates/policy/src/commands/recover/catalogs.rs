@@ -54,13 +54,23 @@ pub(super) fn choose(
     owner: Option<FileSystemId>,
     name: Option<&str>,
 ) -> Result<Option<Chosen>> {
+    let mut ids = catalog::list(store)?;
+
+    // The origins would stop matching the destination as soon as it had its id again.
+    if let (None, Some(id)) = (owner, ids.last()) {
+        return Err(Exit::Failure.because(format!(
+            "the destination has catalogs, but has lost the id of its file system; put {} back into its file \
+             `file-system-id`",
+            FileSystemId(id.source.file_system_id)
+        )));
+    }
+
     if let Some(name) = name {
         let id =
             name.parse().map_err(|error| Exit::Usage.because(format!("--catalog: {error}; see --list")))?;
         return Ok(Some(read(store, id, &BTreeSet::new()).map_err(|error| error.to_string())?));
     }
 
-    let mut ids = catalog::list(store)?;
     if ids.is_empty() {
         return Ok(None);
     }
@@ -82,7 +92,9 @@ pub(super) fn choose(
                     warn(&format!("{}; trying an earlier catalog", CatalogError::Damaged { file, damage }));
                 }
             }
-            Err(error) => return Err(error.to_string().into()),
+            Err(error) => {
+                return Err(format!("{error}; use the other destination, or choose a catalog with --list and --catalog").into());
+            }
         }
     }
     Err(Exit::Failure

@@ -40,7 +40,7 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<Exit> {
     let fids = find_files(site, &lost_osts, &mut report)?;
 
     if fids.is_empty() {
-        warn("no file in this directory has data on these OSTs");
+        warn("no file in this directory has data on these OSTs; check their indexes");
     }
 
     report.start(fids.len() as u64);

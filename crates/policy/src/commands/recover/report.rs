@@ -46,6 +46,7 @@ struct Summary {
     directories: u64,
     older_versions: u64,
     newer_versions: u64,
+    unverified_copies: u64,
     other_attributes: u64,
     no_copy: u64,
     /// For any other reason.
@@ -157,9 +158,10 @@ impl<'a> Report<'a> {
         }
 
         let is_about_version =
-            |one: &Shortcoming| matches!(one, Shortcoming::OlderVersion | Shortcoming::NewerVersion);
+            |one: &Shortcoming| matches!(one, Shortcoming::OlderVersion | Shortcoming::NewerVersion | Shortcoming::UnverifiedCopy);
         summary.older_versions += u64::from(shortcomings.contains(&Shortcoming::OlderVersion));
         summary.newer_versions += u64::from(shortcomings.contains(&Shortcoming::NewerVersion));
+        summary.unverified_copies += u64::from(shortcomings.contains(&Shortcoming::UnverifiedCopy));
         summary.other_attributes += u64::from(!shortcomings.iter().all(is_about_version));
         if shortcomings.is_empty() {
             None
@@ -196,6 +198,7 @@ impl<'a> Report<'a> {
             (summary.present.files, "already present"),
             (summary.newer_versions, "newer than the catalog"),
             (summary.older_versions, "outdated"),
+            (summary.unverified_copies, "possibly damaged"),
             (summary.other_attributes, "with other attributes than before"),
             (summary.no_copy, "without a copy"),
             (summary.skipped, "skipped"),
@@ -222,6 +225,7 @@ impl<'a> Report<'a> {
         // A newer version is a problem only for somebody who has asked for an earlier state.
         let unwanted_versions = if self.options.catalog.is_some() { summary.newer_versions } else { 0 };
         let problems = summary.older_versions
+            + summary.unverified_copies
             + summary.other_attributes
             + summary.no_copy
             + summary.skipped

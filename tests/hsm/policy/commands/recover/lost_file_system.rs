@@ -5,6 +5,7 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use coordinatool_archive::posix::MARKER;
 use harness::s3::S3Server;
 use harness::{Settings, Testbed};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, mknodat, setxattr};
@@ -178,6 +179,40 @@ fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
     assert_eq!(listed["closed"]["shortcomings"][0], "other_access");
     assert_eq!(site.read("mine"), "new");
     assert!(!site.path("elsewhere/f").exists() && !site.path("foreign/f").exists());
+}
+
+#[test]
+fn a_damaged_copy_with_a_later_mtime_does_not_pass_for_a_later_version() {
+    let Some(lost) = start_testbed("recover-bad-copy-lost") else { return };
+    let roots = ["destination1", "destination2"].map(|name| lost.directory().join(name));
+    let mut settings = Settings::new();
+    for root in &roots {
+        fs::create_dir_all(root.join(MARKER)).unwrap();
+        settings = settings.line(format!("destination 1 {}", root.display()));
+    }
+    let site = Site::with_destinations(&lost, &settings, CATALOGS);
+    site.write(&[("replaced", "good"), ("cut", "good"), ("cut twice", "good")]);
+    site.archive_with_catalog();
+
+    let replace = |destination, name, content| {
+        let copy = site.copy_path(destination, &site.fid(name));
+        fs::remove_file(&copy).unwrap();
+        fs::write(&copy, content).unwrap();
+        File::open(copy).unwrap().set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
+    };
+    replace(1, "replaced", "evil");
+    replace(1, "cut", "go");
+    replace(1, "cut twice", "go");
+    fs::remove_file(site.copy_path(2, &site.fid("cut twice"))).unwrap();
+    drop(site);
+
+    let bed = Testbed::start("recover-bad-copy-new");
+    let [first, second] = roots.map(|root| root.display().to_string());
+    let site = Site::successor(&bed, &[&first, &second]);
+    let (_, listed) = site.recover(&format!("--from {first} ."), 1);
+    assert_eq!(listed.keys().collect::<Vec<_>>(), ["cut twice"]);
+    assert_eq!(listed["cut twice"]["shortcomings"][0], "unverified_copy");
+    assert_eq!([site.read("replaced"), site.read("cut")], ["good", "good"]);
 }
 
 #[test]
