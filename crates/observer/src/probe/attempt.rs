@@ -4,10 +4,10 @@ use std::fs::{self, File};
 use std::io;
 use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
-use std::time::{Instant, SystemTime};
+use std::time::Instant;
 
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, Mode, OFlags};
+use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
 use serde::Serialize;
 
@@ -18,6 +18,9 @@ use crate::sources::command::{CommandError, output_of};
 /// Direct I/O must cover whole pages (`ll_direct_IO_impl`, lustre/llite/rw26.c).
 const SMALL_PAGE_BYTES: usize = 4096;
 const LARGE_PAGE_BYTES: usize = 65536;
+
+/// The file that an attempt creates and deletes in the probe's directory on an MDT.
+const TEMPORARY_FILE: &str = "temporary";
 
 /// Only one `lfs` runs at a time, so that the first round stays within `TasksMax` of the systemd unit.
 static CREATION: Mutex<()> = Mutex::new(());
@@ -31,7 +34,7 @@ pub(super) enum Step {
     Open,
     /// Creates the probe's file. A failure here usually means that the directory is not set up correctly.
     Create,
-    /// Writes to the target, and waits until the change is on its disks.
+    /// Writes to the target, and waits until the change is on its disks. On an OST, it also reads the data.
     Write,
 }
 
@@ -85,6 +88,8 @@ pub(super) enum AttemptError {
     /// A directory on the path is missing, or cannot be created.
     #[error("{}: {source}", .path.display())]
     Directory { path: PathBuf, source: io::Error },
+    #[error("the data cannot be read back: {0}")]
+    Read(io::Error),
     #[error("{0}")]
     Lfs(CommandError),
     #[error(transparent)]
@@ -115,8 +120,8 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
     step.begin(Step::Write);
     directory::check_entry(&file.metadata()?).map_err(|hazard| hazard.at(&path))?;
     match target.kind {
-        TargetKind::Mdt => touch_and_commit(&file)?,
-        TargetKind::Ost => write_one_page(&file)?,
+        TargetKind::Mdt => create_and_delete(&file)?,
+        TargetKind::Ost => write_and_read(&file)?,
     }
     let write_seconds = step.elapsed_seconds();
 
@@ -167,7 +172,7 @@ fn open(parent: &File, target: &Target) -> Result<File, Errno> {
         TargetKind::Mdt => open_with(OFlags::RDONLY | OFlags::DIRECTORY),
         TargetKind::Ost => {
             // The open must not wait if the entry is a named pipe, but the write must wait for its lock.
-            let file = open_with(OFlags::WRONLY | OFlags::DIRECT | OFlags::NONBLOCK)?;
+            let file = open_with(OFlags::RDWR | OFlags::DIRECT | OFlags::NONBLOCK)?;
             rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
             Ok(file)
         }
@@ -211,23 +216,36 @@ fn first_ost(layout: &[u8]) -> Option<u32> {
     number_at(header_bytes + INDEX_OFFSET)
 }
 
-/// An `fsync` of a directory waits for the MDT's disks (`mdt_object_sync`, lustre/mdt/mdt_handler.c).
-fn touch_and_commit(directory: &File) -> io::Result<()> {
-    directory.set_modified(SystemTime::now())?;
+/// Creates and deletes a file. Unlike `open`, `mknod` allocates no objects, so it needs no OST.
+fn create_and_delete(directory: &File) -> io::Result<()> {
+    // The file exists if an attempt was interrupted, or if a request was repeated.
+    match rustix::fs::mknodat(directory, TEMPORARY_FILE, FileType::RegularFile, Mode::RUSR, 0) {
+        Ok(()) | Err(Errno::EXIST) => {}
+        Err(errno) => return Err(errno.into()),
+    }
+    rustix::fs::unlinkat(directory, TEMPORARY_FILE, AtFlags::empty())?;
+
+    // An `fsync` of a directory waits for the MDT's disks (`mdt_object_sync`, lustre/mdt/mdt_handler.c).
     directory.sync_all()
 }
 
 /// An OST commits a direct write before it replies (`ofd_commitrw_write`, lustre/ofd/ofd_io.c). An `fsync`
 /// would also wait for the MDT (`ll_fsync`, lustre/llite/file.c).
-fn write_one_page(file: &File) -> io::Result<()> {
-    let buffer = vec![b'p'; 2 * LARGE_PAGE_BYTES];
-    let aligned = &buffer[buffer.as_ptr().addr().wrapping_neg() % LARGE_PAGE_BYTES..];
-    match file.write_all_at(&aligned[..SMALL_PAGE_BYTES], 0) {
+fn write_and_read(file: &File) -> Result<(), AttemptError> {
+    let mut buffer = vec![b'p'; 2 * LARGE_PAGE_BYTES];
+    let offset = buffer.as_ptr().addr().wrapping_neg() % LARGE_PAGE_BYTES;
+    let aligned = &mut buffer[offset..];
+
+    let mut page_bytes = SMALL_PAGE_BYTES;
+    match file.write_all_at(&aligned[..page_bytes], 0) {
         Err(error) if Errno::from_io_error(&error) == Some(Errno::INVAL) => {
-            file.write_all_at(&aligned[..LARGE_PAGE_BYTES], 0)
+            page_bytes = LARGE_PAGE_BYTES;
+            file.write_all_at(&aligned[..page_bytes], 0)?;
         }
-        result => result,
+        result => result?,
     }
+
+    file.read_exact_at(&mut aligned[..page_bytes], 0).map_err(AttemptError::Read)
 }
 
 #[cfg(test)]
@@ -246,6 +264,17 @@ mod tests {
         ] {
             let layout = [&magic.to_le_bytes()[..], &vec![0; length - 8], &7_u32.to_le_bytes()].concat();
             assert_eq!(first_ost(&layout), expected, "{magic:x} {length}");
+        }
+    }
+
+    #[test]
+    fn the_file_of_an_interrupted_attempt_is_deleted() {
+        let root = tempfile::tempdir().unwrap();
+        fs::write(root.path().join(TEMPORARY_FILE), "").unwrap();
+
+        for _ in 0..2 {
+            create_and_delete(&File::open(root.path()).unwrap()).unwrap();
+            assert_eq!(fs::read_dir(root.path()).unwrap().count(), 0);
         }
     }
 
