@@ -13,7 +13,7 @@ const MAX_FAULTS: usize = 256;
 const MAX_NAME_BYTES: usize = 64;
 /// The priorities of syslog(3).
 const LOG_ALERT: u8 = 1;
-const LOG_WARNING: u8 = 4;
+pub(super) const LOG_WARNING: u8 = 4;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
 #[serde(rename_all = "snake_case")]
@@ -116,9 +116,9 @@ impl Fault {
             return None;
         }
 
-        let known = match text.split_once(": ") {
-            Some(("Lustre" | "LustreError" | "LNet" | "LNetError", message)) => lustre_fault(message),
-            _ => first_match(OTHER_MESSAGES, text),
+        let known = match lustre_message(text) {
+            Some(message) => lustre_fault(message),
+            None => first_match(OTHER_MESSAGES, text),
         };
         let kind = match known {
             Some(kind) => kind,
@@ -145,6 +145,14 @@ impl Fault {
 fn first_match(patterns: &[Pattern], text: &str) -> Option<FaultKind> {
     let found = patterns.iter().find(|(_, start, phrase)| text.starts_with(start) && text.contains(phrase));
     found.map(|(kind, ..)| *kind)
+}
+
+/// Returns the text after the prefix, if a kernel message is from Lustre or LNet.
+pub(super) fn lustre_message(text: &str) -> Option<&str> {
+    match text.split_once(": ")? {
+        ("Lustre" | "LustreError" | "LNet" | "LNetError", message) => Some(message),
+        _ => None,
+    }
 }
 
 /// Returns the fault in a message that followed a prefix such as `LustreError: `.
@@ -180,7 +188,7 @@ fn word_after(text: &str, prefix: &str) -> Option<String> {
 
 /// Finds a target also in the names of its devices and lock namespaces, such as `a-OST0000-osc-ffff`,
 /// `a-MDD0000` and `filter-a-OST0000_UUID`.
-fn first_target(text: &str) -> Option<String> {
+pub(super) fn first_target(text: &str) -> Option<String> {
     let words = text.split(|character| !is_in_name(character));
     words.filter(|word| word.len() <= MAX_NAME_BYTES).find_map(|word| {
         let word = word.strip_prefix("filter-").or(word.strip_prefix("mdt-")).unwrap_or(word);

@@ -167,10 +167,8 @@ impl Reader {
 
         if let Some(line) = entry.line(self.stream) {
             // Faults are recognized before the rate limit can drop their lines.
-            if self.stream == Stream::Kernel
-                && let Some(fault) = Fault::of(&line.text, entry.priority())
-            {
-                self.logs.add_fault(fault, line.time_us);
+            if self.stream == Stream::Kernel {
+                self.logs.examine(&line, entry.priority());
             }
             self.logs.add(self.stream, line);
         }

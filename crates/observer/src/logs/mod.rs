@@ -8,6 +8,7 @@ pub mod entry;
 mod faults;
 mod journal;
 mod limiter;
+mod recurring;
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -22,6 +23,7 @@ use self::buffer::Buffer;
 pub use self::buffer::Cursor;
 use self::entry::{Line, Stream};
 use self::faults::{Fault, Faults};
+use self::recurring::{MessageKind, RecurringMessages};
 use crate::reader::{Origin, ReadError, Readings};
 
 pub const PATH: &str = "/api/v1/logs";
@@ -38,6 +40,7 @@ pub struct Logs(watch::Sender<Collected>);
 struct Collected {
     buffer: Buffer,
     faults: Faults,
+    recurring: RecurringMessages,
     problems: BTreeMap<Stream, String>,
     /// The journal has delivered a kernel message since the observer started.
     has_kernel_log: bool,
@@ -66,6 +69,7 @@ impl Logs {
         let collected = Collected {
             buffer: Buffer::new(now_us()),
             faults: Faults::default(),
+            recurring: RecurringMessages::default(),
             problems: BTreeMap::new(),
             has_kernel_log: false,
         };
@@ -106,40 +110,49 @@ impl Logs {
     fn fault_report(&self) -> serde_json::Value {
         let collected = self.0.borrow();
         let problem = collected.problems.get(&Stream::Kernel);
-        let faults = collected.faults.current(now_us() / MICROS_PER_SECOND);
+        let now = now_us() / MICROS_PER_SECOND;
+        let faults = collected.faults.current(now);
+        let recurring = collected.recurring.current(now);
         match problem {
             Some(problem) if collected.has_kernel_log => {
-                json!({"faults": faults, "unavailable": null, "problems": [problem]})
+                json!({"faults": faults, "recurring": recurring, "unavailable": null, "problems": [problem]})
             }
-            _ => json!({"faults": faults, "unavailable": problem}),
+            _ => json!({"faults": faults, "recurring": recurring, "unavailable": problem}),
         }
     }
 
     /// Records that the journal has delivered the first entry of a stream.
     fn set_readable(&self, stream: Stream) {
         self.set_problem(stream, None);
-        self.0.send_if_modified(|collected| {
-            collected.has_kernel_log |= stream == Stream::Kernel;
-            false
-        });
+        self.change_quietly(|collected| collected.has_kernel_log |= stream == Stream::Kernel);
     }
 
-    fn add_fault(&self, fault: Fault, time_us: u64) {
-        self.change_faults(|faults| faults.add(fault, time_us / MICROS_PER_SECOND));
+    /// Checks whether a line of the kernel reports a fault, or else repeats a message of Lustre.
+    fn examine(&self, line: &Line, priority: u8) {
+        let at = line.time_us / MICROS_PER_SECOND;
+        if let Some(fault) = Fault::of(&line.text, priority) {
+            self.change_quietly(|collected| collected.faults.add(fault, at));
+        } else if let Some(kind) = MessageKind::of(&line.text, priority) {
+            self.change_quietly(|collected| collected.recurring.add(kind, at));
+        }
     }
 
     fn add_fault_if_permanent(&self, fault: Fault, time_us: u64) {
-        self.change_faults(|faults| faults.add_if_permanent(fault, time_us / MICROS_PER_SECOND));
+        let at = time_us / MICROS_PER_SECOND;
+        self.change_quietly(|collected| collected.faults.add_if_permanent(fault, at));
     }
 
     fn forget_faults(&self) {
-        self.change_faults(|faults| *faults = Faults::default());
+        self.change_quietly(|collected| {
+            collected.faults = Faults::default();
+            collected.recurring = RecurringMessages::default();
+        });
     }
 
     /// Does not wake the clients that wait for lines.
-    fn change_faults(&self, change: impl FnOnce(&mut Faults)) {
+    fn change_quietly(&self, change: impl FnOnce(&mut Collected)) {
         self.0.send_if_modified(|collected| {
-            change(&mut collected.faults);
+            change(collected);
             false
         });
     }

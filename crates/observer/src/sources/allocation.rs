@@ -1,7 +1,7 @@
 //! The settings and states that decide on which targets Lustre creates new objects. They are part of the
 //! `targets` source.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use rustix::io::Errno;
 use serde::Serialize;
@@ -44,6 +44,15 @@ pub(crate) struct Restriction {
     reason: Reason,
 }
 
+impl Restriction {
+    /// Returns the name of the MDT that has this restriction.
+    fn mdt(&self) -> Option<String> {
+        let (file_system, _) = self.target.rsplit_once('-')?;
+        let (_, mdt) = self.osp.rsplit_once('-')?;
+        Some(format!("{file_system}-{mdt}"))
+    }
+}
+
 #[derive(Debug, Serialize)]
 #[serde(rename_all = "snake_case")]
 enum Reason {
@@ -70,6 +79,30 @@ pub(crate) fn restriction(
     Some(Restriction { target: osp.rsplitn(3, '-').nth(2)?.to_owned(), osp: osp.to_owned(), reason })
 }
 
+/// Removes the restrictions of the MDTs that are not running. An MDT deactivates all its OSTs while it is
+/// being unmounted (`osp_disconnect`, lustre/osp/osp_dev.c), which can take minutes.
+///
+/// The restrictions must have been read first, because an MDT is marked as stopping before it does that.
+pub(crate) fn retain_of_running_mdts(parameters: &Parameters, restrictions: &mut Vec<Restriction>) {
+    if restrictions.is_empty() {
+        return;
+    }
+    let Some(devices) = parameters.text("devices") else { return };
+
+    // A line is `INDEX STATUS TYPE NAME UUID USERS` (`obd_device_list_seq_show`, obdclass/obd_sysfs.c).
+    let mut running = BTreeSet::new();
+    for line in devices.lines() {
+        match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
+            [_, "UP", "mdt", name, ..] => running.insert(name),
+            [_, _, _, _, ..] => continue,
+            // A list that is not understood must not hide a restriction.
+            _ => return,
+        };
+    }
+
+    restrictions.retain(|restriction| restriction.mdt().is_none_or(|mdt| running.contains(mdt.as_str())));
+}
+
 /// Returns the OSTs of each pool that an MDT of this server knows, by `FSNAME.POOL`.
 pub(crate) fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
     let mut pools = BTreeMap::new();
@@ -82,4 +115,33 @@ pub(crate) fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
         }
     }
     pools
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn an_mdt_that_stops_has_no_restrictions() {
+        for (devices, is_kept) in [
+            (Some("  4 UP mdt my-fs-MDT0001 my-fs-MDT0001_UUID 8\n"), true),
+            (Some("  4 ST mdt my-fs-MDT0001 my-fs-MDT0001_UUID 8\n"), false),
+            (Some("  4 UP mdt my-fs-MDT0000 my-fs-MDT0000_UUID 8\n"), false),
+            (Some("devices:\n"), true),
+            (None, true),
+        ] {
+            let root = tempfile::tempdir().unwrap();
+            let directory = root.path().join("sys/kernel/debug/lustre");
+            std::fs::create_dir_all(&directory).unwrap();
+            if let Some(devices) = devices {
+                std::fs::write(directory.join("devices"), devices).unwrap();
+            }
+
+            let parameters = Parameters::below(root.path());
+            let deactivated = restriction(&parameters, "my-fs-OST0002-osc-MDT0001", Some(0), None);
+            let mut restrictions = vec![deactivated.unwrap()];
+            retain_of_running_mdts(&parameters, &mut restrictions);
+            assert_eq!(restrictions.len(), usize::from(is_kept), "{devices:?}");
+        }
+    }
 }

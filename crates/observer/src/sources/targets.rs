@@ -194,6 +194,8 @@ fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<allocation:
             export_numbers(parameters, &format!("osp/{name}"), &PEERS, &labels, metrics);
         restrictions.extend(allocation::restriction(parameters, &name, active, max_create_count));
     }
+
+    allocation::retain_of_running_mdts(parameters, &mut restrictions);
     restrictions
 }
 

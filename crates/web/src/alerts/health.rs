@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::status::Phase;
-
 use super::Severity::{self, Critical, Warning};
 use super::fault::Fault;
 use super::{Alert, AlertSubject, abbreviated_list};
@@ -12,6 +10,7 @@ use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
 use crate::site::Site;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
+use crate::site::health::queues::LongWait;
 use crate::site::health::reported::ReportedState;
 use crate::site::health::slow::{Comparison, Measure};
 use crate::site::health::stall::Stall;
@@ -92,10 +91,12 @@ fn slow_file_systems(site: &Site) -> Vec<Alert> {
 
 fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.queues.iter().filter_map(|((name, service), check)| {
-        let (period, wait) = check.overload()?;
+        let (period, wait) = check.confirmed()?;
         let server = site.servers.get(name)?;
-        let alert =
-            if check.is_rate_limited { rate_limit(name, service) } else { overload(name, service, wait) };
+        let alert = match wait {
+            LongWait::RateLimit => rate_limit(name, service),
+            LongWait::NoFreeThread { microseconds } => overload(name, service, microseconds),
+        };
         let alert = alert
             .with_since(period.from)
             .with_targets(server.targets.keys().map(String::as_str))
@@ -137,23 +138,10 @@ fn reported_states(site: &Site) -> Vec<Alert> {
             continue;
         }
         for (state, servers) in reported_states {
-            // An MDT deactivates all its OSTs while it is being unmounted, which can take minutes.
-            if *state == ReportedState::Deactivated
-                && servers.iter().all(|name| is_stopping_an_mdt(site, name))
-            {
-                continue;
-            }
             found.extend(reported_state(target, *state, servers));
         }
     }
     found
-}
-
-/// Returns whether an HA manager reports that an MDT, which the server last had, is no longer running.
-fn is_stopping_an_mdt(site: &Site, server: &str) -> bool {
-    let Some(server) = site.servers.get(server) else { return false };
-    let mut mdts = server.targets.values().filter(|target| target.kind == ObjectKind::Mdt);
-    mdts.any(|mdt| site.group_of(mdt).is_some_and(|group| group.phase != Phase::Running))
 }
 
 fn target_alert(
@@ -387,7 +375,7 @@ fn lnet_errors(site: &Site) -> impl Iterator<Item = Alert> {
 
 fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.packet_loss.iter().filter_map(|(host, check)| {
-        let (period, share) = check.loss()?;
+        let (period, share) = check.confirmed()?;
         let percent = share * 100.0;
         let text = format!("the network loses packets: this host repeats {percent:.0} % of its TCP segments");
         let advice = "Transfers from this host are slow. Check its cable, its switch port and the MTU. If \

@@ -40,15 +40,15 @@ fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) ->
         Kind::HungThreads => {
             let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
             // An MDT's threads wait for an OST or another MDT that is failing over.
-            !server.targets.is_empty() && !was_during_failover(site, server, logged_at)
+            !server.targets.is_empty()
+                && !was_during_failover(site, &server.file_systems().collect(), logged_at)
         }
         _ => true,
     }
 }
 
-/// Returns whether a target of the server's file systems was failing over at the time `logged_at`.
-pub(super) fn was_during_failover(site: &Site, server: &Server, logged_at: u64) -> bool {
-    let file_systems: BTreeSet<_> = server.file_systems().collect();
+/// Returns whether a target of the `file_systems` was failing over at the time `logged_at`.
+pub(super) fn was_during_failover(site: &Site, file_systems: &BTreeSet<&str>, logged_at: u64) -> bool {
     let mut targets = site.targets.values().filter(|target| file_systems.contains(&*target.file_system));
     targets.any(|target| logged_at < end_of_failover(site, target, logged_at))
 }

@@ -12,6 +12,7 @@ mod kernel;
 mod outage;
 mod policy;
 mod recovery;
+pub(crate) mod recurring_errors;
 pub(crate) mod rules;
 #[cfg(test)]
 mod scenarios;
@@ -43,7 +44,7 @@ pub(crate) struct Silence {
     pub muted_until: Option<u64>,
 }
 
-fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
+pub(crate) fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> String {
     let more = all.len().saturating_sub(MAX_NAMES_LISTED);
     let named = all.take(MAX_NAMES_LISTED).collect::<Vec<_>>().join(", ");
     if more == 0 { named } else { format!("{named} and {more} more") }

@@ -168,6 +168,11 @@ fn targets_without_data<'a>(site: &'a Site, name: &str, server: &Server) -> Vec<
     targets.map(|target| target.name()).collect()
 }
 
+fn does_a_probe_fail(site: &Site, target: &str) -> bool {
+    let clients = site.servers.values().filter(|client| client.is_fresh("probe"));
+    clients.filter_map(|client| client.probe.result_of(target)).any(|result| result.failure.is_some())
+}
+
 /// Returns the one alert that stands for all targets of a server whose observer does not respond. It is
 /// critical only if the server had targets and no cluster manager can tell whether they are still running.
 pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &str) -> Alert {
@@ -179,6 +184,8 @@ pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &st
     let mut targets = unknown_targets.iter().filter_map(|name| site.targets.get(*name));
     if targets.any(|target| awaits_start(site, target)) {
         text += ". The HA manager reports that the server is up";
+    } else if unknown_targets.iter().any(|target| does_a_probe_fail(site, target)) {
+        text += ". A client cannot use its targets either";
     } else if in_manager.is_some_and(|host| host.state == HostState::Connected) {
         text += ". The HA manager reports that the server is up, so only monitoring is affected";
     } else if in_pacemaker.is_some_and(|host| host.online && !host.unclean) {

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use serde_json::{Value, json};
 
 use super::Severity::{Critical, Warning};
+use super::recurring_errors::{self, RecurringErrors};
 use super::{Fault, Severity, rules};
 use crate::incidents::group;
 use crate::site::checks::{CheckKind, CheckState};
@@ -223,6 +224,14 @@ fn each_fault_is_one_incident_within_90_seconds() {
         ),
         (|facts| disconnect(facts, "c", "CONNECTING", &[MDT, OST0, OST1]), Fault::Network, "c", Critical),
         (|facts| disconnect(facts, "c", "DEACTIVATED", &[OST1]), Fault::TargetAvoided, OST1, Warning),
+        (
+            |facts| {
+                facts["s1"]["targets"]["restrictions"] = json!([{"target": OST1, "reason": "deactivated"}])
+            },
+            Fault::TargetAvoided,
+            OST1,
+            Warning,
+        ),
         (|facts| set_routes(facts, &["down"]), Fault::Network, "1@tcp", Critical),
         (|facts| set_routes(facts, &["up", "down"]), Fault::Network, "2@tcp", Warning),
         (
@@ -418,14 +427,28 @@ fn one_stalled_probe_is_a_slowdown_and_one_deactivated_connection_is_an_alert() 
 }
 
 #[test]
-fn an_ost_counts_as_deactivated_from_the_second_reading() {
-    let deactivate = |facts: &mut Value| {
-        facts["s1"]["targets"]["restrictions"] = json!([{"target": OST1, "reason": "deactivated"}]);
+fn recurring_errors_are_named_without_an_alert_unless_a_failover_explains_them() {
+    let log_errors = |facts: &mut Value| {
+        let message = |target, age| json!({"target": target, "age_seconds": age, "quiet_seconds": 0});
+        facts["c"]["kernel"]["recurring"] = json!([message(Some(OST1), 20), message(Some("b-OST0000"), 90)]);
+        facts["s2"]["kernel"]["recurring"] = json!([message(None, 30)]);
     };
 
     let mut simulation = Simulation::new();
-    assert_eq!(simulation.run(10, deactivate), []);
-    assert_eq!(simulation.run(10, deactivate), [(Fault::TargetAvoided, OST1.to_owned(), Warning)]);
+    assert_eq!(simulation.run(10, log_errors), []);
+    let errors = |host: &str, targets, age| RecurringErrors {
+        host: host.to_owned(),
+        targets,
+        since: simulation.now - age,
+    };
+    let expected = [errors("s2", [].into(), 30), errors("c", [OST1.to_owned()].into(), 20)];
+    assert_eq!(recurring_errors::find(&simulation.site, "a"), expected);
+
+    simulation.run(10, |facts| {
+        log_errors(facts);
+        target(facts, 2)["recovery"] = json!({"status": "RECOVERING"});
+    });
+    assert_eq!(recurring_errors::find(&simulation.site, "a"), []);
 }
 
 #[test]

@@ -55,7 +55,9 @@ fn source_problems(site: &Site, about: &AlertSubject<'_>, server: &Server) -> Ve
     for (name, source) in &server.sources {
         if let Some(why) = &source.stuck {
             // `zpool status` waits while the host imports a pool, which takes half a minute after a crash.
-            if name == LINUX_SOURCE && was_during_failover(site, server, server.responded_at) {
+            if name == LINUX_SOURCE
+                && was_during_failover(site, &server.file_systems().collect(), server.responded_at)
+            {
                 continue;
             }
             stuck.push(stuck_source(about, name, why));

@@ -103,10 +103,15 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
                                whether it responds, run on a Lustre client:";
     const CHECK_SERVER: &str = "The server may be overloaded, or a disk may hang. To test whether the target \
                                 responds, run on a Lustre client:";
+    const UNMANAGED: &str = "The HA manager does not start the target, because it is set to unmanaged. The \
+                             High availability page can change that. To test whether the target responds, \
+                             run on a Lustre client:";
     let server = &target.server;
     // A target without a server is only known from the history.
     let (kind, text, advice) = if target.state == MountState::Unmounted || awaits_start {
-        (Fault::TargetDown, format!("target is not mounted; it was last mounted on {server}"), SEE_HA_PAGE)
+        let is_unmanaged = site.group_of(target).is_some_and(|group| !group.managed);
+        let advice = if is_unmanaged { UNMANAGED } else { SEE_HA_PAGE };
+        (Fault::TargetDown, format!("target is not mounted; it was last mounted on {server}"), advice)
     } else if server.is_empty() {
         (Fault::TargetUnknown, "target is not mounted on any responding server".to_owned(), SEE_HA_PAGE)
     } else {

@@ -14,6 +14,7 @@ use serde_json::{Value, json};
 
 use super::HandlerResult;
 use super::guard::UserRequest;
+use crate::alerts::recurring_errors::{self, RecurringErrors};
 use crate::alerts::{Alert, Severity, Step};
 use crate::collect::Snapshot;
 use crate::incidents::{Incident, IncidentId};
@@ -81,6 +82,8 @@ struct FileSystemStatus<'a> {
     checks: Vec<Check>,
     /// The targets that are much slower than usual, but raise no alert. The worst comes first.
     slowdowns: Vec<Slowdown>,
+    /// The hosts on which Lustre keeps logging errors that raise no alert. The earliest comes first.
+    recurring_errors: Vec<RecurringErrors>,
 }
 
 /// An MDT or OST.
@@ -106,6 +109,7 @@ impl<'a> SiteStatus<'a> {
                     name,
                     checks: site.checks(name),
                     slowdowns: site.slowdowns(name),
+                    recurring_errors: recurring_errors::find(site, name),
                 })
                 .collect(),
             planned_work: schedule.not_ended(now()).collect(),

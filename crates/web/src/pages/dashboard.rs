@@ -7,13 +7,15 @@ use maud::{Markup, html};
 use super::file_system::{space, sum};
 use super::parts::{badge, fact, link, post_form, selector_links};
 use super::{Page, View, data, incidents, planned};
-use crate::alerts::severity_name;
+use crate::alerts::recurring_errors::{self, RecurringErrors};
+use crate::alerts::{abbreviated_list, severity_name};
 use crate::auth::{Role, User};
 use crate::metrics::ObjectKind;
 use crate::site::Site;
 use crate::site::checks::{Check, CheckState};
 use crate::site::slowdowns::Slowdown;
 use crate::site::target::Target;
+use crate::time::time_of_day;
 use crate::units::duration;
 use crate::url::Url;
 use crate::widget::Widget;
@@ -65,12 +67,11 @@ fn file_systems(view: &View<'_>) -> Markup {
 }
 
 fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
-    let checks = view.site.checks(name);
-    let slowdowns = view.site.slowdowns(name);
+    let findings = Findings::of(view.site, name);
     html! {
         div.system {
             h2 { (link("/fs", name)) }
-            div { (health(view, name, targets, &checks, &slowdowns)) }
+            div { (health(view, name, targets, &findings)) }
             dl {
                 (fact("Space used", space(targets)))
                 (fact("Read", sum(targets, "read")))
@@ -83,14 +84,62 @@ fn file_system_line(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup 
                     }
                 }
             }
-            (slowdowns_summary(&slowdowns))
-            (checks_summary(&checks))
+            (findings.summary(view))
+        }
+    }
+}
+
+/// What is known about the health of a file system, apart from its incidents.
+pub(crate) struct Findings {
+    slowdowns: Vec<Slowdown>,
+    errors: Vec<RecurringErrors>,
+    checks: Vec<Check>,
+}
+
+impl Findings {
+    pub(crate) fn of(site: &Site, file_system: &str) -> Self {
+        Self {
+            slowdowns: site.slowdowns(file_system),
+            errors: recurring_errors::find(site, file_system),
+            checks: site.checks(file_system),
+        }
+    }
+
+    pub(crate) fn summary(&self, view: &View<'_>) -> Markup {
+        html! {
+            (slowdowns_summary(&self.slowdowns))
+            (errors_summary(view, &self.errors))
+            (checks_summary(&self.checks))
+        }
+    }
+}
+
+/// Renders the first hosts that keep logging errors, each with a link to its messages.
+fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Markup {
+    const MAX_HOSTS: usize = 3;
+
+    html! {
+        @if !all.is_empty() {
+            div.checks {
+                p {
+                    span.warning { "Recurring errors: " }
+                    @for errors in all.iter().take(MAX_HOSTS) {
+                        "Lustre on " (errors.host) " has been logging "
+                        a href=(Url::new("/logs").with("server", &errors.host)) { "errors" }
+                        @if !errors.targets.is_empty() {
+                            " about " (abbreviated_list(errors.targets.iter().cloned()))
+                        }
+                        " since " (time_of_day(errors.since, view.site.recorded)) ". "
+                    }
+                    @if all.len() > MAX_HOSTS { "In total, " (all.len()) " hosts log errors." }
+                }
+            }
         }
     }
 }
 
 /// Renders the worst of the `slowdowns`, which must be the first.
-pub(crate) fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
+fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
     let Some((worst, others)) = slowdowns.split_first() else { return html! {} };
 
     html! {
@@ -107,7 +156,7 @@ pub(crate) fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
 }
 
 /// Renders what is unknown, with the reasons, and then what was checked and what is not set up.
-pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
+fn checks_summary(checks: &[Check]) -> Markup {
     let mut checked = Vec::new();
     let mut not_set_up = Vec::new();
     // One silent server makes many checks unknown for the same reason.
@@ -134,17 +183,12 @@ pub(crate) fn checks_summary(checks: &[Check]) -> Markup {
 }
 
 /// Renders the severity and the number of a file system's open incidents. It is called healthy only if it has
-/// none, no target is stopped or slower than usual, and every check that is set up has current data.
-fn health(
-    view: &View<'_>,
-    name: &str,
-    targets: &[&Target],
-    checks: &[Check],
-    slowdowns: &[Slowdown],
-) -> Markup {
+/// none, no target is stopped or slower than usual, no error recurs, and every check that is set up has
+/// current data.
+fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings) -> Markup {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
     let Some(worst) = open.first() else {
-        return state_without_incident(view.site, targets, checks, slowdowns);
+        return state_without_incident(view.site, targets, findings);
     };
 
     // Planned and then muted incidents are sorted last, so the first one describes all.
@@ -160,12 +204,9 @@ fn health(
     }
 }
 
-fn state_without_incident(
-    site: &Site,
-    targets: &[&Target],
-    checks: &[Check],
-    slowdowns: &[Slowdown],
-) -> Markup {
+fn state_without_incident(site: &Site, targets: &[&Target], findings: &Findings) -> Markup {
+    let Findings { slowdowns, errors, checks } = findings;
+
     // An operator's stop raises no alert, but clients wait for the target all the same.
     let stopped = targets.iter().filter(|target| site.is_stopped_deliberately(target)).count();
     let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
@@ -178,6 +219,8 @@ fn state_without_incident(
         badge("warning", "unknown")
     } else if !slowdowns.is_empty() {
         badge("warning", "slower than usual")
+    } else if !errors.is_empty() {
+        badge("warning", "recurring errors")
     } else if has_unknown {
         badge("warning", "partly unknown")
     } else {
@@ -272,19 +315,22 @@ mod tests {
     use crate::site::checks::CheckKind;
 
     #[test]
-    fn only_a_file_system_without_unknown_checks_is_green() {
+    fn only_a_file_system_without_unknown_checks_or_errors_is_green() {
         let check = |state| Check { kind: CheckKind::Storage, state };
         let checked = || check(CheckState::Checked);
         let not_set_up = || check(CheckState::NotSetUp { reason: "no probe".into() });
         let unknown = || check(CheckState::Unknown { reason: "<oss1> hangs".into() });
+        let errors = RecurringErrors { host: "oss1".into(), targets: [].into(), since: 0 };
 
-        for (checks, is_green) in [
-            (vec![checked(), not_set_up()], true),
-            (vec![checked(), unknown()], false),
-            (vec![not_set_up()], false),
-            (vec![], false),
+        for (checks, errors, is_green) in [
+            (vec![checked(), not_set_up()], vec![], true),
+            (vec![checked(), unknown()], vec![], false),
+            (vec![checked()], vec![errors], false),
+            (vec![not_set_up()], vec![], false),
+            (vec![], vec![], false),
         ] {
-            let state = state_without_incident(&Site::default(), &[], &checks, &[]);
+            let findings = Findings { slowdowns: Vec::new(), errors, checks };
+            let state = state_without_incident(&Site::default(), &[], &findings);
             assert_eq!(state.0.contains("badge ok"), is_green);
         }
         assert_eq!(checks_summary(&[unknown(), unknown()]).0.matches("&lt;oss1&gt; hangs").count(), 1);

@@ -19,8 +19,7 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     let content = html! {
         (view.alerts_about(|alert| alert.file_systems.contains(name)))
         (summary(view, name, &targets))
-        (dashboard::slowdowns_summary(&view.site.slowdowns(name)))
-        (dashboard::checks_summary(&view.site.checks(name)))
+        (dashboard::Findings::of(view.site, name).summary(view))
         (view.widgets(name, &["bandwidth", "each_operation&chart=area", "used&chart=area"]))
         (target::table(view, &targets))
         (servers::table(view, |server| hosts.contains(server)))

@@ -233,8 +233,18 @@ pub(crate) enum ConnectionOwner {
 #[serde(default)]
 pub(crate) struct Kernel {
     pub faults: Vec<KernelFault>,
+    pub recurring: Vec<RecurringMessage>,
     /// The reason why the observer cannot read the kernel log.
     pub unavailable: Option<String>,
+}
+
+/// A warning or an error that Lustre keeps logging, and that is no known fault.
+#[derive(Debug, Deserialize)]
+pub(crate) struct RecurringMessage {
+    pub target: Option<String>,
+    /// The times since the first and since the last message.
+    pub age_seconds: u64,
+    pub quiet_seconds: u64,
 }
 
 #[derive(Debug, Deserialize)]

@@ -11,7 +11,7 @@ use super::interval::{Disks, Period, QueueWait, TcpSegments};
 use super::quotas::Quotas;
 use super::report::{
     self, ConnectionOwner, Host, Kernel, Network, Pacemaker, Pools, Probe, Problems, Report, Restriction,
-    RestrictionReason, Storage, Targets,
+    Storage, Targets,
 };
 use super::storage::{self, Components};
 use super::target::{MountState, Target, split_name};
@@ -40,8 +40,6 @@ pub struct Server {
     pub(crate) disks: Arc<Disks>,
     /// The targets that the MDTs of this server avoid.
     pub(crate) restrictions: Arc<[Restriction]>,
-    /// The targets that were deactivated in the latest reading, even if `restrictions` lacks them.
-    pub(crate) last_deactivated: BTreeSet<String>,
     pub(crate) pools: Pools,
     pub(crate) quotas: Arc<Quotas>,
     pub(crate) has_mgs: bool,
@@ -285,25 +283,8 @@ impl Server {
         self.targets_read_at = read_at;
         self.has_mgs = reported.has_mgs;
         self.mgs_of = reported.mgs_of;
-        self.store_restrictions(reported.restrictions, is_first_reading);
+        self.restrictions = reported.restrictions.into();
         self.pools = reported.pools;
-    }
-
-    /// An MDT deactivates all its OSTs while it is being unmounted (`osp_disconnect`, lustre/osp/osp_dev.c).
-    /// A new deactivation therefore counts only from its second reading.
-    fn store_restrictions(&mut self, reported: Vec<Restriction>, is_first_reading: bool) {
-        let deactivated_before = std::mem::take(&mut self.last_deactivated);
-        let mut restrictions = Vec::new();
-        for restriction in reported {
-            if matches!(restriction.reason, RestrictionReason::Deactivated) {
-                self.last_deactivated.insert(restriction.target.clone());
-                if !is_first_reading && !deactivated_before.contains(&restriction.target) {
-                    continue;
-                }
-            }
-            restrictions.push(restriction);
-        }
-        self.restrictions = restrictions.into();
     }
 
     /// Returns the file system of each target that the server last reported, and those that it probes.

@@ -62,6 +62,46 @@ impl Episode {
     }
 }
 
+/// An [`Episode`] with the evidence from its latest bad interval.
+#[derive(Debug, Clone, Copy)]
+pub(crate) struct Condition<Evidence> {
+    episode: Episode,
+    evidence: Option<Evidence>,
+}
+
+impl<Evidence> Default for Condition<Evidence> {
+    fn default() -> Self {
+        Self { episode: Episode::Healthy, evidence: None }
+    }
+}
+
+impl<Evidence: Copy> Condition<Evidence> {
+    /// Adds an interval, which is bad if it has evidence.
+    pub(crate) fn observe(&mut self, period: Period, evidence: Option<Evidence>) {
+        self.episode.observe(period, evidence.is_some());
+        self.evidence = evidence.or(self.evidence);
+    }
+
+    /// Adds an interval that is so bad that it needs no second one.
+    pub(crate) fn confirm(&mut self, period: Period, evidence: Evidence) {
+        *self = Self { episode: Episode::Confirmed(period), evidence: Some(evidence) };
+    }
+
+    pub(crate) fn expire(&mut self, now: u64) {
+        self.episode.expire(now);
+    }
+
+    /// Returns the latest evidence while the condition is suspected or confirmed.
+    pub(crate) fn evidence(&self) -> Option<Evidence> {
+        if self.episode == Episode::Healthy { None } else { self.evidence }
+    }
+
+    /// Returns the period of the bad intervals and the latest evidence, once the condition is confirmed.
+    pub(crate) fn confirmed(&self) -> Option<(Period, Evidence)> {
+        self.episode.confirmed().zip(self.evidence)
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

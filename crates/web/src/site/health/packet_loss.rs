@@ -4,29 +4,16 @@
 use std::collections::BTreeMap;
 
 use super::Servers;
-use super::episode::Episode;
-use crate::site::interval::Period;
+use super::episode::Condition;
 
 /// A congested but healthy network loses less than 1 %.
 const MIN_LOST_SHARE: f64 = 0.03;
 /// On an almost idle host, a few repeated segments are a large share.
 const MIN_LOST_SEGMENTS: u64 = 20;
 
-#[derive(Debug, Clone, Copy, Default)]
-pub(crate) struct LossCheck {
-    episode: Episode,
-    last_lost_share: f64,
-}
-
-impl LossCheck {
-    /// Returns the period of the loss, and the latest share of lost segments, from 0 to 1.
-    pub(crate) fn loss(&self) -> Option<(Period, f64)> {
-        Some((self.episode.confirmed()?, self.last_lost_share))
-    }
-}
-
-/// The checks by host name. A host without losses has none.
-pub(crate) type LossChecks = BTreeMap<String, LossCheck>;
+/// The checks by host name. The evidence is the share of lost segments, from 0 to 1. A host without losses
+/// has no check.
+pub(crate) type LossChecks = BTreeMap<String, Condition<f64>>;
 
 pub(super) fn assess(checks: &mut LossChecks, servers: &Servers, now: u64) {
     // Healthy hosts repeat everything that they send to a host that is down.
@@ -38,15 +25,12 @@ pub(super) fn assess(checks: &mut LossChecks, servers: &Servers, now: u64) {
         let share = segments.repeated as f64 / (segments.sent as f64 + segments.repeated as f64);
         let is_lossy = !is_a_host_down && segments.repeated >= MIN_LOST_SEGMENTS && share >= MIN_LOST_SHARE;
 
-        let check = checks.entry(name.clone()).or_default();
-        check.episode.observe(segments.period, is_lossy);
-        if is_lossy {
-            check.last_lost_share = share;
-        }
+        let evidence = if is_lossy { Some(share) } else { None };
+        checks.entry(name.clone()).or_default().observe(segments.period, evidence);
     }
 
     checks.retain(|_, check| {
-        check.episode.expire(now);
-        check.episode != Episode::Healthy
+        check.expire(now);
+        check.evidence().is_some()
     });
 }

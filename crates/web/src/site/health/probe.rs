@@ -4,7 +4,7 @@
 use std::collections::{BTreeMap, HashSet};
 
 use super::Servers;
-use super::episode::Episode;
+use super::episode::Condition;
 use super::slow::{SLOWDOWN_FACTOR, UsualLatency};
 use crate::metrics::ObjectKind;
 use crate::site::interval::Period;
@@ -63,10 +63,8 @@ pub(crate) struct ProbeCheck {
     usual_request: UsualLatency,
     usual_open: UsualLatency,
     usual_write: UsualLatency,
-    episode: Episode,
-    last_slow: Option<SlowProbe>,
-    slowdown: Episode,
-    last_slowdown: Option<SlowProbe>,
+    slow: Condition<SlowProbe>,
+    slowdown: Condition<SlowProbe>,
     failures: Option<RecentFailures>,
 }
 
@@ -90,7 +88,7 @@ impl ProbeCheck {
     }
 
     fn observe_timing(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
-        self.episode.expire(now);
+        self.slow.expire(now);
         self.slowdown.expire(now);
         // A failure has its own alert. It neither confirms nor ends an episode.
         let Some(timing) = result.timing else { return };
@@ -104,14 +102,12 @@ impl ProbeCheck {
         let to = read_at.saturating_sub(result.age_seconds.unwrap_or(0));
         let from =
             to.saturating_sub((timing.request_seconds + timing.open_seconds + timing.write_seconds) as u64);
-        self.episode.observe(Period { from, to }, slow.is_some());
+        self.slow.observe(Period { from, to }, slow);
 
         self.observe_slowdown(timing, Period { from, to });
 
         // A slow attempt must not raise the usual times, or a lasting fault would become normal.
-        if slow.is_some() {
-            self.last_slow = slow;
-        } else {
+        if slow.is_none() {
             self.usual_request.add(timing.request_seconds);
             self.usual_open.add(timing.open_seconds);
             self.usual_write.add(timing.write_seconds);
@@ -120,16 +116,9 @@ impl ProbeCheck {
 
     fn observe_slowdown(&mut self, timing: ProbeTiming, period: Period) {
         let step = self.find_slow_step(timing, SLOWDOWN_LIMITS, SLOWDOWN_FACTOR);
-        let Some(step) = step.filter(|step| step.usual_seconds.is_some()) else {
-            self.slowdown.observe(period, false);
-            return;
-        };
-
-        self.last_slowdown = Some(step);
-        if step.seconds >= STALL_SECONDS {
-            self.slowdown = Episode::Confirmed(period);
-        } else {
-            self.slowdown.observe(period, true);
+        match step.filter(|step| step.usual_seconds.is_some()) {
+            Some(step) if step.seconds >= STALL_SECONDS => self.slowdown.confirm(period, step),
+            step => self.slowdown.observe(period, step),
         }
     }
 
@@ -149,7 +138,7 @@ impl ProbeCheck {
 
     /// Returns the period of the slow attempts, and the latest evidence.
     pub(crate) fn slow(&self) -> Option<(Period, SlowProbe)> {
-        self.episode.confirmed().zip(self.last_slow)
+        self.slow.confirmed()
     }
 
     /// Returns the period of the failures and the latest one, if failures and successes alternate.
@@ -205,7 +194,7 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
 pub(super) fn slowdowns(checks: &ProbeChecks) -> BTreeMap<String, SlowProbe> {
     let mut found = BTreeMap::new();
     for ((_, target), check) in checks {
-        let Some(probe) = check.slowdown.confirmed().and(check.last_slowdown) else { continue };
+        let Some((_, probe)) = check.slowdown.confirmed() else { continue };
         // Opening the file on an OST involves only the MDTs.
         let is_ost = split_name(target).is_some_and(|(kind, _)| kind == ObjectKind::Ost);
         if !(is_ost && probe.step == ProbeStep::Open) {

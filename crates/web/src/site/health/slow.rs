@@ -1,9 +1,9 @@
 //! The rule for slow targets.
 //!
-//! An interval is the time between two readings. An [`Episode`] is a series of slow intervals, and is
+//! An interval is the time between two readings. A [`Condition`] is a series of slow intervals, and is
 //! confirmed once it has lasted long enough for an alert.
 
-use super::episode::Episode;
+use super::episode::Condition;
 use crate::site::interval::Period;
 use crate::site::target::Load;
 
@@ -149,11 +149,9 @@ pub(crate) struct LatencyCheck {
     current: Option<Comparison>,
     /// The latest interval in which the target was busy.
     last_checked: Option<Period>,
-    last_slow: Option<Comparison>,
-    episode: Episode,
+    slow: Condition<Comparison>,
     /// The intervals that were much slower than usual, whatever the peers and the load were.
-    slowdown: Episode,
-    last_slowdown: Option<Comparison>,
+    slowdown: Condition<Comparison>,
     usual: UsualLatency,
     recent: Option<Recent>,
 }
@@ -162,7 +160,7 @@ impl LatencyCheck {
     /// Checks the latency of one interval. `sample` is `None` if the target was idle, and `peers` is the
     /// median latency of its peers.
     pub(crate) fn observe(&mut self, sample: Option<Sample>, peers: Option<f64>, now: u64) {
-        self.episode.expire(now);
+        self.slow.expire(now);
         self.slowdown.expire(now);
         let Some(sample) = sample else {
             self.current = None;
@@ -188,19 +186,17 @@ impl LatencyCheck {
         self.observe_slowdown(sample.period, comparison);
 
         // Clients that wait for a slow target often leave its peers idle. Keep using their last latency.
-        if self.episode != Episode::Healthy {
-            comparison.peers = peers.or(self.last_slow.and_then(|last| last.peers));
+        if let Some(last_slow) = self.slow.evidence() {
+            comparison.peers = peers.or(last_slow.peers);
         }
 
         // The threshold is lower while the target counts as slow, so that the alert does not come and go.
-        let factor = if self.episode.confirmed().is_some() { CLEAR_FACTOR } else { 1.0 };
+        let factor = if self.slow.confirmed().is_some() { CLEAR_FACTOR } else { 1.0 };
         let is_slow = comparison.threshold().is_some_and(|threshold| sample.latency >= threshold * factor);
-        self.episode.observe(sample.period, is_slow);
+        self.slow.observe(sample.period, if is_slow { Some(comparison) } else { None });
 
         // A slow interval must not enter the history, or a lasting fault would become normal.
-        if is_slow {
-            self.last_slow = Some(comparison);
-        } else {
+        if !is_slow {
             self.add_to_history(sample);
         }
     }
@@ -209,11 +205,7 @@ impl LatencyCheck {
     fn observe_slowdown(&mut self, period: Period, comparison: Comparison) {
         let threshold = comparison.usual.map(|usual| (usual * SLOWDOWN_FACTOR).max(MIN_SLOW_MICROSECONDS));
         let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold);
-
-        self.slowdown.observe(period, is_slower);
-        if is_slower {
-            self.last_slowdown = Some(comparison);
-        }
+        self.slowdown.observe(period, if is_slower { Some(comparison) } else { None });
     }
 
     fn add_to_history(&mut self, sample: Sample) {
@@ -226,8 +218,8 @@ impl LatencyCheck {
 
     /// Ends the episodes but keeps the history.
     pub(crate) fn restart(&mut self) {
-        self.episode = Episode::Healthy;
-        self.slowdown = Episode::Healthy;
+        self.slow = Condition::default();
+        self.slowdown = Condition::default();
     }
 
     pub(crate) fn current(&self) -> Option<Comparison> {
@@ -240,11 +232,11 @@ impl LatencyCheck {
 
     /// Returns the latest evidence if the target is much slower than usual.
     pub(crate) fn slowdown(&self) -> Option<Comparison> {
-        self.slowdown.confirmed().and(self.last_slowdown)
+        self.slowdown.confirmed().map(|(_, comparison)| comparison)
     }
 
     /// Returns the onset and the latest evidence if the target is slow.
     pub(crate) fn slow(&self) -> Option<(u64, Comparison)> {
-        self.episode.since().zip(self.last_slow)
+        self.slow.confirmed().map(|(period, comparison)| (period.from, comparison))
     }
 }
