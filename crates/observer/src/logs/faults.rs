@@ -133,6 +133,12 @@ impl Fault {
             return None;
         }
 
+        // The MGS evicts every host that has rebooted, when it next changes the configuration. Its locks
+        // protect no data.
+        if kind == FaultKind::LockEviction && [" ns: MGS ", " MGS: "].iter().any(|name| text.contains(name)) {
+            return None;
+        }
+
         let device = match kind {
             FaultKind::DiskError => word_after(text, " error, dev "),
             FaultKind::LdiskfsError => word_after(text, "(device ").or_else(|| word_after(text, "(")),
@@ -321,6 +327,8 @@ mod tests {
                 None,
             ),
             (3, "LustreError: 167-0: a-MDT0000-lwp-OST0000: This client was evicted by a-MDT0000", None),
+            (3, "LustreError: 138-a: MGS: A client on nid 2@tcp was evicted due to a lock blocking", None),
+            (3, "LustreError: ### lock callback timer expired after 0s: at 2@tcp  ns: MGS lock: 1", None),
             (4, "{1}[Hardware Error]: event severity: corrected", None),
             (6, "traps: a.out[7] general protection fault ip:1", None),
             (3, "Memory cgroup out of memory: Killed process 7 (Oops)", None),

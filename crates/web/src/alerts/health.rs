@@ -48,7 +48,7 @@ fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
         let target = site.targets.get(name)?;
         let alert = match impairment {
             Impairment::Stalled(stall) => stalled(target, stall),
-            Impairment::Slow(measure, comparison) => slow_target(target, health, measure, comparison),
+            Impairment::Slow(measure, comparison) => slow_target(site, target, health, measure, comparison),
         };
         Some(alert.with_since(since))
     })
@@ -177,7 +177,13 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
 
 /// Returns the alert for a target that was already found to be slow. The advice depends on whether the
 /// target's load explains its latency.
-fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
+fn slow_target(
+    site: &Site,
+    target: &Target,
+    health: &TargetHealth,
+    measure: Measure,
+    comparison: Comparison,
+) -> Alert {
     let mut text = format!("target is slow: it takes {} per {}", latency(comparison.latency), measure.noun());
     if let Some(peers) = comparison.faster_peers() {
         text += &format!("; its peers take {}", latency(peers));
@@ -187,11 +193,17 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
 
     // Lustre times a read until the client has the data, and a request also waits for locks and for the CPU.
     if measure != Measure::Disk && are_disks_as_usual(health) {
-        let advice = format!(
-            "Programs that use this target are delayed. Its disks are as fast as usual, so check the top \
-             jobs on its page, and the network and the CPU of its server. On {}, run:",
-            target.server
-        );
+        let next_step = match another_slow_server(site, target) {
+            Some(other) => format!(
+                "Its disks are as fast as usual, and targets on {other} are slow too. So check the network \
+                 and the clients first, and then the top jobs."
+            ),
+            None => "Its disks are as fast as usual, so check the top jobs on its page, and the network and \
+                     the CPU of its server."
+                .to_owned(),
+        };
+        let advice =
+            format!("Programs that use this target are delayed. {next_step} On {}, run:", target.server);
         let alert = target_alert(target, Fault::TargetSlow, Warning, "slow", text);
         return alert.with_advice(advice).with_command("journalctl -k");
     }
@@ -215,6 +227,17 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
 
     let command = if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
+}
+
+/// Returns another server of the target's file system with a target that is slow, or slower than usual.
+fn another_slow_server<'a>(site: &'a Site, target: &Target) -> Option<&'a str> {
+    let mut others = site
+        .targets
+        .values()
+        .filter(|other| other.file_system == target.file_system && other.server != target.server);
+    let other = others
+        .find(|other| site.health.impairment(other.name()).is_some() || site.slowdown(other).is_some())?;
+    Some(&other.server)
 }
 
 fn are_disks_as_usual(health: &TargetHealth) -> bool {

@@ -565,6 +565,7 @@ fn advice_fits_the_kind_of_target_and_of_fault() {
     let cases: &[(Change, &str)] = &[
         (|facts| target(facts, 0)["available_kilobytes"] = json!(1), "changelog"),
         (|facts| target(facts, 1)["available_kilobytes"] = json!(1), "Snapshots"),
+        (|facts| fail_probe(facts, 0, "write"), "lctl barrier_stat a"),
         (
             |facts| {
                 target(facts, 0)["recovery"] = json!({"status": "WAITING", "awaited_mdts": ["0000", "0002"]})
@@ -586,6 +587,18 @@ fn advice_fits_the_kind_of_target_and_of_fault() {
         let alert = rules::find(&simulation.site).remove(0);
         assert!(format!("{} {}", alert.text, alert.advice).contains(expected), "{alert:?}");
     }
+}
+
+#[test]
+fn a_slow_target_with_healthy_disks_names_another_slow_server() {
+    let mut simulation = Simulation::new();
+    simulation.run(60, |facts| {
+        target(facts, 2)["operations"]["read+"] = json!([10, 12_000_000]);
+        set_probe_time(facts, 1, "request_seconds", 0.2);
+    });
+
+    let alert = rules::find(&simulation.site).remove(0);
+    assert!(alert.kind == Fault::TargetSlow && alert.advice.contains("s1"), "{alert:?}");
 }
 
 #[test]

@@ -277,7 +277,7 @@ fn failed_probe(site: &Site, target: &str, reports: &Reports<'_, &ProbeFailure>)
         reports.host_list(),
         this_target(site, target)
     );
-    let advice = format!("Programs that use this target hang or fail. {}", what_to_check(*step));
+    let advice = format!("Programs that use this target hang or fail. {}", what_to_check(target, *step));
 
     target_alert(target, Fault::ProbeFailed, Critical, "probe", text)
         .with_since(reports.since)
@@ -344,7 +344,7 @@ fn slow_probe(site: &Site, target: &str, reports: &Reports<'_, SlowProbe>) -> Al
 
     target_alert(target, Fault::ProbeSlow, Warning, "slow probe", text)
         .with_since(reports.since)
-        .with_advice(format!("Programs that use this target are delayed. {}", what_to_check(step)))
+        .with_advice(format!("Programs that use this target are delayed. {}", what_to_check(target, step)))
         .with_command("journalctl -k")
 }
 
@@ -356,15 +356,20 @@ fn step_noun(step: ProbeStep) -> &'static str {
     }
 }
 
-fn what_to_check(step: ProbeStep) -> &'static str {
-    match step {
-        ProbeStep::Request => {
-            "A status request needs no disk, so check the network and the server's load. On the target's \
-             server, run:"
+fn what_to_check(target: &str, step: ProbeStep) -> String {
+    let suspects = match (step, split_name(target)) {
+        (ProbeStep::Request, _) => {
+            "A status request needs no disk, so check the network and the server's load.".to_owned()
         }
-        _ => {
+        // A barrier blocks all changes on the MDTs (`barrier_entry`, lustre/target/barrier.c).
+        (_, Some((ObjectKind::Mdt, file_system))) => format!(
             "The target replies to status requests, so check its disks, its free space and its service \
-             threads. If the network drops only large packets, check the MTU. On the target's server, run:"
-        }
-    }
+             threads. If a snapshot was being taken, check on the MGS that its write barrier has ended: \
+             lctl barrier_stat {file_system}."
+        ),
+        _ => "The target replies to status requests, so check its disks, its free space and its service \
+              threads. If the network drops only large packets, check the MTU."
+            .to_owned(),
+    };
+    format!("{suspects} On the target's server, run:")
 }

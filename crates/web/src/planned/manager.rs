@@ -10,6 +10,7 @@ use coordinatool_ha_model::status::GroupStatus;
 use super::{CATCH_UP_SECONDS, Downtime, MAX_INTERRUPTION_SECONDS, recovery_end, server_names};
 use crate::site::Site;
 use crate::site::manager::{hosts, mounts};
+use crate::site::outage::locations_at;
 use crate::site::target::{MountState, Target, split_name};
 use crate::time::{HOUR, seconds};
 
@@ -147,9 +148,8 @@ impl<'a> Cluster<'a> {
             |target: &Target| self.is_back(target, began) || (only_starts && was_serving_at(target, began));
         targets.retain(|name| !self.site.targets.get(*name).is_some_and(|target| is_unaffected(target)));
 
-        for failure in later_events.iter().filter(|event| event.kind() == EventKind::Failed) {
-            for name in self.group_and_target_names(self.groups(|group| has_resource(group, &failure.object)))
-            {
+        for event in later_events {
+            for name in self.group_and_target_names(self.groups_that_fail_by(event)) {
                 targets.remove(name);
             }
         }
@@ -161,6 +161,26 @@ impl<'a> Cluster<'a> {
             ends: Some(began + MAX_INTERRUPTION_SECONDS),
             ..Downtime::default()
         })
+    }
+
+    /// Returns the groups that a fault takes down, if the event reports one: that of a resource that has
+    /// failed, or those on a host that was lost.
+    fn groups_that_fail_by(&self, event: &DetailedEvent) -> Vec<&'a GroupStatus> {
+        match event.kind() {
+            EventKind::Failed => self.groups(|group| has_resource(group, &event.object)),
+            EventKind::Lost | EventKind::Fencing => {
+                let locations = locations_at(self.events, event.at);
+                self.groups(|group| {
+                    let location = locations.get(group.id.as_str()).copied().unwrap_or(Some(&group.home));
+                    // A group that runs nowhere may be starting on that host.
+                    location.map_or_else(
+                        || hosts(group).any(|host| host == event.object),
+                        |host| host.as_str() == event.object,
+                    )
+                })
+            }
+            _ => Vec::new(),
+        }
     }
 
     /// Returns the names of the targets and resource groups that a command interrupts, or `None` for a kind
@@ -203,13 +223,14 @@ impl<'a> Cluster<'a> {
         Some(self.group_and_target_names(groups))
     }
 
-    /// Returns whether a target was mounted after `began`, and has been serving clients for a while.
+    /// Returns whether a target was mounted after `began`, and has served clients for a while. If it has gone
+    /// down since, that has another cause.
     fn is_back(&self, target: &Target, began: u64) -> bool {
         let serving_since = target.since.max(recovery_end(target).unwrap_or(0));
-        target.state == MountState::Mounted
-            && target.recovery().is_none()
+        let served_until = if target.state == MountState::Mounted { self.now } else { target.read_at };
+        target.recovery().is_none()
             && serving_since >= began
-            && self.now >= serving_since.saturating_add(CATCH_UP_SECONDS)
+            && served_until >= serving_since.saturating_add(CATCH_UP_SECONDS)
     }
 
     /// Returns the downtime of a host that was shut down or powered off deliberately, until it has booted.

@@ -177,6 +177,35 @@ fn a_move_explains_neither_other_kinds_of_faults_nor_later_ones() {
 }
 
 #[test]
+fn a_move_does_not_explain_the_crash_of_the_new_server() {
+    for (lost_host, is_planned) in [("y", false), ("x", true)] {
+        let mut pair = Pair::new(Value::Null);
+        pair.record("move a-OST0000 anna");
+        pair.unmount();
+        pair.record("running a-OST0000 manager y");
+        pair.record(&format!("lost {lost_host} manager"));
+        pair.manage(None, json!({}));
+        pair.recover_on_y();
+        assert_eq!(pair.expects(Fault::Recovery), is_planned, "{lost_host}");
+    }
+}
+
+#[test]
+fn a_move_does_not_explain_that_its_target_goes_down_later() {
+    let mut pair = Pair::new(Value::Null);
+    pair.record("move a-OST0000 anna");
+    pair.manage(Some("y"), json!({}));
+    pair.unmount();
+    let served = json!([{"name": OST}]);
+    for _ in 0..=CATCH_UP_SECONDS {
+        pair.report("y", served.clone());
+    }
+
+    pair.unmount();
+    assert!(!pair.expects(Fault::TargetDown));
+}
+
+#[test]
 fn a_start_interrupts_only_the_targets_that_were_not_running() {
     for event in ["fs_extend a anna", "fs_start a anna", "start a-OST0000 anna", "site_start c anna"] {
         let mut running = Pair::new(Value::Null);

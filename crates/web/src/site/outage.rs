@@ -209,7 +209,7 @@ fn is_down(host: &HostStatus) -> bool {
 
 /// Returns the host of each group at the time `at` (in nanoseconds), or `None` for a group that was stopped.
 /// Groups without events are missing.
-fn locations_at(events: &[DetailedEvent], at: i64) -> HashMap<&str, Option<&HostId>> {
+pub(crate) fn locations_at(events: &[DetailedEvent], at: i64) -> HashMap<&str, Option<&HostId>> {
     let mut locations = HashMap::new();
     for event in events.iter().take_while(|event| event.at <= at) {
         // An event without a host is only an operator's request.

@@ -57,12 +57,21 @@ impl Site {
     pub(crate) fn slowdowns(&self, file_system: &str) -> Vec<Slowdown> {
         let mut found = Vec::new();
         for target in self.targets.values().filter(|target| target.file_system == file_system) {
-            if target.state == MountState::Mounted && self.health.impairment(target.name()).is_none() {
-                found.extend(self.slowdown_on_server(target).or_else(|| self.slowdown_on_client(target)));
+            if self.health.impairment(target.name()).is_none() {
+                found.extend(self.slowdown(target));
             }
         }
         found.sort_by(|one, other| other.factor().total_cmp(&one.factor()));
         found
+    }
+
+    /// Returns the worse of the slowdowns that the target's server and a client have measured.
+    pub(crate) fn slowdown(&self, target: &Target) -> Option<Slowdown> {
+        if target.state != MountState::Mounted {
+            return None;
+        }
+        let both = self.slowdown_on_server(target).into_iter().chain(self.slowdown_on_client(target));
+        both.max_by(|one, other| one.factor().total_cmp(&other.factor()))
     }
 
     fn slowdown_on_server(&self, target: &Target) -> Option<Slowdown> {
