@@ -159,18 +159,18 @@ impl References {
     }
 }
 
-/// Archives a file with `store`, and makes the file refer to the result. `store` gets the current reference,
-/// and must check that the file holds the version that it returns.
+/// Archives a file with `store`, and makes the file refer to the result, which it also returns. `store` gets
+/// the current reference, and must check that the file holds the version that it returns.
 pub fn store_and_refer(
     file: &(impl Xattrs + ?Sized),
     fid: Fid,
     mut store: impl FnMut(Option<Version>) -> Result<Version>,
-) -> Result<()> {
+) -> Result<Version> {
     for _ in 0..MAX_ATTEMPTS {
         let references = References::read(file, fid)?;
         let version = store(references.current())?;
         if references.replace_or_fail_if_conflicting(file, fid, version)? != Replacement::Overtaken {
-            return Ok(());
+            return Ok(version);
         }
     }
     Err(Error::Changed)

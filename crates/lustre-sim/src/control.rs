@@ -110,6 +110,8 @@ pub struct Storage {
 pub enum LayoutChange {
     /// Places a new file, or sets the default of a directory.
     Set(Placement),
+    /// Makes these bytes the file's `lustre.lov`, as for a layout with a Data-on-MDT component.
+    SetBytes(Vec<u8>),
     Extend(Placement),
     Resync,
     Split {
@@ -127,7 +129,7 @@ impl LayoutChange {
             Self::Set(placement) | Self::Extend(placement) | Self::Migrate { placement, .. } => {
                 Some(placement)
             }
-            Self::Resync | Self::Split { .. } => None,
+            Self::SetBytes(_) | Self::Resync | Self::Split { .. } => None,
         }
     }
 }

@@ -65,6 +65,11 @@ pub fn layout(file: impl AsFd) -> io::Result<Option<Vec<u8>>> {
     Ok(Some(layout))
 }
 
+/// Returns whether a result of [`layout`] has a Data-on-MDT component.
+pub fn has_data_on_mdt(layout: &[u8]) -> bool {
+    crate::restore_layout::bytes_on_mdt(layout).is_some()
+}
+
 /// Returns a number that changes with the file's data.
 pub fn data_version(file: impl AsFd) -> io::Result<u64> {
     sys::data_version(file.as_fd())

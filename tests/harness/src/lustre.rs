@@ -6,6 +6,7 @@ use std::sync::mpsc::{Receiver, TryRecvError, channel};
 
 use lustre_sim::client::{Client, ClientError, FileState};
 use lustre_sim::control::Command as Control;
+use lustre_sim::control::{LayoutChange, LayoutOutcome};
 use lustreapi_sys::abi;
 use rustix::process::Signal;
 use serde::Deserialize;
@@ -112,6 +113,12 @@ impl Lustre {
             let result = self.client.request(action as u32, id, 0, &part, &request.data);
             checked(&format!("{action:?} of {part:?}"), result);
         }
+    }
+
+    /// Gives a file this value of `lustre.lov`.
+    pub fn set_layout(&self, path: &Path, layout: &[u8]) {
+        let change = LayoutChange::SetBytes(layout.to_vec());
+        assert_eq!(checked("set the layout", self.client.change_layout(path, change)), LayoutOutcome::Done);
     }
 
     /// Submits a remove request for a deleted file, like `lfs hsm_remove --mntpath ... FID`.

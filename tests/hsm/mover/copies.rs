@@ -32,6 +32,21 @@ fn two_movers_archive_restore_and_remove_each_file_once() {
 }
 
 #[test]
+fn the_reference_does_not_fail_the_archive_of_a_file_with_data_on_the_mdt() {
+    let bed = Testbed::start("native-dom");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let _mover = native(&bed, "a").start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    bed.lustre().set_layout(&files.path(0), include_bytes!("../../../fuzz/corpus/file_layout/data-on-mdt"));
+
+    archive(&files);
+    files.release();
+    files.restore(&Request::default());
+    files.wait_restored();
+    files.check_contents();
+}
+
+#[test]
 fn a_sparse_file_with_a_binary_name_keeps_its_holes_and_its_latest_content() {
     let bed = Testbed::start("native-sparse");
     let _daemon = Daemon::start(&bed, &Settings::new());

@@ -65,6 +65,8 @@ pub struct Behaviour {
     /// A migration updates the data version that HSM has recorded, so an archived file can still be released (since
     /// 2.16; `swap_hsm_update_version` in mdd/mdd_object.c).
     pub migration_keeps_releasable: bool,
+    /// The inode's version is the data version of a file with data on the MDT (before LU-12031).
+    pub inode_version_is_data_version: bool,
     /// `lfs` has the messages and columns of 2.15, and accepts the name of a pool that does not exist.
     pub lfs_of_2_15: bool,
 }
@@ -85,6 +87,7 @@ impl Behaviour {
         failed_archive_dirties: false,
         prints_every_name: true,
         migration_keeps_releasable: true,
+        inode_version_is_data_version: false,
         lfs_of_2_15: false,
         close_deregisters: false,
         disconnect_deregisters: false,
@@ -97,6 +100,7 @@ impl Behaviour {
         failed_archive_dirties: false,
         prints_every_name: false,
         migration_keeps_releasable: false,
+        inode_version_is_data_version: true,
         lfs_of_2_15: true,
         close_deregisters: false,
         disconnect_deregisters: false,

@@ -3,7 +3,7 @@
 use std::{fs, io};
 
 use lustreapi_sys::Fid;
-use lustreapi_sys::abi::HS_DIRTY;
+use lustreapi_sys::abi::{HS_DIRTY, LOV_MAGIC_COMP_V1};
 
 use super::state::{State, errno};
 use crate::changelog::{Kind, flags};
@@ -71,8 +71,10 @@ impl State {
             return Ok(outcome);
         }
         let mut kind = Kind::Layout;
+        let mut bytes = None;
         match change {
             LayoutChange::Set(placement) => layout = self.plain_layout(placement),
+            LayoutChange::SetBytes(new) => bytes = Some(new),
             LayoutChange::Extend(placement) => {
                 let used: Vec<_> = layout.mirrors().iter().map(|mirror| mirror.ost).collect();
                 if used.len() == MAX_MIRRORS {
@@ -110,7 +112,7 @@ impl State {
             }
         }
         *self.namespace.layout_mut(fid).ok_or(Errno::NOENT)? = layout;
-        self.tree.known_mut(fid).ok_or(Errno::NOENT)?.layout = None;
+        self.tree.known_mut(fid).ok_or(Errno::NOENT)?.layout = bytes;
         self.tree.touch_ctime(fid).map_err(errno)?;
         self.log_change(fid, kind, 0);
         self.log_hsm_state(fid);
@@ -120,9 +122,9 @@ impl State {
 
     /// Returns the outcome of a change that is impossible or unnecessary.
     fn obstacle(&self, fid: Fid, layout: &Layout, change: &LayoutChange) -> Option<LayoutOutcome> {
-        use LayoutChange::{Migrate, Resync, Set, Split};
+        use LayoutChange::{Migrate, Resync, Set, SetBytes, Split};
         match change {
-            Set(_) => None,
+            Set(_) | SetBytes(_) => None,
             Resync | Split { .. } if layout.mirrors().len() == 1 => Some(LayoutOutcome::NotMirrored),
             Resync if !layout.has_stale_mirror() => Some(LayoutOutcome::Done),
             _ if self.is_released(fid) => Some(LayoutOutcome::Released),
@@ -136,6 +138,18 @@ impl State {
         Layout::plain(placement.pool, ost)
     }
 
+    /// Up to Lustre 2.15, the data version of a file with data on the MDT is the version of its inode
+    /// (`mdt_data_version_get`, lustre/mdt/mdt_io.c). It also changes with the extended attributes.
+    pub(super) fn follow_inode_version(&mut self, fid: Fid) {
+        let layout = self.tree.known(fid).and_then(|known| known.layout.as_deref());
+        if self.fs.behaviour().inode_version_is_data_version
+            && layout.is_some_and(has_data_on_mdt)
+            && self.tree.check_for_other_xattrs(fid)
+        {
+            self.renew_data_version(fid);
+        }
+    }
+
     /// The data version comes from OST objects, so it changes with them although the file does not become dirty.
     /// The MDT then rejects a release with EPERM.
     fn renew_data_version(&mut self, fid: Fid) {
@@ -146,4 +160,14 @@ impl State {
             self.internal_call(ClientId(1), Call::StateSet { fid, set });
         }
     }
+}
+
+/// Returns whether the first component of a `struct lov_comp_md_v1` has the pattern `LOV_PATTERN_MDT`.
+fn has_data_on_mdt(layout: &[u8]) -> bool {
+    const FIRST_COMPONENT_OFFSET: usize = 56;
+    const PATTERN_MDT: u32 = 0x100;
+
+    let word = |at: usize| Some(u32::from_ne_bytes(*layout.get(at..)?.first_chunk()?));
+    let pattern = word(FIRST_COMPONENT_OFFSET).and_then(|offset| word(offset as usize + size_of::<u32>()));
+    word(0) == Some(LOV_MAGIC_COMP_V1) && pattern.is_some_and(|pattern| pattern & PATTERN_MDT != 0)
 }

@@ -510,6 +510,7 @@ impl State {
     /// Passes the changes to a file since its last check on to the model.
     pub fn refresh(&mut self, fid: Fid) {
         self.refresh_permissions(fid);
+        self.follow_inode_version(fid);
         self.log_hsm_state(fid);
         match self.tree.check_for_change(fid) {
             FileChange::Same => {}

@@ -43,6 +43,8 @@ pub struct TrackedFile {
     path: PathBuf,
     /// The layout that a client has set, if any.
     pub layout: Option<Vec<u8>>,
+    /// The names of the extended attributes at their last check.
+    xattr_names: Vec<u8>,
     /// The file's size at its release, kept until it is restored. `None` for an imported file.
     size_at_release: Option<u64>,
 }
@@ -212,6 +214,7 @@ impl Tree {
                 sample: Sample::of(&metadata),
                 path,
                 layout: None,
+                xattr_names: Vec::new(),
                 size_at_release: None,
             },
         );
@@ -244,6 +247,21 @@ impl Tree {
         }
         known.sample = sample;
         FileChange::Changed
+    }
+
+    /// Returns whether a file has gained or lost an extended attribute since the last call.
+    pub fn check_for_other_xattrs(&mut self, fid: Fid) -> bool {
+        /// `XATTR_LIST_MAX` of Linux.
+        const MAX_LIST_BYTES: usize = 64 << 10;
+
+        let mut names = vec![0; MAX_LIST_BYTES];
+        let Ok(length) = rustix::fs::listxattr(self.by_fid(fid), &mut names[..]) else { return false };
+        names.truncate(length);
+
+        let Some(known) = self.files.get_mut(&fid) else { return false };
+        let has_changed = known.xattr_names != names;
+        known.xattr_names = names;
+        has_changed
     }
 
     /// Returns whether another process has the file open.

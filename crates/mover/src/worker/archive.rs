@@ -3,7 +3,8 @@
 use std::fs::File;
 
 use coordinatool_archive::reference::store_and_refer;
-use coordinatool_archive::{Archive, Error, Metadata, Result};
+use coordinatool_archive::transfer::checksum;
+use coordinatool_archive::{Archive, Error, Metadata, Result, Version};
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
@@ -23,7 +24,7 @@ impl Worker<'_> {
         let data_version =
             transfer::start_archive(self.mount, self.item).or_cannot("begin the request on the MDT")?;
         let was_archived = state.states & HS_ARCHIVED != 0;
-        self.store(archive, &file, data_version, was_archived)?;
+        let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
 
         // An open file cannot be released, and users release as soon as the MDT shows the file as archived.
@@ -35,12 +36,14 @@ impl Worker<'_> {
         Ok(reply)
     }
 
-    /// Writes the copies, and makes the file refer to them.
-    fn store(&self, archive: &Archive, file: &File, data_version: u64, was_archived: bool) -> Result<()> {
+    /// Writes the copies, and makes the file refer to them. Returns the data version that the copies hold.
+    fn store(&self, archive: &Archive, file: &File, data_version: u64, was_archived: bool) -> Result<u64> {
         let fid = self.item.fid;
 
-        store_and_refer(file, fid, |reference| {
+        let mut has_data_on_mdt = false;
+        let version = store_and_refer(file, fid, |reference| {
             let metadata = Metadata { was_archived, reference, ..self.metadata(file)? };
+            has_data_on_mdt = metadata.layout.as_deref().is_some_and(attributes::has_data_on_mdt);
             self.begin_transfer(&metadata, archive.destinations().len());
             archive.store(
                 fid,
@@ -49,7 +52,33 @@ impl Worker<'_> {
                 &|| self.check_unchanged(file, data_version),
                 &self.attempt.control,
             )
-        })
+        })?;
+
+        if has_data_on_mdt {
+            self.confirm_data_version(file, data_version, version)
+        } else {
+            Ok(data_version)
+        }
+    }
+
+    /// Returns the current data version of a file with data on the MDT, if the file still holds `stored`.
+    ///
+    /// Up to Lustre 2.15, that is the version of the inode (`mdt_data_version_get`, lustre/mdt/mdt_io.c), so
+    /// the reference has changed it. Only the content shows that no user has written at the same time. Lustre
+    /// rejects the archive if the version changes once more.
+    fn confirm_data_version(&self, file: &File, before: u64, stored: Version) -> Result<u64> {
+        let current = attributes::data_version(file).or_cannot("read the data version")?;
+        if current == before {
+            return Ok(current);
+        }
+
+        let now = file_properties::current_attributes(file)?;
+        if (now.size, now.mtime) != (stored.size, stored.mtime)
+            || checksum(file, stored.size, &self.attempt.control)? != stored.checksum
+        {
+            return Err(Error::Changed);
+        }
+        Ok(current)
     }
 
     /// Runs before a copy is published. The copy of a file that has changed meanwhile may mix two versions.
