@@ -79,6 +79,11 @@ pub fn set_default_layout(directory: impl AsFd, layout: &[u8]) -> io::Result<()>
     sys::create_attribute(directory.as_fd(), LAYOUT, layout)
 }
 
+/// Returns whether a result of [`layout`] has a Data-on-MDT component.
+pub fn has_data_on_mdt(layout: &[u8]) -> bool {
+    crate::restore_layout::bytes_on_mdt(layout).is_some()
+}
+
 /// Returns a number that changes with the file's data.
 pub fn data_version(file: impl AsFd) -> io::Result<u64> {
     sys::data_version(file.as_fd())

@@ -53,7 +53,7 @@ fn wait_metric(bed: &Testbed, line: &str) {
 }
 
 /// Runs a mode that exits by itself. Returns its standard output, or its standard error if it fails.
-fn run(bed: &Testbed, mover: &MoverSettings, arguments: &[&str]) -> Result<String, String> {
+pub(crate) fn run(bed: &Testbed, mover: &MoverSettings, arguments: &[&str]) -> Result<String, String> {
     let mover = arguments.iter().fold(mover.clone(), MoverSettings::argument);
     let output = mover.command(bed).output().unwrap();
     let text = |bytes| String::from_utf8(bytes).unwrap();

@@ -42,7 +42,11 @@ pub(super) fn choose(
         Some(copy) if has_referenced_content(copy.stored, file) => {
             return Ok(Some(same_unless_changed(copy, file)));
         }
-        Some(copy) if preference == Preference::Latest && is_newer(copy.stored, file) && !is_suspect(copy.stored, file) => {
+        Some(copy)
+            if preference == Preference::Latest
+                && is_newer(copy.stored, file)
+                && !is_suspect(copy.stored, file) =>
+        {
             return Ok(Some(newer_unless_equal(copy, file)));
         }
         _ => {}

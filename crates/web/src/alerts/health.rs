@@ -2,8 +2,6 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::status::Phase;
-
 use super::Severity::{self, Critical, Warning};
 use super::fault::Fault;
 use super::{Alert, AlertSubject, abbreviated_list};
@@ -12,6 +10,7 @@ use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
 use crate::site::Site;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
+use crate::site::health::queues::LongWait;
 use crate::site::health::reported::ReportedState;
 use crate::site::health::slow::{Comparison, Measure};
 use crate::site::health::stall::Stall;
@@ -49,7 +48,7 @@ fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
         let target = site.targets.get(name)?;
         let alert = match impairment {
             Impairment::Stalled(stall) => stalled(target, stall),
-            Impairment::Slow(measure, comparison) => slow_target(target, health, measure, comparison),
+            Impairment::Slow(measure, comparison) => slow_target(site, target, health, measure, comparison),
         };
         Some(alert.with_since(since))
     })
@@ -92,10 +91,12 @@ fn slow_file_systems(site: &Site) -> Vec<Alert> {
 
 fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.queues.iter().filter_map(|((name, service), check)| {
-        let (period, wait) = check.overload()?;
+        let (period, wait) = check.confirmed()?;
         let server = site.servers.get(name)?;
-        let alert =
-            if check.is_rate_limited { rate_limit(name, service) } else { overload(name, service, wait) };
+        let alert = match wait {
+            LongWait::RateLimit => rate_limit(name, service),
+            LongWait::NoFreeThread { microseconds } => overload(name, service, microseconds),
+        };
         let alert = alert
             .with_since(period.from)
             .with_targets(server.targets.keys().map(String::as_str))
@@ -137,23 +138,10 @@ fn reported_states(site: &Site) -> Vec<Alert> {
             continue;
         }
         for (state, servers) in reported_states {
-            // An MDT deactivates all its OSTs while it is being unmounted, which can take minutes.
-            if *state == ReportedState::Deactivated
-                && servers.iter().all(|name| is_stopping_an_mdt(site, name))
-            {
-                continue;
-            }
             found.extend(reported_state(target, *state, servers));
         }
     }
     found
-}
-
-/// Returns whether an HA manager reports that an MDT, which the server last had, is no longer running.
-fn is_stopping_an_mdt(site: &Site, server: &str) -> bool {
-    let Some(server) = site.servers.get(server) else { return false };
-    let mut mdts = server.targets.values().filter(|target| target.kind == ObjectKind::Mdt);
-    mdts.any(|mdt| site.group_of(mdt).is_some_and(|group| group.phase != Phase::Running))
 }
 
 fn target_alert(
@@ -189,7 +177,13 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
 
 /// Returns the alert for a target that was already found to be slow. The advice depends on whether the
 /// target's load explains its latency.
-fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, comparison: Comparison) -> Alert {
+fn slow_target(
+    site: &Site,
+    target: &Target,
+    health: &TargetHealth,
+    measure: Measure,
+    comparison: Comparison,
+) -> Alert {
     let mut text = format!("target is slow: it takes {} per {}", latency(comparison.latency), measure.noun());
     if let Some(peers) = comparison.faster_peers() {
         text += &format!("; its peers take {}", latency(peers));
@@ -199,11 +193,17 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
 
     // Lustre times a read until the client has the data, and a request also waits for locks and for the CPU.
     if measure != Measure::Disk && are_disks_as_usual(health) {
-        let advice = format!(
-            "Programs that use this target are delayed. Its disks are as fast as usual, so check the top \
-             jobs on its page, and the network and the CPU of its server. On {}, run:",
-            target.server
-        );
+        let next_step = match another_slow_server(site, target) {
+            Some(other) => format!(
+                "Its disks are as fast as usual, and targets on {other} are slow too. So check the network \
+                 and the clients first, and then the top jobs."
+            ),
+            None => "Its disks are as fast as usual, so check the top jobs on its page, and the network and \
+                     the CPU of its server."
+                .to_owned(),
+        };
+        let advice =
+            format!("Programs that use this target are delayed. {next_step} On {}, run:", target.server);
         let alert = target_alert(target, Fault::TargetSlow, Warning, "slow", text);
         return alert.with_advice(advice).with_command("journalctl -k");
     }
@@ -227,6 +227,17 @@ fn slow_target(target: &Target, health: &TargetHealth, measure: Measure, compari
 
     let command = if target.is_on_zfs() { "zpool iostat -vl 5" } else { "iostat -xN 5" };
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
+}
+
+/// Returns another server of the target's file system with a target that is slow, or slower than usual.
+fn another_slow_server<'a>(site: &'a Site, target: &Target) -> Option<&'a str> {
+    let mut others = site
+        .targets
+        .values()
+        .filter(|other| other.file_system == target.file_system && other.server != target.server);
+    let other = others
+        .find(|other| site.health.impairment(other.name()).is_some() || site.slowdown(other).is_some())?;
+    Some(&other.server)
 }
 
 fn are_disks_as_usual(health: &TargetHealth) -> bool {
@@ -387,7 +398,7 @@ fn lnet_errors(site: &Site) -> impl Iterator<Item = Alert> {
 
 fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.packet_loss.iter().filter_map(|(host, check)| {
-        let (period, share) = check.loss()?;
+        let (period, share) = check.confirmed()?;
         let percent = share * 100.0;
         let text = format!("the network loses packets: this host repeats {percent:.0} % of its TCP segments");
         let advice = "Transfers from this host are slow. Check its cable, its switch port and the MTU. If \

@@ -93,7 +93,10 @@ pub(super) fn choose(
                 }
             }
             Err(error) => {
-                return Err(format!("{error}; use the other destination, or choose a catalog with --list and --catalog").into());
+                return Err(format!(
+                    "{error}; use the other destination, or choose a catalog with --list and --catalog"
+                )
+                .into());
             }
         }
     }

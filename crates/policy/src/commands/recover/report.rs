@@ -157,8 +157,9 @@ impl<'a> Report<'a> {
             summary.directories += 1;
         }
 
-        let is_about_version =
-            |one: &Shortcoming| matches!(one, Shortcoming::OlderVersion | Shortcoming::NewerVersion | Shortcoming::UnverifiedCopy);
+        let is_about_version = |one: &Shortcoming| {
+            matches!(one, Shortcoming::OlderVersion | Shortcoming::NewerVersion | Shortcoming::UnverifiedCopy)
+        };
         summary.older_versions += u64::from(shortcomings.contains(&Shortcoming::OlderVersion));
         summary.newer_versions += u64::from(shortcomings.contains(&Shortcoming::NewerVersion));
         summary.unverified_copies += u64::from(shortcomings.contains(&Shortcoming::UnverifiedCopy));

@@ -93,10 +93,11 @@ fn files_get_their_own_bytes_although_the_new_file_system_has_adopted_the_old_ar
     let settings = Settings::new().line(format!("old_destination 1 {}", unadopted.display()));
     let _daemon = Daemon::start(&bed, &settings);
     let engine = Engine::new(&bed, "policy", "");
-    let output = engine.command("ctool").args(["recover", "--from"]).arg(&unadopted).arg(bed.mount(0)).output();
+    let output =
+        engine.command("ctool").args(["recover", "--from"]).arg(&unadopted).arg(bed.mount(0)).output();
     assert!(output.unwrap().status.success());
 
-    let mover = MoverSettings::new(&bed, "mover", 1).native().root("lhsmtool").archives(&[1]);
+    let mover = MoverSettings::new(&bed, "mover", 1).native().root(&root).archives(&[1]);
     crate::mover::run(&bed, &mover, &["--adopt"]).unwrap();
     let _mover = mover.start(&bed);
     for number in 1..=20 {
