@@ -211,7 +211,7 @@ fn finish_symlink(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io
     set_owner(&link, attributes)
 }
 
-/// A FIFO or socket gets no ACL, so its mode is the one that grants no more access than the ACL did.
+/// Of its xattrs, a FIFO or socket gets only the ACL.
 fn finish_node(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
     let node = dir_entry.open(OFlags::PATH)?;
     let stat = fs::fstat(&node)?;
@@ -221,9 +221,10 @@ fn finish_node(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::R
         return Err(placeholder_was_replaced());
     }
 
+    saved_xattrs::restore_acl_at(&path_of(&node), attributes)?;
     set_owner(&node, attributes)?;
     fs::utimensat(fs::CWD, path_of(&node), &timestamps(attributes), AtFlags::empty())?;
-    Ok(fs::chmod(path_of(&node), Mode::from_raw_mode((attributes.permissions & 0o777).into()))?)
+    Ok(fs::chmod(path_of(&node), restored_mode(attributes)?)?)
 }
 
 /// Returns a path that resolves to the file itself, even to a symbolic link. `futimens` and `fchmod` reject

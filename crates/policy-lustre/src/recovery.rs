@@ -22,7 +22,9 @@ use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
 use crate::names::is_internal;
 use crate::rebuild::{self, UNFINISHED_DIRECTORY_MODE};
-use crate::saved_xattrs::InheritedAcls;
+use crate::saved_xattrs::{self, InheritedAcls};
+
+const DEFAULT_STRIPING: &str = "trusted.dmv";
 
 impl Target for Lustre {
     fn open_path(&self, path: &[u8]) -> Result<Option<Box<dyn TargetDirectory + '_>>> {
@@ -146,9 +148,12 @@ impl OpenDirectory<'_> {
         }
         if !layout.default_striping.is_empty() {
             let flags = XattrFlags::empty();
-            results.push(
-                fs::fsetxattr(&self.descriptor, "trusted.dmv", &layout.default_striping, flags).is_ok(),
-            );
+            let result = fs::fsetxattr(&self.descriptor, DEFAULT_STRIPING, &layout.default_striping, flags);
+            results.push(result.is_ok());
+        } else if self.info.fid != self.lustre.root {
+            // From Lustre 2.15, a directory that is created on a chosen MDT keeps its subdirectories there
+            // (`lod_ah_init`).
+            results.push(saved_xattrs::remove_if_present(&self.descriptor, DEFAULT_STRIPING).is_ok());
         }
         if results.contains(&false) { DefaultLayouts::Rejected } else { DefaultLayouts::Applied }
     }

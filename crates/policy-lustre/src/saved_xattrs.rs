@@ -5,7 +5,7 @@ use std::io;
 use std::os::fd::AsFd;
 
 use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileType, ORIGIN, SavedXattrs};
-use rustix::fs::{XattrFlags, fremovexattr, fsetxattr};
+use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, removexattr, setxattr};
 use rustix::io::Errno;
 
 use crate::client::DirectoryEntry;
@@ -136,6 +136,14 @@ pub(crate) fn restore(file: impl AsFd, attributes: &Attributes, inherited: Inher
     }
 }
 
+/// Like [`restore`], but only for the access ACL, and for a file that cannot be opened.
+pub(crate) fn restore_acl_at(path: &str, attributes: &Attributes) -> io::Result<()> {
+    match access_acl(attributes)? {
+        Some(acl) => Ok(setxattr(path, ACCESS_ACL, &acl.closed(), XattrFlags::empty())?),
+        None => ignore_absence(removexattr(path, ACCESS_ACL)),
+    }
+}
+
 fn set(file: impl AsFd, name: &str, value: &[u8]) -> io::Result<()> {
     match fsetxattr(file, name, value, XattrFlags::empty()) {
         // A client without SELinux can set no label, which must not cost the file.
@@ -146,8 +154,12 @@ fn set(file: impl AsFd, name: &str, value: &[u8]) -> io::Result<()> {
     }
 }
 
-fn remove_if_present(file: impl AsFd, name: &str) -> io::Result<()> {
-    match fremovexattr(file, name) {
+pub(crate) fn remove_if_present(file: impl AsFd, name: &str) -> io::Result<()> {
+    ignore_absence(fremovexattr(file, name))
+}
+
+fn ignore_absence(removed: rustix::io::Result<()>) -> io::Result<()> {
+    match removed {
         Ok(()) | Err(Errno::NODATA | Errno::OPNOTSUPP) => Ok(()),
         Err(errno) => Err(errno.into()),
     }

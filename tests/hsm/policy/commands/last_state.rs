@@ -9,11 +9,11 @@ use rustix::fs::{XattrFlags, getxattr, setxattr};
 
 use super::Site;
 
-const ACCESS_ACL: &str = "system.posix_acl_access";
+pub(super) const ACCESS_ACL: &str = "system.posix_acl_access";
 const DEFAULT_ACL: &str = "system.posix_acl_default";
 
 /// Returns the ACL `u::rwx,u:USER:r-x,g::---,m::r-x,o::---`.
-fn acl_for(user: u32) -> Vec<u8> {
+pub(super) fn acl_for(user: u32) -> Vec<u8> {
     let mut acl = 2_u32.to_le_bytes().to_vec();
     for (tag, access, id) in
         [(1, 7, u32::MAX), (2, 5, user), (4, 0, u32::MAX), (0x10, 5, u32::MAX), (0x20, 0, u32::MAX)]
@@ -24,7 +24,7 @@ fn acl_for(user: u32) -> Vec<u8> {
     acl
 }
 
-fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
+pub(super) fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
     let mut value = [0; 256];
     let length = getxattr(path, name, &mut value[..]).ok()?;
     Some(value[..length].to_vec())

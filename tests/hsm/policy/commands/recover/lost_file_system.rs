@@ -11,6 +11,7 @@ use harness::{Settings, Testbed};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, mknodat, setxattr};
 
 use super::{CATALOGS, Site, USER, archive_of, attributes_below, copies_in, start_testbed};
+use crate::policy::commands::last_state::{ACCESS_ACL, acl_for, xattr};
 
 fn create_mixed_tree(site: &Site<'_>) {
     site.write(&[
@@ -24,6 +25,7 @@ fn create_mixed_tree(site: &Site<'_>) {
     symlink("/etc/passwd", site.path("home/a/link")).unwrap();
     mknodat(CWD, site.path("home/a/fifo"), FileType::Fifo, Mode::RUSR, 0).unwrap();
     setxattr(site.path("home/a/data"), "user.color", b"blue", XattrFlags::empty()).unwrap();
+    setxattr(site.path("home/a/fifo"), ACCESS_ACL, &acl_for(USER + 2), XattrFlags::empty()).unwrap();
 
     for name in ["home/a", "home/a/data", "home/a/empty", "home/a/link", "home/a/fifo"] {
         lchown(site.path(name), Some(USER), Some(USER + 1)).unwrap();
@@ -58,6 +60,7 @@ fn the_tree_comes_back_and_its_use_leaves_the_old_archive_unchanged() {
     assert_eq!(attributes_below(bed.mount(0)), attributes_below(lost.mount(0)));
     assert_eq!(site.fid("proj/mesh"), site.fid("home/a/mesh"));
     assert_eq!(getxattr(site.path("home/a/data"), "user.color", &mut [0; 8]), Ok(4));
+    assert_eq!(xattr(&site.path("home/a/fifo"), ACCESS_ACL), Some(acl_for(USER + 2)));
     site.run("copy verify --checksum home proj", 0);
 
     assert_eq!(site.read("home/a/data"), "data");
