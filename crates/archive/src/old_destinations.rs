@@ -10,7 +10,7 @@ use std::time::Duration;
 use rustix::io::Errno;
 
 use crate::archive::check_reachable;
-use crate::selection::{Candidate, judge_copies};
+use crate::selection::{Candidate, conflict, judge_copies};
 use crate::{
     Adopt, Archive, CatalogFiles, Checksum, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem,
     FileSystemId, LivingFile, NewCopy, Origin, Purpose, Residence, Result, Trashed, Version,
@@ -100,7 +100,11 @@ impl OldDestinations {
         let old = self.of(file_system)?.ok_or_else(|| not_configured(file_system))?;
         let Some(origin) = old.archive.origin_in_use(fid, expected)? else {
             let copies = old.archive.find_all(fid, expected, Purpose::Inspect);
-            return Ok(first_usable(&judge_copies(copies, expected))?.map(|copy| (file_system, copy)));
+            let candidates = judge_copies(copies, expected);
+            if let Some(unclear) = candidates.iter().flatten().find(|one| is_conditional(one)) {
+                return Err(conflict(&unclear.copy));
+            }
+            return Ok(first_usable(&candidates)?.map(|copy| (file_system, copy)));
         };
 
         let earlier = self.of(origin.file_system)?.ok_or_else(|| not_configured(origin.file_system))?;
@@ -124,9 +128,12 @@ impl OldArchive<'_> {
     }
 }
 
+/// Returns whether a restore would accept a copy only if it equals the other one. An origin cannot record that.
+fn is_conditional(candidate: &Candidate) -> bool {
+    candidate.version.is_none() && candidate.other_copy_checksum.is_some()
+}
+
 fn first_usable(candidates: &[Result<Candidate>]) -> Result<Option<CopyInfo>> {
-    // A restore would compare such a copy with the other one, but an origin cannot record that condition.
-    let is_conditional = |one: &&Candidate| one.version.is_none() && one.other_copy_checksum.is_some();
     match candidates.iter().flatten().find(|one| !is_conditional(one)) {
         Some(candidate) => Ok(Some(candidate.described_copy())),
         None => check_reachable(candidates).map(|()| None),

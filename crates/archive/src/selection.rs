@@ -362,7 +362,7 @@ fn outdated(copy: &CopyInfo) -> Error {
     Error::Missing(format!("the copy {} holds an outdated version of the file", copy.location))
 }
 
-fn conflict(copy: &CopyInfo) -> Error {
+pub(crate) fn conflict(copy: &CopyInfo) -> Error {
     let message = format!(
         "the copy {} differs from the other destination's copy, and either could be current because \
          one has no checksum; compare them and delete the wrong one",

@@ -270,8 +270,8 @@ fn set_released_layout(file: BorrowedFd<'_>) -> io::Result<()> {
     };
     let mut request = LayoutWithObject { layout, object: [0; 3] };
 
-    // The usual call also fetches the new layout, with a lock that the import then revokes. That takes three
-    // more requests (`ll_lov_setstripe`, llite/file.c). The other one needs root.
+    // The usual call takes one more request, because it reads the new layout back (`ll_lov_setstripe`,
+    // llite/file.c). The other one needs root.
     call(file, LL_IOC_LOV_SETEA, &raw mut request)
         .or_else(|_| call(file, ioctl::LOV_SETSTRIPE, &raw mut request.layout))
         .map(|_| ())

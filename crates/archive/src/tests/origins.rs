@@ -98,6 +98,20 @@ fn a_damaged_old_copy_is_passed_over_and_not_repaired() {
 }
 
 #[test]
+fn of_two_copies_that_may_differ_none_is_recovered_without_evidence() {
+    let old = Site::new(2);
+    let reference = Some(old.store(b"old"));
+    replace(&old.copy(0), b"new", MTIME + 1);
+    let successor = successor_of(&old);
+    let restorable = |file| successor.archive.old_destinations().restorable_copy(OLD_ID, FID, &file);
+
+    let touched = Expected { mtime: Some(MTIME + 2), ..sized(3) };
+    assert!(matches!(restorable(touched), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
+    let (_, copy) = restorable(Expected { reference, ..sized(3) }).unwrap().unwrap();
+    assert_eq!(copy.version, reference);
+}
+
+#[test]
 fn an_old_destination_that_is_missing_does_not_make_the_data_lost() {
     let old = Site::new(1);
     old.store(b"old");

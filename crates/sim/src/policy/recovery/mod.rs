@@ -11,7 +11,9 @@ use std::cell::RefCell;
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::catalog::{Catalog, CatalogEntry, CatalogError, Tree};
+use coordinatool_policy_core::catalog::{
+    Catalog, CatalogEntry, CatalogError, CatalogId, LayerWriter, Manifest, MemoryStore, Tree,
+};
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{OldCopies, OldCopy, Result};
 use coordinatool_policy_core::recover::{self, Driver, Finding, Options, Ports, Preference, Source};
@@ -142,9 +144,25 @@ impl Site {
         let Some(&id) = rng.pick(&ids) else { return Ok(None) };
 
         let catalog = Catalog::open(store, id)?;
-        let entries = catalog.entries(store).collect::<std::result::Result<_, _>>()?;
-        Ok(Some((Tree::read(&catalog, store)?, entries)))
+        let mut entries: Vec<_> = catalog.entries(store).collect::<std::result::Result<_, _>>()?;
+
+        // The site has no owners, but a directory's owner decides whether a repeated run accepts it.
+        for entry in entries.iter_mut().filter(|entry| entry.is_directory()) {
+            entry.attributes.uid = entry.fid.oid % 3;
+        }
+        Ok(Some((tree_of(&entries)?, entries)))
     }
+}
+
+fn tree_of(entries: &[CatalogEntry]) -> std::result::Result<Tree, CatalogError> {
+    let store = MemoryStore::default();
+    let id = CatalogId::default();
+    let mut layer = LayerWriter::new(id, 0);
+    for entry in entries {
+        layer.add(entry.clone().into(), &store)?;
+    }
+    Manifest { version: 1, id, layers: vec![layer.finish(&store)?], ..Manifest::default() }.write(&store)?;
+    Tree::read(&Catalog::open(&store, id)?, &store)
 }
 
 fn choose_options(rng: &mut Rng) -> Options {
