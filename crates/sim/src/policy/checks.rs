@@ -97,6 +97,8 @@ crate::coverage::checks! {
     CatalogMatchesIndex: Common,
     /// A catalog does not claim to be current beyond an unread changelog record.
     CatalogTimeIsTrue: Rare,
+    /// An entry that a catalog has without its details is queued for the next one.
+    PartialEntryIsRetried: Rare,
     /// A series is deleted only after two later ones were written.
     EarlierCatalogsAreKept: Rare,
     /// No deletion makes a remaining catalog unreadable.

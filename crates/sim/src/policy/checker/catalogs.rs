@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::catalog::{Catalog, CatalogEntry, CatalogError, CatalogId, Manifest, Tree};
 use coordinatool_policy_core::file::{Attributes, Entry};
-use coordinatool_policy_core::ports::Transaction;
+use coordinatool_policy_core::ports::{Queue, Transaction};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::Watch;
@@ -56,8 +56,19 @@ impl Site {
             entries.is_ok(),
             format_args!("{id} is published: {entries:?}"),
         );
-        self.check_catalog_matches_index(watch, id, &entries.unwrap_or_default());
+        let entries = entries.unwrap_or_default();
+        self.check_catalog_matches_index(watch, id, &entries);
         self.check_catalog_time(id);
+
+        for fid in entries.values().filter(|entry| entry.is_partial).map(|entry| entry.fid) {
+            let batches = self.database.batches.iter().filter(|(queue, _)| *queue == Queue::Catalog);
+            let is_queued = batches.flat_map(|(_, batch)| &batch.changes).any(|change| change.fid() == fid);
+            self.require(
+                Check::PartialEntryIsRetried,
+                is_queued,
+                format_args!("{fid} stays partial in {id}"),
+            );
+        }
     }
 
     /// Skips the rows that have changed since the worker last read the queue.
