@@ -70,7 +70,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "archive",
         models_hsm: true,
         fixed_seeds: 20_000,
-        fingerprint: "0x7b8da6911a86c88f",
+        fingerprint: "0x4f062fd1f2b4ece",
         new_seeds: 80_000,
     },
 ];
