@@ -128,7 +128,8 @@ impl OldArchive<'_> {
     }
 }
 
-/// Returns whether a restore would accept a copy only if it equals the other one. An origin cannot record that.
+/// Returns whether a restore would accept a copy only if it equals the other one. An origin cannot record
+/// that.
 fn is_conditional(candidate: &Candidate) -> bool {
     candidate.version.is_none() && candidate.other_copy_checksum.is_some()
 }

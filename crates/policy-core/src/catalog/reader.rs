@@ -74,8 +74,8 @@ impl Catalog {
         }
     }
 
-    /// Like [`Self::entries`], but takes an entry of each MDT in turn. In FID order, all files of one MDT come
-    /// before those of the next. `tree` must be that of this catalog. Stop reading at the first error.
+    /// Like [`Self::entries`], but takes an entry of each MDT in turn. In FID order, all files of one MDT
+    /// come before those of the next. `tree` must be that of this catalog. Stop reading at the first error.
     pub fn entries_across_mdts<'a>(
         &'a self,
         store: &'a dyn CatalogStore,

@@ -76,7 +76,7 @@ impl Tree {
         Ok(Self { others, first_fids_of_mdts: firsts, ..Self::from_directories(directories) })
     }
 
-    /// Returns the lowest FID of the catalog in each range that Lustre has given to an MDT, in ascending order.
+    /// Returns the lowest FID in each range that Lustre has given to an MDT, in ascending order.
     pub(super) fn first_fids_of_mdts(&self) -> &[Fid] {
         &self.first_fids_of_mdts
     }
