@@ -35,7 +35,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0xb9fb5aa80ad971a9",
+        fingerprint: "0xe81e20717d82cdb2",
         new_seeds: 10_000,
     },
     FullRun {

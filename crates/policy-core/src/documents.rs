@@ -134,7 +134,7 @@ pub struct IndexerState {
     /// Why the last unreadable file or directory could not be read.
     pub last_error: Option<String>,
     /// Since when every change has been queued for the catalogs. An engine without catalogs drops this field.
-    pub queues_for_catalogs_since: Option<Uptime>,
+    pub queues_for_catalogs_since: Option<Timestamp>,
 }
 
 impl IndexerState {

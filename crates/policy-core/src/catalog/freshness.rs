@@ -15,7 +15,7 @@ pub(super) struct Freshness {
     /// A scan has made up for all changelog records that are known to be lost.
     pub is_complete: bool,
     /// See [`IndexerState::queues_for_catalogs_since`].
-    pub queue_since: Option<Uptime>,
+    pub queue_since: Option<Timestamp>,
 }
 
 impl Freshness {

@@ -6,7 +6,7 @@ use super::CatalogId;
 use crate::Step;
 use crate::documents;
 use crate::ports::{BatchId, Index, Queue, Result, Transaction};
-use crate::time::{Timestamp, Uptime};
+use crate::time::Timestamp;
 
 /// A destination that is down must not fill the disk of the index. This many changes take about 1 GB. If
 /// older ones are dropped, the destination gets a full catalog.
@@ -35,7 +35,7 @@ pub struct Published {
     /// The last batch of [`Queue::Catalog`] whose changes the catalog has.
     pub position: BatchId,
     /// If the index has another value, an older engine has run since, and has queued no changes.
-    pub queue_since: Option<Uptime>,
+    pub queue_since: Option<Timestamp>,
     /// When the full catalog of the series was written.
     pub series_written: Timestamp,
     /// The sums over the series.

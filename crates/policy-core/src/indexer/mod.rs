@@ -64,8 +64,9 @@ impl Indexer {
         let mut state: IndexerState = documents::load(ports.index, IndexerState::KEY)?;
         state.check_file_system(&settings.file_system)?;
         state.file_system.clone_from(&settings.file_system);
-        state.queues_for_catalogs_since.get_or_insert(state.uptime);
-        let started = ports.clock.now().mono;
+        let now = ports.clock.now();
+        state.queues_for_catalogs_since.get_or_insert(now.into());
+        let started = now.mono;
         let mut indexer = Self {
             settings,
             uptime_at_start: state.uptime,
