@@ -63,7 +63,7 @@ const FULL_RUNS: [FullRun; 6] = [
         simulator: "policy",
         models_hsm: true,
         fixed_seeds: 10_000,
-        fingerprint: "0x6dcec9c3d5c4729a",
+        fingerprint: "0xa50daf73c0d4cf",
         new_seeds: 20_000,
     },
     FullRun {
