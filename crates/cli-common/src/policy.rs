@@ -58,7 +58,7 @@ pub enum DataCommand {
     ]))]
     Undelete(UndeleteOptions),
 
-    /// Rebuild a lost file system from its archive, or the files of a lost OST
+    /// Rebuild a lost file system or OST from the archive
     ///
     /// The command recreates the tree of the archive's latest catalog in DIRECTORY. Files come back as
     /// released files, and no data is copied. The movers need an `old_destination` line for the archive in

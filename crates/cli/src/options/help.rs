@@ -83,8 +83,7 @@ pub(crate) fn overview(root: &clap::Command) -> String {
     let examples: String =
         EXAMPLES.iter().map(|(line, about)| format!("  {name} {line:<29}# {about}\n")).collect();
     format!(
-        "Manage Lustre HSM and the high availability (HA) of Lustre servers.\n\
-         Usage: {name} COMMAND [ARGS]...   (details: {name} COMMAND --help, man ctool)\n\
+        "Usage: {name} COMMAND [ARGS]...   (details: {name} COMMAND --help, man ctool)\n\
          {commands}\
          Examples:\n\
          {examples}"
