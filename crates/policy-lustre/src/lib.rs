@@ -25,11 +25,13 @@ mod recovery;
 mod reference;
 mod relocate;
 mod saved_xattrs;
+mod users;
 pub mod walk;
 
 pub use self::changelog::ChangelogDevice;
 pub use self::claim::{Claim, ClaimAttempt, CommandLock};
 pub use self::client::Lustre;
 pub use self::probe::Prober;
+pub use coordinatool_permissions::{LookupError, User, UserView};
 pub use reference::version_of;
 pub use saved_xattrs::is_restored_by_undelete;

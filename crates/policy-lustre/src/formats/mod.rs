@@ -4,7 +4,6 @@
 //! The offsets are those of lustre_user.h and lustre_idl.h from Lustre 2.12 to 2.17. Extended attributes have
 //! a fixed byte order. The client converts all other structures to that of the host.
 
-pub mod acl;
 pub mod changelog;
 pub mod file_info;
 pub mod layout;
@@ -13,6 +12,7 @@ pub mod statfs;
 pub(crate) mod tests;
 pub mod xattrs;
 
+pub use coordinatool_permissions::acl;
 use coordinatool_policy_core::Fid;
 
 fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {

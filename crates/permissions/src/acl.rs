@@ -1,6 +1,6 @@
 //! The value of `system.posix_acl_access`: a version and a list of entries, all little-endian (acl(5)).
 
-use super::bytes_at;
+use crate::user::{Access, User};
 
 const VERSION: u32 = 2;
 const ENTRY_BYTES: usize = 8;
@@ -20,20 +20,47 @@ struct Entry {
     tag: u16,
     /// The bits for read, write and execute.
     access: u16,
-    id: [u8; 4],
+    id: u32,
 }
 
 impl Acl {
     pub fn parse(bytes: &[u8]) -> Option<Self> {
         let mut entries = Vec::new();
         for entry in bytes.strip_prefix(&VERSION.to_le_bytes())?.chunks(ENTRY_BYTES) {
+            let (tag, rest) = entry.split_first_chunk()?;
+            let (access, id) = rest.split_first_chunk()?;
             entries.push(Entry {
-                tag: u16::from_le_bytes(bytes_at(entry, 0)?),
-                access: u16::from_le_bytes(bytes_at(entry, 2)?) & 0o7,
-                id: bytes_at(entry, 4)?,
+                tag: u16::from_le_bytes(*tag),
+                access: u16::from_le_bytes(*access) & 0o7,
+                id: u32::from_le_bytes(*id.first_chunk()?),
             });
         }
         Some(Self(entries))
+    }
+
+    /// Decides for a user who does not own the file, as in "Access check algorithm" of acl(5).
+    pub(crate) fn grants(&self, user: &User, access: Access, file_gid: u32) -> bool {
+        let mask = self.mode() >> 3;
+        if let Some(entry) = self.0.iter().find(|entry| entry.tag == ACL_USER && entry.id == user.uid) {
+            return access.is_granted_by(entry.access & mask);
+        }
+
+        // One entry must grant all bits. A member of any of the groups does not get the access of others.
+        let mut is_member = false;
+        for entry in &self.0 {
+            let gid = match entry.tag {
+                ACL_GROUP_OBJ => file_gid,
+                ACL_GROUP => entry.id,
+                _ => continue,
+            };
+            if user.groups.contains(&gid) {
+                is_member = true;
+                if access.is_granted_by(entry.access & mask) {
+                    return true;
+                }
+            }
+        }
+        !is_member && access.is_granted_by(self.mode())
     }
 
     /// Returns the mode bits that a file can keep without this ACL, so that no user gains access. With an
@@ -67,7 +94,7 @@ impl Acl {
             let access = if is_closed { 0 } else { entry.access };
             bytes.extend(entry.tag.to_le_bytes());
             bytes.extend(access.to_le_bytes());
-            bytes.extend(entry.id);
+            bytes.extend(entry.id.to_le_bytes());
         }
         bytes
     }

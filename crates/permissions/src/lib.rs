@@ -1,0 +1,19 @@
+//! Decides what the permissions of files allow an ordinary user, for services that run as root.
+//!
+//! A Lustre client applies Linux's rules for modes and ACLs (`ll_inode_permission` calls
+//! `generic_permission`). [`User::may`] applies the same rules, so it also works for a deleted file, and the
+//! services need no capability to change their user id. A test compares the results with those of the kernel.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version.
+
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+pub mod acl;
+#[cfg(test)]
+mod tests;
+mod user;
+mod view;
+
+pub use self::user::{Access, FilePermissions, LookupError, User};
+pub use self::view::{OpenFile, UserView};
