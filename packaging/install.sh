@@ -132,7 +132,7 @@ for part in "${parts[@]}"; do
 		page coordinatool-client-ha.1
 		completions ctool
 		completions coordinatool-client
-		doc coordinatool-client LICENSE-MIT LICENSE-APACHE
+		doc coordinatool-client docs/users.md LICENSE-MIT LICENSE-APACHE
 		;;
 	mover)
 		idle 'coordinatool-native-mover@*'

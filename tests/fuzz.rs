@@ -209,6 +209,9 @@ targets! {
     queue_lines
     file_list
     api_requests
+    user_frames
+    munge_replies
+    user_service
     tls_files
     coordinator
     shim_replies

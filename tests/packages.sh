@@ -50,6 +50,7 @@ for kind in "${kinds[@]}"; do
 		>/dev/null || fail "the sample configuration is rejected"
 	"$root/usr/bin/ctool" policy check "$root/usr/share/doc/coordinatool-policy/policy.yaml" >/dev/null ||
 		fail "the sample policy is rejected"
+	cmp -s docs/users.md "$root/usr/share/doc/coordinatool-client/users.md" || fail "the client lacks the guide for users"
 	library=$(find "$root/usr" -name libcoordinatool_client.so)
 	{ [[ -n $library ]] && LD_PRELOAD=$library /bin/true; } || fail "cannot load the preload library"
 

@@ -26,6 +26,7 @@ pub mod redis_replies;
 pub mod s3;
 pub mod settings;
 pub mod store;
+pub mod users;
 pub mod wire;
 
 /// An entry point and its name, which is also the name of its corpus directory.
@@ -88,6 +89,9 @@ pub const TARGETS: &[Target] = &[
     ("queue_lines", operators::queue_lines),
     ("file_list", operators::file_list),
     ("api_requests", api::requests),
+    ("user_frames", users::frames),
+    ("munge_replies", users::munge_replies),
+    ("user_service", users::service_line),
     ("tls_files", settings::tls),
     ("coordinator", coordinator::anything),
     ("shim_replies", mover::replies),

@@ -24,8 +24,10 @@ archive and fair share. The HA manager keeps Lustre targets running, using resou
 
 %package client
 Summary:        Command line of coordinatool (ctool)
+Suggests:       munge
 %description client
-Monitors and controls the HSM coordinator and the HA manager.
+Monitors and controls the HSM coordinator and the HA manager. On a login node, it lets users list, restore, find and undelete
+their files.
 
 %package mover
 Summary:        Lustre HSM mover for POSIX and S3 archives

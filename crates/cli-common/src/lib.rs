@@ -14,6 +14,8 @@ pub mod parallel;
 pub mod policy;
 pub mod progress;
 pub mod remote;
+pub mod search_arguments;
 pub mod table;
 pub mod text;
+pub mod user_command;
 mod wall_clock;

@@ -4,10 +4,12 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use clap::{Args, Subcommand, ValueEnum, value_parser};
+use serde::{Deserialize, Serialize};
 
 use crate::console::examples;
 use crate::remote::RemoteOptions;
 use crate::text::duration;
+use crate::user_command::optional_path;
 
 #[derive(Debug, Subcommand)]
 pub enum DataCommand {
@@ -25,7 +27,7 @@ pub enum DataCommand {
     /// Search the policy engine's index for files
     ///
     /// The command prints the matching files and directories in no particular order. The exit code is 1 if
-    /// the result is incomplete.
+    /// the result is incomplete. Ordinary users find only the files that they could list themselves.
     #[command(after_help = examples(&[
         (
             "List large files that have not been used for a month",
@@ -50,7 +52,7 @@ pub enum DataCommand {
     /// The command recreates the newest deleted version of PATH and of each path below it. Files come back as
     /// released files, with the data of their archive copies. No existing file is replaced. After an
     /// interruption, run the same command again. The exit code is 1 if a file did not come back as it was,
-    /// and 3 if no deleted file matched.
+    /// and 3 if no deleted file matched. Ordinary users can undelete only their own files.
     #[command(after_help = examples(&[
         ("Undo a recent `rm -r run7`", "ctool undelete --since 1h run7"),
         ("List the deleted versions of a file", "ctool undelete --list run7/mesh.h5"),
@@ -142,10 +144,12 @@ pub enum AuditCommand {
     Audit(AuditOptions),
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct CommonOptions {
     /// The policy file [default: $COORDINATOOL_POLICY, /etc/coordinatool/policy.yaml]
     #[arg(long, value_name = "FILE")]
+    #[serde(skip)]
     pub policy: Option<PathBuf>,
     /// Print one JSON object per line
     #[arg(long)]
@@ -241,9 +245,11 @@ pub struct ImportOptions {
     pub file: PathBuf,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct SearchOptions {
     /// A directory or file in Lustre [default: the whole file system]
+    #[serde(with = "optional_path")]
     pub path: Option<PathBuf>,
     /// A condition as in a policy file, such as 'size > 1GiB and last_access > 30d'
     pub condition: Option<String>,
@@ -254,7 +260,8 @@ pub struct SearchOptions {
     pub common: CommonOptions,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct FindOptions {
     /// Also print the mode, owner, group, size, HSM state, and the time of the modification or deletion
     #[arg(short, long, conflicts_with = "json")]
@@ -266,7 +273,8 @@ pub struct FindOptions {
     pub search: SearchOptions,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct DuOptions {
     /// Print one row for each of these
     #[arg(long, value_name = "KEY", default_value = "directory")]
@@ -275,7 +283,7 @@ pub struct DuOptions {
     pub search: SearchOptions,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
 pub enum Grouping {
     Directory,
     User,
@@ -284,10 +292,12 @@ pub enum Grouping {
     State,
 }
 
-#[derive(Debug, Args)]
+#[derive(Debug, Args, Serialize, Deserialize)]
+#[serde(deny_unknown_fields)]
 pub struct UndeleteOptions {
     /// The former path of a file or directory, or an existing directory from which files were deleted
     #[arg(required_unless_present = "fid")]
+    #[serde(with = "optional_path")]
     pub path: Option<PathBuf>,
     /// Select this one deleted file instead of PATH
     #[arg(long, value_name = "FID", conflicts_with_all = ["path", "since"])]
@@ -297,6 +307,7 @@ pub struct UndeleteOptions {
     pub since: Option<Duration>,
     /// Recreate the file or directory under this path. Its parent directory must exist
     #[arg(long, value_name = "PATH")]
+    #[serde(with = "optional_path")]
     pub to: Option<PathBuf>,
     /// List all deleted versions with their FIDs, and change nothing
     #[arg(short, long, conflicts_with_all = ["to", "dry_run"])]

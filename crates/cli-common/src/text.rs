@@ -69,6 +69,21 @@ pub fn shown(path: &Path) -> String {
     }
 }
 
+/// Formats JSON on one line. Also escapes the control characters that JSON allows, because some terminals
+/// interpret them.
+pub fn json(value: &impl serde::Serialize) -> String {
+    let text = serde_json::to_string(value).unwrap_or_default();
+    let mut escaped = String::with_capacity(text.len());
+    for character in text.chars() {
+        if character.is_control() {
+            escaped += &format!("\\u{:04x}", u32::from(character));
+        } else {
+            escaped.push(character);
+        }
+    }
+    escaped
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;

@@ -7,7 +7,7 @@ use coordinatool_cli_ha as ha;
 
 use crate::options::tree::{Command, CopyVerb};
 use crate::outcome::exit_code;
-use crate::{complete, doctor, external, files, hsm, psk, status};
+use crate::{complete, doctor, external, files, hsm, psk, status, users};
 
 /// Runs the command, prints any error, and returns the exit code. For the commands of the mover and the
 /// policy engine, `external::exec` replaces this process with that program, and returns only if it cannot.
@@ -23,8 +23,9 @@ pub(crate) fn run(command: Command) -> ExitCode {
         Command::Completion(options) => complete::run(&options),
 
         Command::Copy(CopyVerb::Mover(_)) => external::exec(external::MOVER),
-        Command::Copy(CopyVerb::PolicyEngine(_)) | Command::Data(_) => {
-            external::exec(external::POLICY_ENGINE)
+        Command::Copy(CopyVerb::PolicyEngine(_)) => external::exec(external::POLICY_ENGINE),
+        Command::Data(command) => {
+            users::policy::run(command).unwrap_or_else(|| external::exec(external::POLICY_ENGINE))
         }
 
         #[cfg(feature = "ha")]

@@ -14,6 +14,7 @@
 //! | `doctor` | `doctor` |
 //! | `file` | [`files`], which calls Lustre directly |
 //! | `copy`, `policy`, `find`, `du`, `undelete`, `recover` | `external`, which runs another program |
+//! | some of these for an ordinary user | [`users`], which calls the services with a MUNGE credential |
 //! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
 //! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
 //! | `-Q`, `--lock` and the other C options | `c_client`, with [`connection`], [`queue`] and [`mover`] |
@@ -44,6 +45,7 @@ pub mod router;
 pub mod settings;
 mod status;
 pub mod stream;
+pub mod users;
 
 pub use self::c_client::main;
 pub use self::options::{aliases, args, tree};

@@ -92,15 +92,17 @@ pub(crate) fn exit_code(result: CommandResult) -> ExitCode {
 ///
 /// Blocking work must not run inside: Ctrl-C is handled here and could not interrupt it.
 pub(crate) fn block_on(command: impl Future<Output = CommandResult>) -> CommandResult {
-    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
-    let runtime =
-        runtime.map_err(|error| CommandError::Failed(format!("cannot start the async runtime: {error}")))?;
-    runtime.block_on(async {
+    runtime()?.block_on(async {
         tokio::select! {
             outcome = command => outcome,
             Ok(()) = tokio::signal::ctrl_c() => Ok(Outcome::Interrupted),
         }
     })
+}
+
+pub(crate) fn runtime() -> Result<tokio::runtime::Runtime, CommandError> {
+    let runtime = tokio::runtime::Builder::new_current_thread().enable_all().build();
+    runtime.map_err(|error| CommandError::Failed(format!("cannot start the async runtime: {error}")))
 }
 
 pub(crate) fn print_json(value: &impl serde::Serialize) -> Result<(), CommandError> {

@@ -87,8 +87,11 @@ fn check_groups(settings: &Settings) -> Vec<Finding> {
 }
 
 fn check_http_addresses(settings: &Settings) -> Vec<Finding> {
-    let addresses =
-        [("metrics_listen", &settings.metrics_listen), ("api_listen", &settings.security.api_listen)];
+    let addresses = [
+        ("metrics_listen", settings.metrics_listen.as_deref()),
+        ("api_listen", settings.security.api_listen.as_deref()),
+        ("user_listen", settings.security.user_listen()),
+    ];
 
     let mut findings = Vec::new();
     for (key, address) in addresses {
@@ -103,8 +106,11 @@ fn check_http_addresses(settings: &Settings) -> Vec<Finding> {
 
 /// Checks the daemon's certificate for each key that needs one with the role server.
 fn check_certificate(security: &SecuritySettings) -> Vec<Finding> {
-    let keys =
-        [("api_listen", security.api_listen.is_some()), ("observers", !security.observers().is_empty())];
+    let keys = [
+        ("api_listen", security.api_listen.is_some()),
+        ("user_listen", security.user_listen().is_some()),
+        ("observers", !security.observers().is_empty()),
+    ];
 
     let mut findings = Vec::new();
     for (key, is_set) in keys {

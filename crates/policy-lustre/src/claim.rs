@@ -6,7 +6,10 @@
 //! | `engine.lock` | Locked by the active engine. |
 //! | `engine` | `TOKEN DESCRIPTION` of the engine that got the lock last. An evicted client loses its locks
 //! silently. |
-//! | `undelete.lock` | Locked by a running undelete. |
+//! | `undelete.lock` | Locked by a running undelete of an administrator. |
+//! | `undelete-UID.lock` | Locked by a running undelete of this user. |
+//! | `undelete-batches.lock` | Shared by users for one batch of files each. An administrator waits for it. |
+//! | `undelete-gate.lock` | Locked by an administrator, so that no further batch of a user starts. |
 //! | `recover.lock` | Locked by a running recovery. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
@@ -30,6 +33,8 @@ const IDENTITY: &str = "identity";
 const ENGINE: &str = "engine";
 const NEW_ENGINE: &str = "engine.new";
 const ENGINE_LOCK: &str = "engine.lock";
+const UNDELETE_BATCHES_LOCK: &str = "undelete-batches.lock";
+const UNDELETE_GATE_LOCK: &str = "undelete-gate.lock";
 
 /// The exclusive right to run actions on a file system. Dropping it lets a standby take over.
 #[derive(Debug)]
@@ -49,7 +54,7 @@ pub enum ClaimAttempt {
 /// Excludes other commands of the same kind on all clients until it is dropped.
 #[derive(Debug)]
 pub struct CommandLock {
-    _lock: OwnedFd,
+    locks: Vec<OwnedFd>,
 }
 
 impl Lustre {
@@ -93,8 +98,37 @@ impl Lustre {
         })
     }
 
+    /// Fails if another administrator is undeleting, and waits for the current batches of ordinary users.
     pub fn lock_undelete(&self) -> Result<CommandLock> {
-        self.lock_command("undelete")
+        let mut lock = self.lock_command("undelete")?;
+        for name in [UNDELETE_GATE_LOCK, UNDELETE_BATCHES_LOCK] {
+            lock.locks.extend(self.in_state_directory("wait for the undeletes of users", |directory| {
+                self.lock(directory, name, FlockOperation::LockExclusive)
+            })?);
+        }
+        Ok(lock)
+    }
+
+    /// Users undelete only their own files, so different users need not exclude each other. Each batch also
+    /// needs [`Self::lock_undelete_batch`].
+    pub fn lock_undelete_of_user(&self, uid: u32) -> Result<CommandLock> {
+        let lock = self.in_state_directory("take the undelete lock", |directory| {
+            self.try_lock(directory, &format!("undelete-{uid}.lock"))
+        })?;
+        let busy =
+            || Error::Lustre("another undelete of yours is running; try again when it has ended".into());
+        Ok(CommandLock { locks: vec![lock.ok_or_else(busy)?] })
+    }
+
+    /// Fails if an administrator is undeleting, or is waiting to do so.
+    pub fn lock_undelete_batch(&self) -> Result<CommandLock> {
+        let lock = self.in_state_directory("take the undelete lock", |directory| {
+            let share = |name| self.lock(directory, name, FlockOperation::NonBlockingLockShared);
+            let Some(_gate) = share(UNDELETE_GATE_LOCK)? else { return Ok(None) };
+            share(UNDELETE_BATCHES_LOCK)
+        })?;
+        let busy = || Error::Lustre("an administrator is undeleting files; try again later".into());
+        Ok(CommandLock { locks: vec![lock.ok_or_else(busy)?] })
     }
 
     pub fn lock_recover(&self) -> Result<CommandLock> {
@@ -105,7 +139,7 @@ impl Lustre {
         let lock = self.in_state_directory(&format!("take the {command} lock"), |directory| {
             self.try_lock(directory, &format!("{command}.lock"))
         })?;
-        lock.map(|lock| CommandLock { _lock: lock }).ok_or_else(|| {
+        lock.map(|lock| CommandLock { locks: vec![lock] }).ok_or_else(|| {
             Error::Lustre(format!(
                 "another {command} is running on {}; try again when it has ended",
                 self.fsname()
@@ -114,6 +148,16 @@ impl Lustre {
     }
 
     fn try_lock(&self, directory: &OwnedFd, name: &str) -> io::Result<Option<OwnedFd>> {
+        self.lock(directory, name, FlockOperation::NonBlockingLockExclusive)
+    }
+
+    /// Returns `None` if a non-blocking `operation` would have to wait.
+    fn lock(
+        &self,
+        directory: &OwnedFd,
+        name: &str,
+        operation: FlockOperation,
+    ) -> io::Result<Option<OwnedFd>> {
         if !self.mount.has_coherent_flock() {
             return Err(io::Error::other(
                 "other clients would not see the lock; mount Lustre with `-o flock`",
@@ -125,9 +169,7 @@ impl Lustre {
             OFlags::RDONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC,
             Mode::RUSR,
         )?;
-        Ok(flock(&file, FlockOperation::NonBlockingLockExclusive)
-            .none_on_errno(Errno::WOULDBLOCK)?
-            .map(|()| file))
+        Ok(flock(&file, operation).none_on_errno(Errno::WOULDBLOCK)?.map(|()| file))
     }
 
     pub(crate) fn in_state_directory<T>(

@@ -8,6 +8,7 @@ use std::sync::Arc;
 
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::{attributes, entry, targets};
+use coordinatool_permissions::{Access, User};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::{Fid, paths};
@@ -34,6 +35,8 @@ pub struct Lustre {
     /// Lustre 2.15 and later.
     pub(crate) has_project_xattr: bool,
     pub(crate) caches_xattrs: bool,
+    /// See [`Self::acting_for`].
+    pub(crate) user: Option<Arc<User>>,
 }
 
 impl Lustre {
@@ -69,6 +72,7 @@ impl Lustre {
             threads,
             has_project_xattr,
             caches_xattrs,
+            user: None,
         })
     }
 
@@ -123,14 +127,24 @@ impl Lustre {
         Ok(directory)
     }
 
-    /// Calls `work` with the directory and the last name of `path`.
+    /// Calls `work`, which may change the directory, with the directory and the last name of `path`.
     pub(crate) fn at_path<T>(
         &self,
         path: &[u8],
         work: impl FnOnce(&DirectoryEntry<'_>) -> io::Result<T>,
     ) -> io::Result<T> {
+        self.at_path_for(Access::CREATE, path, work)
+    }
+
+    /// Like [`Self::at_path`]. A user for whom this client acts needs only `access` to the directory.
+    pub(crate) fn at_path_for<T>(
+        &self,
+        access: Access,
+        path: &[u8],
+        work: impl FnOnce(&DirectoryEntry<'_>) -> io::Result<T>,
+    ) -> io::Result<T> {
         let (directory, name) = paths::split(path);
-        work(&DirectoryEntry::new(self.directory_at(directory)?.as_fd(), name)?)
+        work(&DirectoryEntry::new(self.directory_for(access, directory)?.as_fd(), name)?)
     }
 }
 

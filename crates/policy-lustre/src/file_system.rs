@@ -5,6 +5,7 @@ use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
 use coordinatool_lustre::{attributes, targets};
+use coordinatool_permissions::Access;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Details, Entry, FileType, Link};
 use coordinatool_policy_core::layout::{Ost, OstIndex};
@@ -71,7 +72,9 @@ impl FileSystem for Lustre {
                 .and_then(|root| self.entry(&root, Fid::default()))
                 .map(|root| Entry { name: Vec::new(), ..root })
         } else {
-            self.at_path(path, |dir_entry| self.entry(dir_entry, attributes::fid(dir_entry.directory)?))
+            self.at_path_for(Access::SEARCH, path, |dir_entry| {
+                self.entry(dir_entry, attributes::fid(dir_entry.directory)?)
+            })
         };
         match entry {
             Err(error)

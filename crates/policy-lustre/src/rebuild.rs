@@ -38,8 +38,9 @@ impl Rebuilder for Lustre {
             if let Some(file) = create_file(dir_entry).none_on_errno(Errno::EXIST)? {
                 return attributes::fid(file);
             }
+            // A user could have given this name to the placeholder of another user's file.
             let existing = dir_entry.info()?;
-            if is_placeholder(&existing.attributes) && !existing.has_hsm_state {
+            if self.user.is_none() && is_placeholder(&existing.attributes) && !existing.has_hsm_state {
                 Ok(existing.fid)
             } else {
                 Err(Errno::EXIST.into())
@@ -89,6 +90,10 @@ impl Lustre {
     /// Completes the file that an interrupted [`Rebuilder::create`] has left at `path`. Returns whether there
     /// was one.
     pub fn resume_interrupted_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
+        // Nothing shows for whom an unfinished file was made, so a user must not become its owner.
+        if self.user.is_some() {
+            return Ok(false);
+        }
         self.at_path(path, |dir_entry| resume_creation(dir_entry, attributes))
             .or_cannot(|| format!("complete {}", quoted(path)))
     }
@@ -101,9 +106,16 @@ impl Lustre {
 
     /// Sets the atime and mtime of a directory, which change while its entries are recreated.
     pub fn set_times(&self, path: &[u8], attributes: &Attributes) -> Result<()> {
-        self.directory_at(path)
-            .and_then(|directory| Ok(fs::futimens(directory, &timestamps(attributes))?))
-            .or_cannot(|| format!("set the times of {}", quoted(path)))
+        let set = || -> io::Result<()> {
+            let directory = self.directory_at(path)?;
+            if let Some(user) = &self.user
+                && fs::fstat(&directory)?.st_uid != user.uid
+            {
+                return Err(Errno::PERM.into());
+            }
+            Ok(fs::futimens(directory, &timestamps(attributes))?)
+        };
+        set().or_cannot(|| format!("set the times of {}", quoted(path)))
     }
 }
 

@@ -137,6 +137,7 @@ impl TestbedSettings {
             lustre: Some(lustre),
             directory,
             preloaded: Vec::new(),
+            variables: Vec::new(),
         }
     }
 }
@@ -152,6 +153,7 @@ pub struct Testbed {
     lustre: Option<Lustre>,
     directory: TestDirectory,
     preloaded: Vec<(PathBuf, String, PathBuf)>,
+    variables: Vec<(String, PathBuf)>,
 }
 
 impl Testbed {
@@ -174,7 +176,13 @@ impl Testbed {
         self.preloaded.push((library.to_owned(), variable.to_owned(), file.to_owned()));
     }
 
-    /// Sets `LD_PRELOAD` to `library`, if given, and the libraries added with [`Self::preload`].
+    /// Sets an environment variable for all programs that use the embedded Lustre.
+    pub(crate) fn set_variable(&mut self, name: &str, value: &Path) {
+        self.variables.push((name.to_owned(), value.to_owned()));
+    }
+
+    /// Sets `LD_PRELOAD` to `library`, if given, and the libraries added with [`Self::preload`]. Also sets the
+    /// variables of the test bed.
     pub(crate) fn set_preload(&self, command: &mut Command, library: Option<&Path>) {
         let libraries =
             library.into_iter().chain(self.preloaded.iter().map(|(library, ..)| library.as_path()));
@@ -183,6 +191,7 @@ impl Testbed {
             command.env("LD_PRELOAD", libraries.join(":"));
         }
         command.envs(self.preloaded.iter().map(|(_, variable, file)| (variable, file)));
+        command.envs(self.variables.iter().cloned());
     }
 
     pub fn directory(&self) -> &Path {

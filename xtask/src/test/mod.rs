@@ -21,6 +21,8 @@ use crate::{Result, debian, pip};
 
 const REQUIREMENTS: &[Requirement] = &[
     File("/usr/lib/ocf/resource.d/heartbeat/Dummy", "resource-agents"),
+    File("/usr/sbin/slurmctld", "slurmctld"),
+    File("/usr/sbin/slurmd", "slurmd"),
     Program("chromedriver", "chromium-driver"),
     Program("chromium-headless-shell", "chromium-headless-shell"),
     Program("curl", "curl"),
@@ -34,11 +36,13 @@ const REQUIREMENTS: &[Requirement] = &[
     Program("ipmitool", "ipmitool"),
     Program("modprobe", "kmod"),
     Program("mount", "mount"),
+    Program("munge", "munge"),
     Program("nft", "nftables"),
     Program("pg_ctlcluster", "postgresql"),
     Program("powermand", "powerman"),
     Program("redis-sentinel", "redis-sentinel"),
     Program("redis-server", "redis-server"),
+    Program("sbatch", "slurm-client"),
     Program("script", "bsdutils"),
     Program("w3m", "w3m"),
     Program("zsh", "zsh"),

@@ -74,6 +74,8 @@ pub const KEYS: &[Key] = &[
     key("api_read_group", Owner::Server, None),
     key("metrics_listen", Owner::Server, None),
     key("api_listen", Owner::Server, None),
+    key("user_listen", Owner::Server, None),
+    key("user_service", Owner::Client, None),
     key("web", Owner::Server, None),
     key("lease_ms", Owner::Server, None),
     key("ageing_remove_ms", Owner::Server, None),

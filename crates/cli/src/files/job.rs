@@ -48,6 +48,8 @@ pub(super) struct PendingFile {
     pub path: PathBuf,
     pub fid: Fid,
     pub size: u64,
+    /// The archive that has the file's copy, or 0.
+    pub archive_id: u32,
     pub mount: usize,
     /// Lustre considers its copy up to date, and ignores an archive request until the file is marked dirty.
     pub needs_dirty_flag: bool,
@@ -79,6 +81,22 @@ pub(super) struct Report {
 }
 
 impl Report {
+    /// Returns the parts of a summary line for the files on which `action` has not been carried out.
+    pub(super) fn other_counts(&self, action: FileAction, unfinished: u64) -> Vec<String> {
+        let already = if action == FileAction::Restore { "already online" } else { "already done" };
+        let counts = [
+            (self.already_done, already),
+            (self.failures.len() as u64, "failed"),
+            (unfinished, "still in progress"),
+            (self.skipped, "skipped (not regular files)"),
+        ];
+        counts
+            .iter()
+            .filter(|(number, _)| *number > 0)
+            .map(|(number, label)| format!("{number} {label}"))
+            .collect()
+    }
+
     /// Records a failure and prints it immediately, because the remaining files may take hours.
     pub(super) fn fail(&mut self, path: &Path, error: impl Into<String>) {
         let failure = Failure { path: path.display().to_string(), error: error.into() };

@@ -1,18 +1,23 @@
 //! `ctool file`: archives, restores, releases and removes files, on any node that has the file system
 //! mounted.
 //!
-//! The requests go to Lustre directly, so they need no daemon and no privileges beyond access to the files.
+//! The requests go to Lustre directly, so they need no privileges beyond access to the files. Only `explain`
+//! and `cancel` need the daemon.
+//!
 //! [`list`] reads file lists, `select` finds the files that need a request, `operation` has Lustre's rules
 //! for each action, `request` submits the requests, `wait` polls for their completion, and `progress` reports
 //! it.
 
+mod cancel;
 mod daemon;
+mod dry_run;
 mod job;
 pub mod list;
 mod operation;
 mod progress;
 mod request;
 mod select;
+mod states;
 mod wait;
 
 use std::time::{Duration, Instant};
@@ -27,9 +32,11 @@ use crate::hsm::queries;
 use crate::hsm::which_daemon::selected_api;
 use crate::options::common::DaemonOptions;
 use crate::options::files::{
-    ArchiveOptions, FileAction, FileCommand, FileSelection, ReleaseOptions, SubmitOptions, WaitOptions,
+    ArchiveOptions, FileAction, FileCommand, FileSelection, ReleaseOptions, RestoreOptions, SubmitOptions,
+    WaitOptions,
 };
 use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
+use crate::users;
 
 /// Runs a verb of `ctool file`.
 pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult {
@@ -38,7 +45,10 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
         FileCommand::Archive(ArchiveOptions { ask: options, archive: archive_id, force }) => {
             submit(FileJob { archive_id, force, ..FileJob::new(FileAction::Archive, local_daemon) }, &options)
         }
-        FileCommand::Restore(mut options) => {
+        FileCommand::Restore(RestoreOptions { submit: options, dry_run: true }) => {
+            dry_run::restore(&options, local_daemon)
+        }
+        FileCommand::Restore(RestoreOptions { submit: mut options, dry_run: false }) => {
             // The daemon takes a restore without `--data` for a process that reads the file, and would also
             // restore its neighbors. This hint marks the restore as requested on purpose.
             if options.data.is_empty() {
@@ -58,9 +68,13 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
                 FileJob { submits_requests: false, wait: Some(times), ..FileJob::new(action, local_daemon) };
             job.run(&files, output.json)
         }
-        FileCommand::Explain(options) => {
-            block_on(queries::explain(&selected_api(daemon, &options.files)?, &options))
-        }
+
+        FileCommand::List(options) => states::run(&options, local_daemon),
+        FileCommand::Cancel(options) => cancel::run(&options, daemon),
+        FileCommand::Explain(options) => match users::hsm::services(daemon, &options.files)? {
+            Some(services) => users::hsm::explain(&services, &options),
+            None => block_on(queries::explain(&selected_api(daemon, &options.files)?, &options)),
+        },
     }
 }
 
@@ -154,17 +168,7 @@ impl FileJob<'_> {
             parts.push(format!("{verb} requested for {}", count(submitted, "file")));
         }
 
-        let already = if self.action == FileAction::Restore { "already online" } else { "already done" };
-        for (number, label) in [
-            (report.already_done, already),
-            (report.failures.len() as u64, "failed"),
-            (unfinished, "still in progress"),
-            (report.skipped, "skipped (not regular files)"),
-        ] {
-            if number > 0 {
-                parts.push(format!("{number} {label}"));
-            }
-        }
+        parts.extend(report.other_counts(self.action, unfinished));
         parts.join(", ") + "\n"
     }
 }

@@ -1,5 +1,6 @@
 //! Reports the progress of a wait for files: as a bar on a terminal, and otherwise as periodic lines.
 
+use std::fmt;
 use std::io::{self, Write};
 use std::time::{Duration, Instant};
 
@@ -11,7 +12,7 @@ use crate::options::files::FileAction;
 const BAR_INTERVAL: Duration = Duration::from_secs(1);
 
 /// A number of files and their total size.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, serde::Serialize)]
 pub(super) struct Amount {
     pub files: u64,
     pub bytes: u64,
@@ -22,6 +23,12 @@ impl Amount {
     pub(super) fn add(&mut self, bytes: u64) {
         self.files += 1;
         self.bytes = self.bytes.saturating_add(bytes);
+    }
+}
+
+impl fmt::Display for Amount {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        write!(f, "{} ({})", count(self.files, "file"), size(self.bytes))
     }
 }
 

@@ -54,7 +54,11 @@ impl FileJob<'_> {
 impl FileSelection {
     /// Returns the paths from the arguments and all lists. FIDs refer to the file system `fsname`, or to the
     /// only mounted one.
-    fn paths(&self, fsname: Option<&str>, report: &mut Report) -> Result<Vec<NamedPath>, CommandError> {
+    pub(super) fn paths(
+        &self,
+        fsname: Option<&str>,
+        report: &mut Report,
+    ) -> Result<Vec<NamedPath>, CommandError> {
         // Resolving FIDs needs a mount, so it must not fail a command that has only paths.
         let fid_directory = LazyCell::new(|| by_fid_directory(fsname));
         let mut paths = Vec::new();
@@ -167,6 +171,7 @@ impl Selection<'_> {
                 path,
                 fid: state.fid,
                 size: state.size,
+                archive_id: state.archive_id,
                 mount,
                 needs_dirty_flag: action == FileAction::Archive && seems_up_to_date,
                 // `ctool file wait` submits nothing, and assumes that someone else has.
@@ -217,7 +222,7 @@ impl Selection<'_> {
 
 /// Drops the directories that are inside another one in the list. The output of `find` names every level of a
 /// tree.
-fn outermost(directories: Vec<NamedPath>) -> Vec<PathBuf> {
+pub(super) fn outermost(directories: Vec<NamedPath>) -> Vec<PathBuf> {
     let mut by_real_path = BTreeMap::new();
     let mut tops = Vec::new();
     for NamedPath { path, .. } in directories {

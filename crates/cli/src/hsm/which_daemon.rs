@@ -97,7 +97,7 @@ fn configured_hosts(
     if is_unambiguous && accepts_host_list(&list) { Some(remote) } else { None }
 }
 
-fn client_options(local_daemon: &LocalDaemon) -> Result<ClientOptions, CommandError> {
+pub(crate) fn client_options(local_daemon: &LocalDaemon) -> Result<ClientOptions, CommandError> {
     let config =
         local_daemon.config.clone().map(PathBuf::into_os_string).map(OsString::into_string).transpose();
     let config = config.map_err(|path| CommandError::Usage(format!("--config: {path:?} is not UTF-8")))?;

@@ -10,7 +10,7 @@ use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
 use coordinatool_cli_common::remote::RemoteOptions;
 
 use super::common::{DaemonOptions, JsonOption, LocalDaemon, WithDaemon};
-use super::files::{ArchiveOptions, FileCommand, ReleaseOptions, SubmitOptions, WaitOptions};
+use super::files::{ArchiveOptions, FileCommand, ReleaseOptions, RestoreOptions, SubmitOptions, WaitOptions};
 use super::hsm::{
     CancelOptions, CapacityOptions, DrainOptions, EventsOptions, ExplainOptions, FailedRequestsOptions,
     HistoryOptions, LimitOptions, MoverOptions, ReconcileOptions, RequestsOptions, ResumeOptions,
@@ -98,7 +98,7 @@ impl From<Options> for tree::Command {
 
         match command {
             Command::Archive(options) => file(FileCommand::Archive(options)),
-            Command::Restore(options) => file(FileCommand::Restore(options)),
+            Command::Restore(submit) => file(FileCommand::Restore(RestoreOptions { submit, dry_run: false })),
             Command::Remove(options) => file(FileCommand::Remove(options)),
             Command::Wait(options) => file(FileCommand::Wait(options)),
             Command::Explain(options) => file(FileCommand::Explain(options)),

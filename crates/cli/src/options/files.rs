@@ -17,6 +17,15 @@ const FILES: &str = "File selection";
 /// The verbs of `ctool file`.
 #[derive(Debug, Subcommand)]
 pub enum FileCommand {
+    /// Show which files are offline, and how much data that is
+    ///
+    /// The command prints the HSM state and the size of each file, and a summary. A directory stands for its
+    /// files, and the default is the working directory. No file is restored.
+    #[command(after_help = examples(&[
+        ("List the offline files of a tree", "ctool file list --recursive --offline run7"),
+    ]))]
+    List(ListOptions),
+
     /// Copy files to the archive
     ///
     /// A file whose copy is flagged as lost is marked dirty and archived again. --force does that for every
@@ -39,8 +48,15 @@ pub enum FileCommand {
             "Stage a job's input, and give up after two hours",
             "ctool file restore --from-file input.txt --timeout 2h",
         ),
+        ("Find out how much data that is", "ctool file restore --from-file input.txt --dry-run"),
     ]))]
-    Restore(SubmitOptions),
+    Restore(RestoreOptions),
+
+    /// Cancel the restores of files
+    ///
+    /// A program that is waiting to read such a file gets an error. Ordinary users can cancel only the
+    /// restores of their own files. The exit code is 3 if the HSM daemon has no restore for any of the files.
+    Cancel(CancelRestoreOptions),
 
     /// Free the space of archived files in Lustre
     ///
@@ -57,7 +73,7 @@ pub enum FileCommand {
     ///
     /// For each request, the command shows its state, what blocks it, its position in the queue, and the
     /// errors of earlier attempts. If the daemon has no request for the file, it queries the file's MDT.
-    /// Unlike the other `file` commands, this one needs access to the daemon.
+    /// Ordinary users need permission to read or write the file, and must give its path.
     Explain(ExplainOptions),
 }
 
@@ -119,6 +135,41 @@ pub struct SubmitOptions {
     pub data: String,
     #[command(flatten)]
     pub plain: JsonOption,
+}
+
+/// Options of `ctool file list`.
+#[derive(Debug, Clone, Args)]
+pub struct ListOptions {
+    #[command(flatten)]
+    pub selection: FileSelection,
+    /// List only the files whose data is not in Lustre
+    #[arg(long)]
+    pub offline: bool,
+    /// Print only the summary
+    #[arg(short, long, conflicts_with = "offline")]
+    pub summary: bool,
+    /// Print one JSON object per line
+    #[arg(long)]
+    pub json: bool,
+}
+
+/// Options of `ctool file restore`.
+#[derive(Debug, Clone, Args)]
+pub struct RestoreOptions {
+    #[command(flatten)]
+    pub submit: SubmitOptions,
+    /// Print how many files and bytes would be restored from each archive, and request nothing
+    #[arg(long)]
+    pub dry_run: bool,
+}
+
+/// Options of `ctool file cancel`.
+#[derive(Debug, Clone, Args)]
+pub struct CancelRestoreOptions {
+    #[command(flatten)]
+    pub selection: FileSelection,
+    #[command(flatten)]
+    pub output: JsonOption,
 }
 
 /// Options of `ctool file archive`.

@@ -51,7 +51,9 @@ pub enum Command {
     /// --round-trip, no setting and no file is changed.
     Doctor(DoctorOptions),
 
-    /// Archive, restore, release and explain files
+    /// List, archive, restore, release and explain files
+    ///
+    /// The guide for users is /usr/share/doc/coordinatool-client/users.md.
     #[command(after_help = examples(&[
         ("Restore a directory before a job reads it", "ctool file restore --recursive --wait run7"),
         ("Find out why a file is not back yet", "ctool file explain run7/mesh.h5"),

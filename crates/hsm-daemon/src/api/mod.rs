@@ -20,6 +20,7 @@ mod requests;
 mod rules;
 pub mod sockets;
 mod status;
+mod users;
 mod workload;
 
 use std::sync::Arc;

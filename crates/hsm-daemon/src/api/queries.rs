@@ -15,6 +15,7 @@ use lustreapi_sys::Fid;
 use serde::Deserialize;
 
 use super::{ApiResult, Context, invalid};
+use crate::handle::Stopping;
 
 /// Default number of completed requests in a history response.
 const DEFAULT_HISTORY_LIMIT: usize = 100;
@@ -46,21 +47,24 @@ pub(super) async fn explain(State(context): State<Context>, Query(query): Query<
         Some(cookie) => Find::Request(RequestKey { cookie: cookie.0, fid: fid.0 }),
         None => Find::File(fid.0),
     };
+    Ok(success(StatusCode::OK, file_report(&context, fid.0, find).await?))
+}
 
-    let of_file = HistoryQuery { fid: Some(fid.0), most: FILE_HISTORY, ..HistoryQuery::default() };
+/// `find` selects the active requests of the file `fid`, or one of them.
+pub(super) async fn file_report(context: &Context, fid: Fid, find: Find) -> Result<FileReport, Stopping> {
+    let of_file = HistoryQuery { fid: Some(fid), most: FILE_HISTORY, ..HistoryQuery::default() };
     let query =
         move |core: &Coordinator, now: Now| (core.explain_for_api(&find, now), core.history(&of_file), now);
     let (explanations, history, now) = context.core.query(query).await?;
-    let at_mdt = if explanations.is_empty() { at_mdt(&context, fid.0).await } else { None };
+    let at_mdt = if explanations.is_empty() { at_mdt(context, fid).await } else { None };
 
-    let report = FileReport {
-        fid,
+    Ok(FileReport {
+        fid: FidText(fid),
         now: now.wall.0,
         requests: explanations,
         history: history.iter().map(Ended::from).collect(),
         at_mdt,
-    };
-    Ok(success(StatusCode::OK, report))
+    })
 }
 
 /// Queries the MDT for the file's current HSM action. Returns `None` if there is none or the MDT does not

@@ -12,8 +12,10 @@ use coordinatool_http::local_socket;
 use coordinatool_http::local_socket::{Place, bind_for_groups, group, usual_socket};
 use coordinatool_http::remote::Listener;
 use coordinatool_http::serve::bind_tcp;
+use coordinatool_user_access::server::Listener as UserListener;
 
 use super::rules::DaemonRules;
+use super::users::Users;
 use crate::api;
 use crate::failover::Handle;
 use crate::handle::CoreHandle;
@@ -29,6 +31,7 @@ pub struct Api {
     socket: Option<std::os::unix::net::UnixListener>,
     metrics: Option<std::net::TcpListener>,
     remote: Option<(Listener, Credentials)>,
+    users: Option<UserListener>,
     groups: Groups,
 }
 
@@ -67,7 +70,7 @@ impl Api {
         };
 
         // Create `api` first, so that its drop removes the socket file if the metrics port cannot be bound.
-        let mut api = Self { path: None, socket: None, metrics: None, remote: None, groups };
+        let mut api = Self { path: None, socket: None, metrics: None, remote: None, users: None, groups };
         api.bind_local(settings.place, settings.fsname)?;
         if let Some(address) = settings.metrics {
             let listener = bind_tcp(address)
@@ -99,7 +102,7 @@ impl Api {
         Ok(())
     }
 
-    /// Also binds `api_listen`, if it is configured.
+    /// Also binds `api_listen` and `user_listen`, if they are configured.
     pub(crate) fn listen(
         &mut self,
         security: &SecuritySettings,
@@ -108,6 +111,10 @@ impl Api {
         if let (Some(address), Some(files)) = (&security.api_listen, security.certificate_files()) {
             let named = |error| io::Error::other(format!("api_listen {address}: {error}"));
             self.remote = Some((Listener::bind(address, files).map_err(named)?, credentials.clone()));
+        }
+        if let (Some(address), Some(files)) = (security.user_listen(), security.certificate_files()) {
+            let named = |error| for_setting(&format!("user_listen {address}"), &error);
+            self.users = Some(UserListener::bind(address, files).map_err(named)?);
         }
         Ok(())
     }
@@ -128,7 +135,7 @@ impl Api {
     }
 
     /// Starts the thread that serves the Unix socket, the metrics port and `api_listen`, unless none is
-    /// bound.
+    /// bound. `user_listen` gets a thread of its own.
     ///
     /// `core` leads to the coordinator of the current term, and `started` is the daemon's start time. The
     /// sockets move to the API thread, so a second call does nothing.
@@ -143,7 +150,7 @@ impl Api {
         let metrics = self.metrics.take();
         let groups = self.groups;
         let remote = self.remote.take();
-        if socket.is_none() && metrics.is_none() && remote.is_none() {
+        if socket.is_none() && metrics.is_none() && remote.is_none() && self.users.is_none() {
             return Ok(());
         }
 
@@ -157,6 +164,9 @@ impl Api {
             started: started.0,
             follow: Arc::default(),
         };
+        if let Some(listener) = self.users.take() {
+            listener.start(&context.fsname, Users::new(context.clone()))?;
+        }
 
         let runtime = tokio::runtime::Builder::new_current_thread()
             .enable_all()

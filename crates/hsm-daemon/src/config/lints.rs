@@ -8,10 +8,11 @@ use std::collections::BTreeMap;
 /// Keys whose value is split into words with shell quoting rules.
 const SHELL_QUOTED_KEYS: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
 /// Keys for which repeated lines accumulate. Their parsers reject contradictions.
-const CUMULATIVE: [&str; 8] = [
+const CUMULATIVE: [&str; 9] = [
     "archive_id",
     "destination",
     "old_destination",
+    "user_service",
     "role",
     "limit_mover",
     "limit_hint",
@@ -32,12 +33,13 @@ const ONE_WORD_KEYS: [&str; 7] = [
     "tls_server_name",
 ];
 /// Keys whose value is never parsed as octal, because it is text or always decimal.
-const NEVER_OCTAL: [&str; 20] = [
+const NEVER_OCTAL: [&str; 21] = [
     "host",
     "port",
     "tls_port",
     "metrics_listen",
     "api_listen",
+    "user_listen",
     "record_max_size",
     "restore_ahead_bytes",
     "fsname",

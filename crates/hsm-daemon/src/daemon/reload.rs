@@ -126,6 +126,7 @@ fn needs_restart(old: &Settings, new: &Settings) -> Vec<&'static str> {
         ("archives_first_when_full", needs_space_thread),
         ("api_socket", old.api != new.api),
         ("api_listen", old.security.api_listen != new.security.api_listen),
+        ("user_listen", old.security.user_listen() != new.security.user_listen()),
         ("api_group", old.api_group != new.api_group),
         ("api_read_group", old.api_read_group != new.api_read_group),
         ("metrics_listen", old.metrics_listen != new.metrics_listen),

@@ -33,6 +33,8 @@ pub struct SecuritySettings {
     /// The address on which the API listens with TLS.
     pub api_listen: Option<String>,
     pub policy: Policy,
+    /// The address on which ordinary users connect.
+    user_listen: Option<String>,
     /// The observers to which the daemon connects with its certificate.
     observers: Vec<Address>,
     /// Where `tls` and `plain` were set, for errors that are only detected after all keys have been read.
@@ -73,6 +75,7 @@ impl Default for SecuritySettings {
             plain: true,
             local: LocalSocket::default(),
             api_listen: None,
+            user_listen: None,
             policy: Policy::default(),
             observers: Vec::new(),
             tls_origin: String::new(),
@@ -103,6 +106,7 @@ impl SecuritySettings {
             }
             "tls_port" => self.tls_port = parse_port(value)?,
             "api_listen" => self.api_listen = parse_listen_address(value)?,
+            "user_listen" => self.user_listen = parse_listen_address(value)?,
             "observers" => self.observers = parse_addresses(value)?,
             "local_socket" => self.set_local_socket(value)?,
             "local_group" => self.local.group = if value.is_empty() { None } else { Some(value.to_owned()) },
@@ -181,6 +185,10 @@ impl SecuritySettings {
             let text = format!("serving the API over TCP needs a certificate; missing: {missing}");
             problems.push(Problem::at("api_listen", text));
         }
+        if self.user_listen.is_some() && !has_certificate {
+            let text = format!("serving ordinary users needs a certificate; missing: {missing}");
+            problems.push(Problem::at("user_listen", text));
+        }
         if !self.observers.is_empty() && !has_certificate {
             let text = format!("reading from the observers needs a certificate; missing: {missing}");
             problems.push(Problem::at("observers", text));
@@ -201,6 +209,10 @@ impl SecuritySettings {
         let keys = self.psk.iter().zip(PSK_ACCESS);
         let keys = keys.filter_map(|(path, access)| Some((path.clone()?, access))).collect();
         Sources { certificate: self.certificate_files(), keys }
+    }
+
+    pub(crate) fn user_listen(&self) -> Option<&str> {
+        self.user_listen.as_deref()
     }
 
     pub(crate) fn observers(&self) -> &[Address] {
@@ -266,6 +278,10 @@ mod tests {
             (
                 &["tls_ca /a", "observers mds1"],
                 "observers: reading from the observers needs a certificate; missing: tls_cert, tls_key",
+            ),
+            (
+                &["tls_ca /a", "user_listen 5130"],
+                "user_listen: serving ordinary users needs a certificate; missing: tls_cert, tls_key",
             ),
             (&["tls_ca a"], "`a` is not an absolute path"),
             (&["role mover0"], "`mover0` is not valid; expected NAME ROLE, for example `mover0 mover`"),

@@ -48,6 +48,8 @@ pub struct Config {
     pub api_read_group: Option<String>,
     /// `ADDRESS:PORT`. Implies [`Self::tls`].
     pub api_listen: Option<String>,
+    /// `ADDRESS:PORT` on which ordinary users connect. Implies [`Self::tls`].
+    pub user_listen: Option<String>,
     /// The highest role that the web UI has on [`Self::api_listen`].
     pub web: Permission,
     /// `ADDRESS:PORT`.

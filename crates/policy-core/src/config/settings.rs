@@ -32,6 +32,7 @@ pub(super) const KEYS: &[&str] = &[
     "api_group",
     "api_read_group",
     "api_listen",
+    "user_listen",
     "web",
     "metrics_listen",
     "tls_ca",
@@ -83,8 +84,10 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let default_scan_interval = if changelog_user == ChangelogUser::None { DAY } else { 30 * DAY };
 
     let api_listen = file.optional("api_listen", parse_listen_address).flatten();
+    let user_listen = file.optional("user_listen", parse_listen_address).flatten();
     let hsm_daemon = file.get("hsm_daemon").and_then(hsm_daemon);
-    let needs_tls = api_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)));
+    let needs_tls =
+        api_listen.is_some() || user_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)));
 
     // The outer `Option` of an interval is `None` if the key is missing, and the inner one for `never`.
     let scan_interval = file.optional("scan_interval", parse_interval_or_never);
@@ -116,6 +119,7 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
         mount,
         changelog_user,
         api_listen,
+        user_listen,
         hsm_daemon,
         policy,
     })
@@ -209,7 +213,7 @@ fn tls_files(file: Field<'_>, is_needed: bool) -> Option<TlsFiles> {
     if !is_needed && !keys.iter().any(|key| file.has(key)) {
         return None;
     }
-    let meaning = "a PEM file; `api_listen` and a remote `hsm_daemon` use TLS";
+    let meaning = "a PEM file; `api_listen`, `user_listen` and a remote `hsm_daemon` use TLS";
     let [ca, cert, key] = keys.map(|key| file.required(key, meaning)?.parse(parse_path));
     Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
 }

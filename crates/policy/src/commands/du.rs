@@ -50,15 +50,18 @@ struct Row {
     usage: Usage,
 }
 
+pub(super) fn run(options: &DuOptions) -> Result<Exit> {
+    run_on(&Site::open_ignoring_rules(options.search.common.policy.as_deref())?, options)
+}
+
 /// Sums up the matching regular files by the key of `--by`. Directories and other types are not counted. If
 /// the search is incomplete, the sums are still printed, but the exit code is a failure.
-pub(super) fn run(options: &DuOptions) -> Result<Exit> {
-    let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
-    let query = Query::new(&site, &options.search)?;
+pub(super) fn run_on(site: &Site, options: &DuOptions) -> Result<Exit> {
+    let query = Query::new(site, &options.search)?;
 
     let mut total = Usage::default();
     let mut sums = BTreeMap::<Key, Usage>::new();
-    let is_complete = query.for_each_match(&site, &mut |file| {
+    let is_complete = query.for_each_match(site, &mut |file| {
         if file.attributes.file_type == FileType::File {
             let key = Key::of(&file, options.by, &query.start_directory);
             // The number of rows is limited, to bound the memory.

@@ -14,6 +14,10 @@ use super::site::Site;
 use super::{Exit, Result};
 
 pub(super) fn run(options: &FindOptions) -> Result<Exit> {
+    run_on(&Site::open_ignoring_rules(options.search.common.policy.as_deref())?, options)
+}
+
+pub(super) fn run_on(site: &Site, options: &FindOptions) -> Result<Exit> {
     let format = if options.search.common.json {
         Format::Json
     } else if options.long {
@@ -23,10 +27,9 @@ pub(super) fn run(options: &FindOptions) -> Result<Exit> {
     } else {
         Format::Path
     };
-    let site = Site::open_ignoring_rules(options.search.common.policy.as_deref())?;
-    let mut listing = Listing::new(&site, format);
+    let mut listing = Listing::new(site, format);
     let is_complete =
-        Query::new(&site, &options.search)?.for_each_match(&site, &mut |file| listing.add(&file))?;
+        Query::new(site, &options.search)?.for_each_match(site, &mut |file| listing.add(&file))?;
     listing.finish();
     Ok(Exit::success_if(is_complete))
 }

@@ -43,7 +43,10 @@ pub(super) fn warn_and_check_complete(site: &Site) -> Result<bool> {
 
     let IndexStatus { complete, unreadable, last_error, .. } =
         IndexStatus::new(indexer, &cursors, &site.index)?;
-    if unreadable > 0 {
+    if unreadable > 0 && site.requester.is_some() {
+        // The last error can name any file.
+        warn("the index is incomplete, because some of its entries could not be read");
+    } else if unreadable > 0 {
         let cause = last_error.unwrap_or_default();
         warn(&format!(
             "the index is incomplete, because {unreadable} of its entries could not be read: {cause}"

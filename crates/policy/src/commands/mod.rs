@@ -20,6 +20,7 @@ mod search;
 mod site;
 mod status;
 mod undelete;
+mod user;
 mod watermark;
 
 use std::fmt::Display;
@@ -31,6 +32,9 @@ use coordinatool_cli_common::policy::{AuditCommand, DataCommand, PolicyCommand};
 use coordinatool_policy_core::ports;
 use coordinatool_system::file_limit::raise_file_limit;
 
+/// The command with which the engine starts this program for an ordinary user.
+pub(crate) const RUN_FOR_USER: &str = "run-for-user";
+
 #[derive(Parser)]
 #[command(name = "coordinatool-policy")]
 enum Command {
@@ -38,6 +42,8 @@ enum Command {
     Data(DataCommand),
     #[command(subcommand)]
     Copy(AuditCommand),
+    #[command(name = RUN_FOR_USER, hide = true)]
+    RunForUser(user::Options),
 }
 
 /// The exit codes of `ctool`.
@@ -109,6 +115,7 @@ pub(crate) fn run_if_requested() -> Option<ExitCode> {
 
 fn run(command: Command) -> Result<Exit> {
     match command {
+        Command::RunForUser(options) => user::run(&options),
         Command::Copy(AuditCommand::Audit(options)) => audit::run(&options),
         Command::Data(DataCommand::Find(options)) => find::run(&options),
         Command::Data(DataCommand::Du(options)) => du::run(&options),

@@ -7,6 +7,7 @@ use std::path::PathBuf;
 
 use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::{Table, columns};
+pub(super) use coordinatool_cli_common::text::json;
 use coordinatool_cli_common::text::{count, moment, shown, size};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::Mode;
@@ -66,20 +67,6 @@ impl Names {
 
 pub(super) fn warn(message: &str) {
     print_error(&format!("warning: {message}"));
-}
-
-/// Also escapes the control characters that JSON allows, because some terminals interpret them.
-pub(super) fn json(value: &impl Serialize) -> String {
-    let text = serde_json::to_string(value).unwrap_or_default();
-    let mut escaped = String::with_capacity(text.len());
-    for character in text.chars() {
-        if character.is_control() {
-            escaped += &format!("\\u{:04x}", u32::from(character));
-        } else {
-            escaped.push(character);
-        }
-    }
-    escaped
 }
 
 pub(super) fn print_json(value: &impl Serialize) {

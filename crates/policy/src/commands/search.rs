@@ -1,25 +1,24 @@
 //! Finds the files of a subtree that match a condition, for `find` and `du`.
 
-use std::path::Path;
-
 use coordinatool_cli_common::policy::SearchOptions;
+use coordinatool_cli_common::search_arguments::is_condition;
 use coordinatool_cli_common::text::count;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::condition::{Condition, Context, FileView, Truth};
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Row};
 use coordinatool_policy_core::paths::Paths;
-use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup};
+use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::output::warn;
 use super::site::{Site, is_at_or_below};
-use super::{Exit, Result, freshness};
+use super::{Exit, Result, freshness, user};
 use crate::setup::SystemAccounts;
 
 /// Further undecidable files are only counted.
 const MAX_WARNINGS: u64 = 20;
-const UNKNOWN_ATTRIBUTE: &str = "its path, or an attribute that the condition tests, is unknown";
+pub(super) const UNKNOWN_ATTRIBUTE: &str = "its path, or an attribute that the condition tests, is unknown";
 
 pub(super) struct Match<'a> {
     pub fid: Fid,
@@ -27,6 +26,12 @@ pub(super) struct Match<'a> {
     pub path: Option<&'a [u8]>,
     pub attributes: &'a Attributes,
     pub deleted: Option<&'a Deleted>,
+}
+
+impl<'a> Match<'a> {
+    pub(super) fn existing(fid: Fid, path: &'a [u8], attributes: &'a Attributes) -> Self {
+        Self { fid, path: Some(path), attributes, deleted: None }
+    }
 }
 
 impl<'a> From<&'a Deleted> for Match<'a> {
@@ -37,20 +42,29 @@ impl<'a> From<&'a Deleted> for Match<'a> {
 
 pub(super) struct Query {
     pub start_directory: Vec<u8>,
-    condition: Condition,
+    pub condition: Condition,
     deleted: bool,
 }
 
 impl Query {
     pub(super) fn new(site: &Site, options: &SearchOptions) -> Result<Self> {
-        let context = Context { mount: &site.config.mount, accounts: &SystemAccounts };
+        let context = Context { mount: site.shown_mount(), accounts: &SystemAccounts };
+        let is_valid = |text: &str| Condition::parse(text, &context).is_ok();
+        // For an ordinary user, `ctool` has told the two apart, with the user's own permissions.
         let (path, condition) = match (options.path.as_deref(), options.condition.as_deref()) {
-            (Some(only), None) if is_condition(only, &context) => (None, only.to_str()),
+            (Some(only), None) if site.requester.is_none() && is_condition(only, is_valid) => {
+                (None, only.to_str())
+            }
             both => both,
         };
         let condition = condition
             .map_or(Ok(Condition::Constant(true)), |text| Condition::parse(text, &context))
             .map_err(|error| Exit::Usage.because(format!("invalid condition: {error}")))?;
+        // A match would reveal the value of an attribute that the user may not read.
+        if site.requester.is_some() && !condition.xattrs().is_empty() {
+            return Err(Exit::Usage.because("only administrators can search by extended attributes"));
+        }
+
         let top = path.map(|path| site.relative(path)).transpose()?.unwrap_or_default();
         Ok(Self { start_directory: top, condition, deleted: options.deleted })
     }
@@ -59,18 +73,16 @@ impl Query {
     pub(super) fn for_each_match(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
         let is_complete = freshness::warn_and_check_complete(site)?;
         let mut search = Search { site, query: self, sink, paths: Paths::default(), undecided: 0 };
-        match (self.deleted, self.start_directory.is_empty()) {
-            (true, true) => search.test_deleted(site.all_deleted())?,
-            (true, false) if site.deleted_below(&self.start_directory).next().is_none() => {
-                warn(&format!(
-                    "the index has no deleted files at or below {}",
-                    site.absolute(&self.start_directory)
-                ));
-            }
-            (true, false) => search.test_deleted(site.deleted_below(&self.start_directory))?,
-            (false, true) => site.each_page(|page| search.test_rows(page))?,
-            (false, false) => search.walk()?,
+        if self.deleted {
+            search.test_deleted()?;
+        } else if let Some(requester) = &site.requester {
+            user::walk(&mut search, requester)?;
+        } else if self.start_directory.is_empty() {
+            site.each_page(|page| search.test_rows(page))?;
+        } else {
+            search.walk()?;
         }
+
         if search.undecided > 0 {
             warn(&format!("left out {} that may match", count(search.undecided, "file")));
         }
@@ -78,17 +90,8 @@ impl Query {
     }
 }
 
-/// Decides whether a single argument is a condition, even a mistyped one, rather than a path.
-fn is_condition(argument: &Path, context: &Context<'_>) -> bool {
-    let Some(text) = argument.to_str() else { return false };
-    let has_operator = ["<", ">", "==", "!=", " =", "\""].iter().any(|operator| text.contains(operator));
-    !text.starts_with(['/', '.'])
-        && argument.symlink_metadata().is_err()
-        && (has_operator || Condition::parse(text, context).is_ok())
-}
-
 /// Reads leave no changelog record, so a file can have been read at any time since the index got its atime.
-fn depends_on_unseen_read(condition: &Condition, entry: &Entry, now: Timestamp) -> bool {
+pub(super) fn depends_on_unseen_read(condition: &Condition, entry: &Entry, now: Timestamp) -> bool {
     if !condition.tests_last_access() {
         return false;
     }
@@ -99,22 +102,28 @@ fn depends_on_unseen_read(condition: &Condition, entry: &Entry, now: Timestamp) 
     indexed != after_read || indexed == Truth::Unknown
 }
 
-struct Search<'a> {
-    site: &'a Site,
-    query: &'a Query,
-    sink: &'a mut dyn FnMut(Match<'_>),
+pub(super) struct Search<'a> {
+    pub site: &'a Site,
+    pub query: &'a Query,
+    pub sink: &'a mut dyn FnMut(Match<'_>),
     paths: Paths,
     undecided: u64,
 }
 
 impl Search<'_> {
+    /// Returns the row of the file or directory at which the search starts.
+    pub(super) fn start_row(&self) -> Result<Row> {
+        let name = self.site.absolute(&self.query.start_directory);
+        let top = self.site.lustre.entry_at(&self.query.start_directory)?;
+        let top = top.ok_or_else(|| format!("{name} does not exist; use --deleted for deleted files"))?.fid;
+        Ok(self.site.index.row(top)?.ok_or_else(|| format!("{name} is not in the index yet"))?)
+    }
+
     /// Walks depth first, so that memory is bounded by one page of directories per level.
     fn walk(&mut self) -> Result<()> {
         let site = self.site;
-        let name = site.absolute(&self.query.start_directory);
-        let top = site.lustre.entry_at(&self.query.start_directory)?;
-        let top = top.ok_or_else(|| format!("{name} does not exist; use --deleted for deleted files"))?.fid;
-        let row = site.index.row(top)?.ok_or_else(|| format!("{name} is not in the index yet"))?;
+        let row = self.start_row()?;
+        let top = row.entry.fid;
         let mut page = vec![row];
         self.test_rows(&page)?;
         // Directories, each with the last entry that has been read.
@@ -211,7 +220,18 @@ impl Search<'_> {
         self.query.condition.evaluate(&view, self.site.now)
     }
 
-    fn test_deleted(&mut self, files: impl Iterator<Item = ports::Result<Deleted>>) -> Result<()> {
+    fn test_deleted(&mut self) -> Result<()> {
+        let site = self.site;
+        let start = self.query.start_directory.as_slice();
+        let records: user::Records<'_> =
+            if start.is_empty() { Box::new(site.all_deleted()) } else { Box::new(site.deleted_below(start)) };
+
+        let mut files = user::visible_records(site, start, records)?.peekable();
+        if !start.is_empty() && files.peek().is_none() {
+            let whose = if site.requester.is_some() { " of yours" } else { "" };
+            warn(&format!("the index has no deleted files{whose} at or below {}", site.absolute(start)));
+        }
+
         for file in files {
             let file = file?;
             let path = file.path.as_deref();
@@ -224,7 +244,7 @@ impl Search<'_> {
         Ok(())
     }
 
-    fn give_up(&mut self, fid: Fid, path: Option<&[u8]>, cause: &str) {
+    pub(super) fn give_up(&mut self, fid: Fid, path: Option<&[u8]>, cause: &str) {
         self.undecided += 1;
         if self.undecided <= MAX_WARNINGS {
             warn(&format!("cannot test {}: {cause}", self.site.path_or_fid(path, fid)));

@@ -3,8 +3,9 @@
 use std::cmp::Reverse;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
-use std::path::{Component, Path, PathBuf};
+use std::path::{Path, PathBuf};
 
+use coordinatool_cli_common::search_arguments::relative_to;
 use coordinatool_cli_common::text::shown;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::{Config, DEFAULT_PATH, PATH_ENV};
@@ -19,6 +20,7 @@ use coordinatool_policy_lustre::Lustre;
 use coordinatool_system::clock::Clock;
 
 use super::output::FilePath;
+use super::user::Requester;
 use super::{Exit, Result};
 use crate::setup;
 
@@ -28,6 +30,8 @@ pub(super) struct Site {
     pub index: Database,
     /// The start of the command.
     pub now: Timestamp,
+    /// The ordinary user for whom the command runs. `None` for an administrator.
+    pub requester: Option<Requester>,
 }
 
 pub(super) fn policy_path(given: Option<&Path>) -> PathBuf {
@@ -57,18 +61,32 @@ impl Site {
     fn with_config(config: Config) -> Result<Self> {
         let lustre = setup::open_lustre(&config)?;
         let index = setup::open_index(&config, &lustre)?;
-        Ok(Self { config, lustre, index, now: Clock::new().now().into() })
+        Ok(Self { config, lustre, index, now: Clock::new().now().into(), requester: None })
     }
 
     /// Converts an argument, which need not exist, to a path relative to the root of the file system.
     pub(super) fn relative(&self, path: &Path) -> Result<Vec<u8>> {
-        relative_to(&self.config.mount, path)
-            .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
+        if let Some(requester) = &self.requester {
+            return requester.relative(path);
+        }
+
+        let mount = &self.config.mount;
+        let cause = match relative_to(mount, path) {
+            Ok(Some(relative)) => return Ok(relative),
+            Ok(None) => format!("it is not below {}, the `mount` of the policy file", shown(mount)),
+            Err(error) => error.to_string(),
+        };
+        Err(Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
+    }
+
+    /// Returns the mount point on the host on which the command was typed.
+    pub(super) fn shown_mount(&self) -> &Path {
+        self.requester.as_ref().map_or(&self.config.mount, |requester| &requester.mount)
     }
 
     pub(super) fn absolute(&self, path: &[u8]) -> FilePath {
-        let mount = &self.config.mount;
-        FilePath(if path.is_empty() { mount.clone() } else { mount.join(OsStr::from_bytes(path)) })
+        let mount = self.shown_mount();
+        FilePath(if path.is_empty() { mount.to_owned() } else { mount.join(OsStr::from_bytes(path)) })
     }
 
     /// Names a file whose path is unknown by its FID.
@@ -167,62 +185,4 @@ pub(super) fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
 pub(super) fn below<'a>(path: &'a [u8], directory: &[u8]) -> &'a [u8] {
     let rest = path.strip_prefix(directory).unwrap_or(path);
     rest.strip_prefix(b"/").unwrap_or(rest)
-}
-
-/// Like `find`, this follows a symbolic link in the file system only if a slash comes after its name.
-fn relative_to(mount: &Path, path: &Path) -> coordinatool_base::error::Result<Vec<u8>> {
-    let root = mount.canonicalize()?;
-    let absolute = std::path::absolute(path).map_err(|error| format!("{error}; give an absolute path"))?;
-
-    // A link outside the file system is followed in any case, because it can lead into the file system.
-    let kept_names = if path.as_os_str().as_bytes().ends_with(b"/") { 0 } else { 1 };
-    resolve_below(&root, &absolute, kept_names)
-        .or_else(|| resolve_below(&root, &absolute, 0))
-        .ok_or_else(|| format!("it is not below {}, the `mount` of the policy file", shown(mount)).into())
-}
-
-/// Follows the links in the part of `absolute` that exists, except in its last `kept_names` names. Returns
-/// `None` if the result is not below `root`.
-fn resolve_below(root: &Path, absolute: &Path, kept_names: usize) -> Option<Vec<u8>> {
-    let mut ancestors = absolute.ancestors().skip(kept_names);
-    let (existing, mut resolved) =
-        ancestors.find_map(|ancestor| Some((ancestor, ancestor.canonicalize().ok()?)))?;
-
-    for component in absolute.strip_prefix(existing).ok()?.components() {
-        if component == Component::ParentDir {
-            resolved.pop();
-        } else {
-            resolved.push(component);
-        }
-    }
-    Some(resolved.strip_prefix(root).ok()?.as_os_str().as_bytes().to_vec())
-}
-
-#[cfg(test)]
-mod tests {
-    use std::os::unix::fs::symlink;
-
-    use super::*;
-
-    #[test]
-    fn arguments_become_paths_in_the_file_system() {
-        let temporary = tempfile::tempdir().unwrap();
-        let top = temporary.path();
-        std::fs::create_dir_all(top.join("mnt/dir")).unwrap();
-        symlink("mnt", top.join("alias")).unwrap();
-        symlink("dir", top.join("mnt/link")).unwrap();
-        for (argument, expected) in [
-            ("mnt", Some("")),
-            ("alias", Some("")),
-            ("alias/dir/..", Some("")),
-            ("mnt/link", Some("link")),
-            ("mnt/link/", Some("dir")),
-            ("mnt/link//gone/./a/../b/", Some("dir/gone/b")),
-            ("mnt/gone/../..", None),
-            ("mnt2", None),
-        ] {
-            let relative = relative_to(&top.join("mnt"), &top.join(argument)).ok();
-            assert_eq!(relative.as_deref(), expected.map(str::as_bytes), "{argument}");
-        }
-    }
 }

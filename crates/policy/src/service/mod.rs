@@ -14,6 +14,7 @@ mod settings;
 mod status;
 mod supervisor;
 mod term;
+mod users;
 mod worker;
 
 use std::fmt::Display;
@@ -68,6 +69,7 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
 
     // Dropping this value at the end removes the API's socket.
     let _socket_file = api::start(engine)?;
+    users::start(engine)?;
     let (reload_sender, reload_receiver) = mpsc::channel();
     let supervisor = supervisor::spawn(Arc::clone(engine), reload_receiver)?;
     spawn_local(status::log_alerts(Arc::clone(engine)));

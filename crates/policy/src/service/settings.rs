@@ -83,7 +83,8 @@ fn key_that_needs_restart(old: &Config, new: &Config) -> Option<&'static str> {
         ("api_read_group", old.api_read_group != new.api_read_group),
         ("api_listen", old.api_listen != new.api_listen),
         ("metrics_listen", old.metrics_listen != new.metrics_listen),
-        ("tls_*", old.api_listen.is_some() && old.tls != new.tls),
+        ("user_listen", old.user_listen != new.user_listen),
+        ("tls_*", (old.api_listen.is_some() || old.user_listen.is_some()) && old.tls != new.tls),
     ];
     changes.into_iter().find(|(_, has_changed)| *has_changed).map(|(key, _)| key)
 }

@@ -83,6 +83,16 @@ impl Endpoint {
         accept(config, stream).await
     }
 
+    /// Performs a server's side of a handshake without a client certificate. The caller must authenticate the
+    /// client in another way, and apply a timeout.
+    pub async fn accept_anonymous<S>(&self, stream: S) -> io::Result<server::TlsStream<S>>
+    where
+        S: AsyncRead + AsyncWrite + Unpin,
+    {
+        let config = self.refreshed_identity().await?.anonymous_server_config().map_err(io::Error::other)?;
+        TlsAcceptor::from(Arc::new(config)).accept(stream).await
+    }
+
     /// Performs a manager's side of the handshake. The agent's certificate must contain one of the `expected`
     /// names: the host's name or its configured address.
     ///

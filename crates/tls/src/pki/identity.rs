@@ -1,6 +1,7 @@
 //! A certificate with its key and its authorities, read from files.
 
 use std::fmt;
+use std::path::Path;
 use std::sync::Arc;
 use std::time::SystemTime;
 
@@ -25,6 +26,41 @@ pub fn no_resumption(mut config: ServerConfig) -> ServerConfig {
     config.send_tls13_tickets = 0;
     config.max_early_data_size = 0;
     config
+}
+
+/// Returns the configuration of a client without a certificate. It accepts only the server with the name or
+/// address `host`, whose certificate is from an authority in the file `authority`.
+pub fn anonymous_client_config(authority: &Path, host: &str) -> Result<ClientConfig, Error> {
+    let mut roots = RootCertStore::empty();
+    for certificate in files::certificates(authority)? {
+        roots.add(certificate).map_err(|error| Error::file(authority, error))?;
+    }
+    let host = host.to_owned();
+    let admits = move |peer: &Peer| peer.check_is_server(&host);
+    client_config_for(Arc::new(roots), crate::mover::provider(), admits)
+}
+
+/// Returns a configuration without a client certificate that accepts the servers for which `admits` succeeds.
+fn client_config_for(
+    roots: Arc<RootCertStore>,
+    provider: Arc<CryptoProvider>,
+    admits: impl Fn(&Peer) -> Result<(), Rejection> + Send + Sync + 'static,
+) -> Result<ClientConfig, Error> {
+    let check =
+        move |certificate: &CertificateDer<'_>, _: &ServerName<'_>| check_holder(certificate, &admits);
+    let verifier = SignedServers::new(roots, provider.clone(), check);
+    let mut config = ClientConfig::builder_with_provider(provider)
+        .with_protocol_versions(&[&rustls::version::TLS13])
+        .map_err(Error::other)?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth();
+
+    // Every connection is fully authenticated.
+    config.resumption = Resumption::disabled();
+    config.enable_early_data = false;
+    config.enable_sni = false;
+    Ok(config)
 }
 
 /// A certificate with its private key, and the trusted authorities.
@@ -114,6 +150,15 @@ impl Identity {
         Ok(no_resumption(config))
     }
 
+    /// Returns a server configuration that requests no certificate from its clients.
+    pub(super) fn anonymous_server_config(&self) -> Result<ServerConfig, rustls::Error> {
+        let config = ServerConfig::builder_with_provider(self.provider.clone())
+            .with_protocol_versions(&[&rustls::version::TLS13])?
+            .with_no_client_auth()
+            .with_cert_resolver(Arc::new(self.resolver()));
+        Ok(no_resumption(config))
+    }
+
     /// Returns the client configuration of a manager. It accepts only an agent with one of the `expected`
     /// names: the host's name or its configured address.
     pub fn client_config(&self, expected: &[&str], trust: &Trust) -> Result<ClientConfig, Error> {
@@ -143,20 +188,8 @@ impl Identity {
         &self,
         admits: impl Fn(&Peer) -> Result<(), Rejection> + Send + Sync + 'static,
     ) -> Result<ClientConfig, Error> {
-        let check =
-            move |certificate: &CertificateDer<'_>, _: &ServerName<'_>| check_holder(certificate, &admits);
-        let verifier = SignedServers::new(self.roots.clone(), self.provider.clone(), check);
-        let mut config = ClientConfig::builder_with_provider(self.provider.clone())
-            .with_protocol_versions(&[&rustls::version::TLS13])
-            .map_err(Error::other)?
-            .dangerous()
-            .with_custom_certificate_verifier(Arc::new(verifier))
-            .with_client_cert_resolver(Arc::new(self.resolver()));
-
-        // Every connection is fully authenticated.
-        config.resumption = Resumption::disabled();
-        config.enable_early_data = false;
-        config.enable_sni = false;
+        let mut config = client_config_for(self.roots.clone(), self.provider.clone(), admits)?;
+        config.client_auth_cert_resolver = Arc::new(self.resolver());
         Ok(config)
     }
 

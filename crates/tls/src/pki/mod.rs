@@ -35,7 +35,7 @@ pub use authority::Authority;
 pub use endpoint::Endpoint;
 pub use error::{Error, is_distrust};
 pub use expiry::Expiry;
-pub use identity::{Identity, no_resumption};
+pub use identity::{Identity, anonymous_client_config, no_resumption};
 pub use paths::Paths;
 pub use peer::{Peer, Trust};
 pub use role::Role;

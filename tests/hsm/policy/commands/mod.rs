@@ -8,6 +8,7 @@ mod rules;
 mod s3;
 mod search;
 mod undelete;
+mod users;
 
 use std::fs;
 use std::path::PathBuf;

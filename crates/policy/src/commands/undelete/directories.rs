@@ -191,6 +191,17 @@ impl<'a> Directories<'a> {
         let shortcomings = record.as_ref().map(directory_shortcomings).unwrap_or_default();
         let owner = attributes.uid;
 
+        if let Some(requester) = &self.site.requester {
+            let name = self.site.absolute(path);
+            if owner != requester.uid() {
+                let advice = "choose another place with --to";
+                return Err(format!("the deleted directory {name} was not yours; {advice}").into());
+            }
+            if !requester.may_create(path)? {
+                return Err(format!("you may not create {name}; choose another place with --to").into());
+            }
+        }
+
         self.ensure_parent(path, parent, owner, report)?;
         let directory = if self.dry_run {
             Directory { fid: NOT_CREATED, owner, record: None }
@@ -266,6 +277,11 @@ impl<'a> Directories<'a> {
 
     fn finish(&self, path: &[u8], directory: Directory) -> ports::Result<()> {
         let Some(record) = directory.record else { return Ok(()) };
+        // Another user's undelete can be at work in the same directory.
+        if self.site.requester.as_ref().is_some_and(|requester| requester.uid() != directory.owner) {
+            return Ok(());
+        }
+
         if record.accuracy != Accuracy::NeverRead {
             self.site.lustre.set_times(path, &record.attributes)?;
         }

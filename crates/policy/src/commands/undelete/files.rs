@@ -12,6 +12,7 @@ use super::PathToRecreate;
 use super::report::{Outcome, Recreated, Shortcoming};
 use crate::archives::{Destinations, stored_copy};
 use crate::commands::site::Site;
+use crate::commands::user::Denial;
 
 pub(super) struct FileRecreator<'a> {
     pub site: &'a Site,
@@ -24,6 +25,7 @@ enum VersionOutcome {
     Done(Recreated),
     Refused(Refusal),
     WrongLength(String),
+    Denied(Denial),
 }
 
 impl FileRecreator<'_> {
@@ -45,6 +47,7 @@ impl FileRecreator<'_> {
 
         Ok(match outcome {
             VersionOutcome::Done(recreated) => Outcome::Recreated(recreated),
+            VersionOutcome::Denied(denial) => Outcome::Failed(denial.to_string()),
             VersionOutcome::WrongLength(problem) => Outcome::Failed(problem),
             // The index expects a copy, so the MDT has probably removed it together with the file.
             VersionOutcome::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
@@ -74,6 +77,12 @@ impl FileRecreator<'_> {
         let Some(record) = self.site.index.deleted_file(listed.fid)? else {
             return Ok(VersionOutcome::Refused(Refusal::Changed));
         };
+        if let Some(requester) = &self.site.requester
+            && let Some(denial) = requester.denial(self.site, &self.undeleter(), &record, target)?
+        {
+            return Ok(VersionOutcome::Denied(denial));
+        }
+
         let CopyState::HardLinkOf(fid) = record.copy else {
             return self.recreate_deleted_file(&record, &record, target);
         };

@@ -24,13 +24,12 @@ use super::find::{Format, Listing};
 use super::output::warn;
 use super::search::Match;
 use super::site::{Site, below, is_at_or_below, recency};
+use super::user::{Records, may_see_record, visible_records};
 use super::{Exit, Result, arguments, freshness};
 use crate::archives::Destinations;
 
 /// The number of paths whose files are recreated in parallel, after their directories.
 const BATCH_PATHS: usize = 256;
-
-type Records<'a> = Box<dyn Iterator<Item = ports::Result<Deleted>> + 'a>;
 
 /// The version of a path that is to come back.
 struct PathToRecreate {
@@ -46,49 +45,66 @@ impl PathToRecreate {
     }
 }
 
+pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
+    // A mistyped FID is reported even without a policy file.
+    parse_fid(options)?;
+    run_on(&Site::open_ignoring_rules(options.common.policy.as_deref())?, options)
+}
+
+fn parse_fid(options: &UndeleteOptions) -> Result<Option<Fid>> {
+    let parsed = options.fid.as_deref().map(str::parse::<Fid>).transpose();
+    parsed.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))
+}
+
 /// Lists or recreates the selected deleted files. Unless `--no-wait` is given, it first waits for the engine
 /// to record recent deletions. An incomplete index makes the exit code a failure, even if all known files
 /// came back.
-pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
-    let parsed_fid = options.fid.as_deref().map(str::parse::<Fid>).transpose();
-    let fid = parsed_fid.map_err(|error| Exit::Usage.because(format!("--fid: {error}")))?;
-    let site = Site::open_ignoring_rules(options.common.policy.as_deref())?;
-    let selected_path = options.path.as_deref().map(|path| relative_to_mount(&site, path)).transpose()?;
-    let new_path = options.to.as_deref().map(|path| relative_to_mount(&site, path)).transpose()?;
+pub(super) fn run_on(site: &Site, options: &UndeleteOptions) -> Result<Exit> {
+    let fid = parse_fid(options)?;
+    let selected_path = options.path.as_deref().map(|path| relative_to_mount(site, path)).transpose()?;
+    let new_path = options.to.as_deref().map(|path| relative_to_mount(site, path)).transpose()?;
 
-    // Only one undelete at a time may change the file system.
-    let _lock = if options.list || options.dry_run { None } else { Some(site.lustre.lock_undelete()?) };
+    // Only one undelete at a time may work on a deleted file.
+    let _lock = match &site.requester {
+        _ if options.list || options.dry_run => None,
+        Some(requester) => Some(site.lustre.lock_undelete_of_user(requester.uid())?),
+        None => Some(site.lustre.lock_undelete()?),
+    };
 
     // Files that were deleted a moment ago may not have their records yet.
     if !options.no_wait {
-        freshness::wait_for_recent_deletions(&site)?;
+        freshness::wait_for_recent_deletions(site)?;
     }
-    let is_index_complete = freshness::warn_and_check_complete(&site)?;
+    let is_index_complete = freshness::warn_and_check_complete(site)?;
 
     // A record is the index's entry for a deleted file. `--fid` selects one record, and a path selects all
     // records at or below it.
-    let record_of_fid = fid.map(|fid| record_of(&site, fid)).transpose()?;
+    let record_of_fid =
+        fid.map(|fid| record_of(site, fid, new_path.as_deref().unwrap_or_default())).transpose()?;
     let old_path = selected_path.or_else(|| record_of_fid.as_ref()?.path.clone());
     // The empty path is the root of the file system.
     let top = old_path.as_deref().unwrap_or_default();
     let records: Records<'_> = match record_of_fid {
         Some(file) => Box::new(std::iter::once(Ok(file))),
-        None => Box::new(
-            site.deleted_below(top).filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete)),
-        ),
+        None => {
+            let records = site
+                .deleted_below(top)
+                .filter(|file| !file.as_ref().is_ok_and(is_temporary_file_of_undelete));
+            visible_records(site, top, Box::new(records))?
+        }
     };
 
     let exit = if options.list {
-        list(&site, records, options)?
+        list(site, records, options)?
     } else {
         let Some(target) = new_path.as_deref().or(old_path.as_deref()) else {
             return Err(Exit::Usage.because("the file's path is unknown; give one with --to"));
         };
         let items = newest_versions(records, top, target).filter(|item| match item {
-            Ok(item) => is_recent_enough(&item.file, &site, options),
+            Ok(item) => is_recent_enough(&item.file, site, options),
             Err(_) => true,
         });
-        recreate_all(&site, items, target, options)?
+        recreate_all(site, items, target, options)?
     };
 
     if exit == Exit::NoMatch {
@@ -100,12 +116,23 @@ pub(super) fn run(options: &UndeleteOptions) -> Result<Exit> {
 }
 
 fn relative_to_mount(site: &Site, path: &Path) -> Result<Vec<u8>> {
+    if let Some(requester) = &site.requester {
+        return requester.relative(path);
+    }
     arguments::relative_to(&site.config.mount, path)
         .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
 }
 
-fn record_of(site: &Site, fid: Fid) -> Result<Deleted> {
-    match site.index.deleted_file(fid)? {
+/// A record that the requester may not see counts as missing. `supplied` is a path that the requester has typed.
+fn record_of(site: &Site, fid: Fid, supplied: &[u8]) -> Result<Deleted> {
+    let mut record = site.index.deleted_file(fid)?;
+    if let Some(file) = &record
+        && !may_see_record(site, supplied, file)?
+    {
+        record = None;
+    }
+
+    match record {
         None => Err(Exit::NoMatch.because(format!("no deleted file has the FID {fid}"))),
         Some(Deleted { copy: CopyState::Migrated(_), .. }) => {
             Err(format!("cannot undelete {fid}: {}", Refusal::Migrated).into())
@@ -214,6 +241,9 @@ fn recreate_all(
     let recreator = FileRecreator { site, archives: &archives, options };
     loop {
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
+        // A user holds this lock for one batch only, so that an administrator never waits longer.
+        let needs_lock = site.requester.is_some() && !options.dry_run;
+        let _batch_lock = if needs_lock { Some(site.lustre.lock_undelete_batch()?) } else { None };
         recreate_batch(&batch, &mut directories, &recreator, &mut report);
 
         // Creating an entry changes the times of its directory, so these are set only when no later path can

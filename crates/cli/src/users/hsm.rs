@@ -1,0 +1,146 @@
+//! `ctool file explain` and `ctool file cancel` for an ordinary user.
+
+use std::path::{Path, PathBuf};
+use std::time::Duration;
+
+use coordinatool_cli_common::console::{print, print_error};
+use coordinatool_cli_common::table::{columns, page};
+use coordinatool_cli_common::text::shown;
+use coordinatool_hsm_api::{Cookie, FidText, FileReport};
+use coordinatool_user_access::hsm::{FileCommand, FileResult, FileVerb, MAX_FILES};
+use coordinatool_user_access::protocol::{FrameType, MAX_FRAME_BYTES, Service};
+use serde::de::{DeserializeOwned, IgnoredAny};
+
+use super::{MountedService, Services, cannot_use};
+use crate::hsm::which_daemon::selected_api;
+use crate::options::common::DaemonOptions;
+use crate::options::hsm::ExplainOptions;
+use crate::outcome::{CommandError, CommandResult, Outcome, print_json, runtime};
+use crate::output::tables;
+
+/// A byte of a path takes up to four bytes of a request, which must fit in one frame.
+const MAX_PATH_BYTES_PER_REQUEST: usize = MAX_FRAME_BYTES / 5;
+
+/// Returns the daemons' ports for users, unless the caller has selected a daemon's API, or has access to one.
+pub(crate) fn services(daemon: &DaemonOptions, files: &[String]) -> Result<Option<Services>, CommandError> {
+    let DaemonOptions { place, remote } = daemon;
+    if place.socket.is_some() || place.fs.is_some() || remote.server.is_some() {
+        return Ok(None);
+    }
+    let Some(services) = Services::load(Service::Hsm, place)? else { return Ok(None) };
+
+    // The members of `api_group` and `api_read_group` keep their wider rights.
+    if let Ok(api) = selected_api(daemon, files) {
+        let api = api.with_takeover_timeout(Duration::ZERO);
+        if runtime()?.block_on(api.get::<IgnoredAny>("/api/v1/hsm/status")).is_ok() {
+            return Ok(None);
+        }
+    }
+    Ok(Some(services))
+}
+
+/// The exit code is 1 if a file cannot be explained, and otherwise 3 if no file has a request.
+pub(crate) fn explain(services: &Services, options: &ExplainOptions) -> CommandResult {
+    if let Some(fid) = options.files.iter().find(|name| name.parse::<FidText>().is_ok()) {
+        return Err(CommandError::Usage(format!("only administrators can use FIDs; give the path of {fid}")));
+    }
+    let cookie: Option<Cookie> =
+        options.cookie.as_deref().map(str::parse).transpose().map_err(CommandError::Usage)?;
+
+    let paths: Vec<PathBuf> = options.files.iter().map(PathBuf::from).collect();
+    let mut has_failed = false;
+    let mut reports = Vec::new();
+    for (name, result) in options.files.iter().zip(run::<FileReport>(services, FileVerb::Explain, &paths)?) {
+        match result {
+            Ok(mut report) => {
+                report.requests.retain(|active| cookie.is_none_or(|cookie| cookie == active.request.cookie));
+                if !options.plain.json {
+                    print(&page(&tables::report(&report, name), columns()));
+                }
+                reports.push(report);
+            }
+            Err(cause) => {
+                print_error(&format!("{}: {cause}", shown(Path::new(name))));
+                has_failed = true;
+            }
+        }
+    }
+
+    if options.plain.json {
+        print_json(&reports)?;
+    }
+    Ok(if has_failed {
+        Outcome::Failed
+    } else if reports.iter().any(|report| !report.requests.is_empty() || report.at_mdt.is_some()) {
+        Outcome::Done
+    } else {
+        Outcome::Nothing
+    })
+}
+
+/// Returns one result per path. An error completes a sentence that starts with the path.
+pub(crate) fn run<T: DeserializeOwned>(
+    services: &Services,
+    verb: FileVerb,
+    paths: &[PathBuf],
+) -> Result<Vec<Result<T, String>>, CommandError> {
+    let mut results = Vec::new();
+    let mut batch: Option<Batch<'_>> = None;
+    for path in paths {
+        // The results must keep the order of the paths, so an error also ends a batch.
+        let located = locate(services, path);
+        if let Some(full) =
+            batch.take_if(|batch| !located.as_ref().is_ok_and(|file| batch.has_room_for(file)))
+        {
+            results.extend(full.send(verb)?);
+        }
+        match located {
+            Ok((service, relative)) => {
+                batch.get_or_insert(Batch { service, paths: Vec::new() }).paths.push(relative)
+            }
+            Err(cause) => results.push(Err(cause)),
+        }
+    }
+
+    if let Some(last) = batch {
+        results.extend(last.send(verb)?);
+    }
+    Ok(results)
+}
+
+fn locate<'a>(services: &'a Services, path: &Path) -> Result<(&'a MountedService, Vec<u8>), String> {
+    let resolved = path.canonicalize().map_err(|error| coordinatool_lustre::file::text(&error))?;
+    services.of_path(&resolved).ok_or_else(|| services.not_served())
+}
+
+/// The files of one request.
+struct Batch<'a> {
+    service: &'a MountedService,
+    paths: Vec<Vec<u8>>,
+}
+
+impl Batch<'_> {
+    fn has_room_for(&self, (service, path): &(&MountedService, Vec<u8>)) -> bool {
+        let bytes: usize = self.paths.iter().chain([path]).map(Vec::len).sum();
+        self.service == *service && self.paths.len() < MAX_FILES && bytes <= MAX_PATH_BYTES_PER_REQUEST
+    }
+
+    fn send<T: DeserializeOwned>(self, verb: FileVerb) -> Result<Vec<Result<T, String>>, CommandError> {
+        let command = FileCommand { verb, paths: self.paths };
+        let mut output = Vec::new();
+        let mut collect = |frame_type, bytes: &[u8]| {
+            if frame_type == FrameType::Output {
+                output.extend_from_slice(bytes);
+            }
+        };
+        let result = runtime()?.block_on(self.service.address.run(&command, &mut collect));
+        result.map_err(|error| cannot_use(Service::Hsm, &error))?;
+
+        match serde_json::from_slice::<Vec<FileResult<T>>>(&output) {
+            Ok(results) if results.len() == command.paths.len() => {
+                Ok(results.into_iter().map(|result| result.map_err(|error| error.to_string())).collect())
+            }
+            _ => Err(CommandError::Failed("the HSM daemon has sent an invalid response".to_owned())),
+        }
+    }
+}
