@@ -24,9 +24,7 @@ pub(crate) fn run(command: Command) -> ExitCode {
 
         Command::Copy(CopyVerb::Mover(_)) => external::exec(external::MOVER),
         Command::Copy(CopyVerb::PolicyEngine(_)) => external::exec(external::POLICY_ENGINE),
-        Command::Data(command) => {
-            users::policy::run(command).unwrap_or_else(|| external::exec(external::POLICY_ENGINE))
-        }
+        Command::Data(command) => users::policy::run(command),
 
         #[cfg(feature = "ha")]
         Command::Ha(options) => ha::run(options, complete::script),

@@ -53,7 +53,8 @@ fn read_acl(descriptor: &OwnedFd) -> io::Result<Option<Acl>> {
     }
 }
 
-/// A directory tree as one user sees it now. Paths are relative to its root, and no symbolic link is followed.
+/// A directory tree as one user sees it now. Paths are relative to its root, and no symbolic link is
+/// followed.
 ///
 /// The directories of the last path stay open, so paths that are sorted by directory are resolved quickly.
 /// Their permissions are not read again, so use a view for one pass only.

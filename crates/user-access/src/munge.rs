@@ -1,7 +1,8 @@
 //! A client of munged, which vouches for the user id of a process on any host that has the same key.
 //!
-//! This module uses munged's socket directly, so that no program needs libmunge, and every call has a timeout.
-//! The messages have version 4 of MUNGE's format (src/libcommon/m_msg.c). All numbers are big-endian.
+//! This module uses munged's socket directly, so that no program needs libmunge, and every call has a
+//! timeout. The messages have version 4 of MUNGE's format (src/libcommon/m_msg.c). All numbers are
+//! big-endian.
 
 use std::io;
 use std::path::PathBuf;
@@ -111,8 +112,8 @@ pub fn parse_decode_reply(reply: &[u8]) -> Result<Decoded, Error> {
 struct Fields<'a>(&'a [u8]);
 
 impl<'a> Fields<'a> {
-    /// Reads the header and the result. munged also returns the user id for an expired or replayed credential,
-    /// so nothing after an error may be used.
+    /// Reads the header and the result. munged also returns the user id for an expired or replayed
+    /// credential, so nothing after an error may be used.
     fn of_successful_reply(reply: &'a [u8], expected_type: u8) -> Result<Self, Error> {
         let mut header = Self(reply);
         if header.number()? != MAGIC || header.bytes(2)? != [VERSION, expected_type] {

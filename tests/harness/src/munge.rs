@@ -17,8 +17,8 @@ pub struct Munge {
 }
 
 impl Munge {
-    /// Starts munged, and selects it for all programs that the test bed starts afterwards. The test's directory
-    /// becomes open to all users.
+    /// Starts munged, and selects it for all programs that the test bed starts afterwards. The test's
+    /// directory becomes open to all users.
     pub fn start(bed: &mut Testbed) -> Self {
         let directory = bed.directory().join("munge");
         fs::create_dir(&directory).expect("cannot create the directory of munged");
@@ -48,8 +48,8 @@ impl Munge {
         &self.socket
     }
 
-    /// Returns a credential from MUNGE's own client, for this user id or that of the test. It is empty after an
-    /// error.
+    /// Returns a credential from MUNGE's own client, for this user id or that of the test. It is empty after
+    /// an error.
     pub fn credential(&self, uid: Option<u32>, payload: &[u8]) -> Vec<u8> {
         let mut command = Command::new("munge");
         command.arg("--socket").arg(&self.socket).stdin(Stdio::piped()).stdout(Stdio::piped());

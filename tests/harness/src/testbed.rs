@@ -181,8 +181,8 @@ impl Testbed {
         self.variables.push((name.to_owned(), value.to_owned()));
     }
 
-    /// Sets `LD_PRELOAD` to `library`, if given, and the libraries added with [`Self::preload`]. Also sets the
-    /// variables of the test bed.
+    /// Sets `LD_PRELOAD` to `library`, if given, and the libraries added with [`Self::preload`]. Also sets
+    /// the variables of the test bed.
     pub(crate) fn set_preload(&self, command: &mut Command, library: Option<&Path>) {
         let libraries =
             library.into_iter().chain(self.preloaded.iter().map(|(library, ..)| library.as_path()));

@@ -11,7 +11,7 @@ use coordinatool_user_access::hsm::{FileCommand, FileResult, FileVerb, MAX_FILES
 use coordinatool_user_access::protocol::{FrameType, MAX_FRAME_BYTES, Service};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
-use super::{MountedService, Services, cannot_use};
+use super::{HOW_TO_ENABLE, MountedService, Services, cannot_use, is_root};
 use crate::hsm::which_daemon::selected_api;
 use crate::options::common::DaemonOptions;
 use crate::options::hsm::ExplainOptions;
@@ -24,13 +24,22 @@ const MAX_PATH_BYTES_PER_REQUEST: usize = MAX_FRAME_BYTES / 5;
 /// Returns the daemons' ports for users, unless the caller has selected a daemon's API, or has access to one.
 pub(crate) fn services(daemon: &DaemonOptions, files: &[String]) -> Result<Option<Services>, CommandError> {
     let DaemonOptions { place, remote } = daemon;
-    if place.socket.is_some() || place.fs.is_some() || remote.server.is_some() {
+    if is_root() || place.socket.is_some() || place.fs.is_some() || remote.server.is_some() {
         return Ok(None);
     }
-    let Some(services) = Services::load(Service::Hsm, place)? else { return Ok(None) };
+
+    let api = selected_api(daemon, files);
+    let Some(services) = Services::load(Service::Hsm, place)? else {
+        return match api {
+            Err(CommandError::Failed(cause)) => {
+                Err(CommandError::Failed(format!("{cause}; {HOW_TO_ENABLE}")))
+            }
+            _ => Ok(None),
+        };
+    };
 
     // The members of `api_group` and `api_read_group` keep their wider rights.
-    if let Ok(api) = selected_api(daemon, files) {
+    if let Ok(api) = api {
         let api = api.with_takeover_timeout(Duration::ZERO);
         if runtime()?.block_on(api.get::<IgnoredAny>("/api/v1/hsm/status")).is_ok() {
             return Ok(None);

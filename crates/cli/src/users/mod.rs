@@ -20,6 +20,9 @@ use crate::settings::{HostEnvironment, values};
 
 const DEFAULT_AUTHORITY: &str = "/etc/coordinatool/tls/ca.crt";
 
+const HOW_TO_ENABLE: &str =
+    "ordinary users can run this command if an administrator sets `user_service` in coordinatool.conf";
+
 /// The service of one mounted file system.
 #[derive(Debug, PartialEq, Eq)]
 struct MountedService {
@@ -32,12 +35,8 @@ struct MountedService {
 pub(crate) struct Services(Vec<MountedService>);
 
 impl Services {
-    /// Returns `None` for root, and if the configuration lists no such service.
+    /// Returns `None` if the configuration lists no such service.
     fn load(service: Service, local_daemon: &LocalDaemon) -> Result<Option<Self>, CommandError> {
-        if nix::unistd::geteuid().is_root() {
-            return Ok(None);
-        }
-
         let options = client_options(local_daemon)?;
         let authority = std::env::var_os("COORDINATOOL_TLS_CA").map(PathBuf::from);
         let authority =
@@ -72,6 +71,10 @@ impl Services {
         let mounts: Vec<String> = self.0.iter().map(|service| shown(&service.mount)).collect();
         format!("is not below {}, where users can run this command", mounts.join(" or "))
     }
+}
+
+fn is_root() -> bool {
+    nix::unistd::geteuid().is_root()
 }
 
 fn cannot_use(service: Service, error: &client::Error) -> CommandError {

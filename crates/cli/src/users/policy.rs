@@ -1,4 +1,4 @@
-//! `ctool find`, `du` and `undelete` for an ordinary user. The policy engine runs them, and sends their output.
+//! `ctool find`, `du` and `undelete` for an ordinary user. The policy engine runs them.
 
 use std::ffi::OsStr;
 use std::io::{self, IsTerminal, Write};
@@ -14,24 +14,34 @@ use coordinatool_policy_core::condition::{Accounts, Condition, Context};
 use coordinatool_policy_core::config::PATH_ENV;
 use coordinatool_user_access::protocol::{FrameType, Service};
 
-use super::{MountedService, Services, cannot_use};
+use super::{HOW_TO_ENABLE, MountedService, Services, cannot_use, is_root};
+use crate::external::{self, POLICY_ENGINE};
 use crate::options::common::LocalDaemon;
 use crate::outcome::{CommandError, exit_code, runtime};
 
-/// Returns `None` if `coordinatool-policy` must run the command on this host.
-pub(crate) fn run(command: DataCommand) -> Option<ExitCode> {
+/// Sends the command to the policy engine if that applies, and otherwise runs `coordinatool-policy` on this
+/// host.
+pub(crate) fn run(command: DataCommand) -> ExitCode {
     let (has_policy_option, verb) = match command {
         DataCommand::Find(options) => (options.search.common.policy.is_some(), UserVerb::Find(options)),
         DataCommand::Du(options) => (options.search.common.policy.is_some(), UserVerb::Du(options)),
         DataCommand::Undelete(options) => (options.common.policy.is_some(), UserVerb::Undelete(options)),
-        _ => return None,
+        _ => return external::exec(POLICY_ENGINE),
     };
-    if has_policy_option || std::env::var_os(PATH_ENV).is_some() {
-        return None;
+    if is_root() || has_policy_option || std::env::var_os(PATH_ENV).is_some() {
+        return external::exec(POLICY_ENGINE);
     }
 
-    let services = Services::load(Service::Policy, &LocalDaemon::default()).transpose()?;
-    Some(services.and_then(|services| send(&services, verb)).unwrap_or_else(|error| exit_code(Err(error))))
+    let result = match Services::load(Service::Policy, &LocalDaemon::default()) {
+        Ok(Some(services)) => send(&services, verb),
+        Ok(None) => {
+            // This returns only if the program cannot be run, as on a login node.
+            external::exec(POLICY_ENGINE);
+            Err(CommandError::Failed(HOW_TO_ENABLE.to_owned()))
+        }
+        Err(error) => Err(error),
+    };
+    result.unwrap_or_else(|error| exit_code(Err(error)))
 }
 
 fn send(services: &Services, mut verb: UserVerb) -> Result<ExitCode, CommandError> {

@@ -1,7 +1,7 @@
 //! Serves ordinary users on the port `user_listen`.
 //!
-//! Each command runs in a process of its own, so it shares no thread, lock, memory or database connection with
-//! the rules, and can be killed.
+//! Each command runs in a process of its own, so it shares no thread, lock, memory or database connection
+//! with the rules, and can be killed.
 
 use std::io;
 use std::path::PathBuf;
@@ -152,8 +152,12 @@ async fn forward(
         tokio::select! {
             biased;
             () = client.disconnected() => return Err(failed("the client has disconnected")),
-            read = stderr.read_buf(&mut diagnostics), if is_stderr_open => is_stderr_open = read.map_err(failed)? > 0,
-            read = stdout.read_buf(&mut output), if is_stdout_open => is_stdout_open = read.map_err(failed)? > 0,
+            read = stderr.read_buf(&mut diagnostics), if is_stderr_open => {
+                is_stderr_open = read.map_err(failed)? > 0;
+            }
+            read = stdout.read_buf(&mut output), if is_stdout_open => {
+                is_stdout_open = read.map_err(failed)? > 0;
+            }
         }
 
         let started = Instant::now();

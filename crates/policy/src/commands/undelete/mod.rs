@@ -123,7 +123,8 @@ fn relative_to_mount(site: &Site, path: &Path) -> Result<Vec<u8>> {
         .map_err(|cause| Exit::Usage.because(format!("cannot use {}: {cause}", shown(path))))
 }
 
-/// A record that the requester may not see counts as missing. `supplied` is a path that the requester has typed.
+/// A record that the requester may not see counts as missing. `supplied` is a path that the requester has
+/// typed.
 fn record_of(site: &Site, fid: Fid, supplied: &[u8]) -> Result<Deleted> {
     let mut record = site.index.deleted_file(fid)?;
     if let Some(file) = &record

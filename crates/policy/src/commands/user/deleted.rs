@@ -70,7 +70,8 @@ pub(in crate::commands) fn may_see_record(
 }
 
 impl Requester {
-    /// Checks what a visible record does not show: the new place, and the files from which the data would come.
+    /// Checks what a visible record does not show: the new place, and the files from which the data would
+    /// come.
     pub(in crate::commands) fn denial(
         &self,
         site: &Site,

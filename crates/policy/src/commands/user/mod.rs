@@ -103,7 +103,8 @@ impl Requester {
         self.user.uid
     }
 
-    /// Converts a path from the user's host. `ctool` has resolved its links there, with the user's permissions.
+    /// Converts a path from the user's host. `ctool` has resolved its links there, with the user's
+    /// permissions.
     pub(super) fn relative(&self, path: &Path) -> Result<Vec<u8>> {
         let invalid =
             || Exit::Usage.because(format!("{} is not a plain path in the file system", shown(path)));

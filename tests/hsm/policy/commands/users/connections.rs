@@ -10,7 +10,7 @@ use coordinatool_user_access::client::{Address, receive};
 use coordinatool_user_access::protocol::{FrameType, RefusalKind, Service, credential_payload, write_frame};
 use harness::{Control, Munge, Process, Signal, Testbed, Value, json, processes_of};
 
-use super::{ALICE, BOB, LoginNode, ROOT, start_bed};
+use super::{ALICE, BOB, LoginNode, ROOT, Site, start_bed};
 
 /// Sends `request` with the credential that `credential` returns for the right payload. Returns the exit code
 /// and the output.
@@ -106,7 +106,7 @@ fn the_services_trust_no_path_from_the_client() {
     std::os::unix::fs::symlink("../bob/closed/open", node.site.path("alice/link")).unwrap();
     node.site.run("policy scan --wait --timeout 2m", 0);
 
-    let by_fid = format!(".lustre/fid/{}", node.site.fid("bob/closed/open").replace(['[', ']'], ""));
+    let by_fid = format!(".lustre/fid/{}", node.site.fid("bob/closed/open"));
     let absolute = node.site.path("bob/closed/open").display().to_string();
     for directory in
         ["bob/closed/open", "alice/link", "alice/../bob/closed/open", "alice\0", &by_fid, &absolute]
@@ -126,6 +126,21 @@ fn the_services_trust_no_path_from_the_client() {
     }
     let too_many = file_request("explain", &["a"; 101]);
     assert_eq!(send_as(&bed, &munge, ALICE, Service::Hsm, &too_many), Err(RefusalKind::InvalidRequest));
+}
+
+#[test]
+fn access_is_off_until_it_is_configured() {
+    let Some((bed, munge)) = start_bed("users-off") else { return };
+    let site = Site::start(&bed, "");
+    for service in [Service::Hsm, Service::Policy] {
+        assert!(TcpStream::connect((bed.address().ip(), service.default_port())).is_err());
+    }
+
+    let node = LoginNode { site, munge_socket: munge.socket().to_owned() };
+    fs::write(bed.directory().join("login.conf"), "api_socket none\n").unwrap();
+    node.run(ALICE, "file explain file", 1);
+    fs::write(bed.directory().join("login.conf"), "user_service /scratch\n").unwrap();
+    node.run(ALICE, "find", 1);
 }
 
 #[test]

@@ -82,7 +82,7 @@ fn users_explain_what_they_may_open_and_cancel_what_they_own() {
                 "absent",
             );
         }
-        node.run(ALICE, &format!("file {verb} .lustre/fid/{}", fid.replace(['[', ']'], "")), 1);
+        node.run(ALICE, &format!("file {verb} .lustre/fid/{}", fid), 1);
     }
     node.run(ALICE, "file cancel bob/public", 1);
     node.run(BOB, "file cancel bob/new", 3);

@@ -94,7 +94,7 @@ fn no_path_or_condition_reveals_a_hidden_name() {
             "absent",
         );
 
-        let fid = node.site.fid("bob/closed/secret-open").replace(['[', ']'], "");
+        let fid = node.site.fid("bob/closed/secret-open");
         let (_, text) = node.result(ALICE, &format!("{command} .lustre/fid/{fid}/"));
         assert!(!text.contains("file\n"), "{text}");
     }

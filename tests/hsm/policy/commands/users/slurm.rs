@@ -18,9 +18,10 @@ fn start_slurm(bed: &Testbed, munge: &Munge) -> [Process; 2] {
     fs::create_dir(&directory).unwrap();
     fs::write(directory.join("cgroup.conf"), "CgroupPlugin=cgroup/v1\n").unwrap();
 
-    // Slurm listens on all addresses, so it needs ports that are free on all.
-    let listeners = [(); 2].map(|()| TcpListener::bind("0.0.0.0:0").unwrap());
-    let [controller_port, node_port] = listeners.map(|listener| listener.local_addr().unwrap().port());
+    // Slurm listens on all addresses. The kernel assigns no port below 32768, and no other test uses these.
+    let first_port = 20_000 + (std::process::id() % 5000) as u16 * 2;
+    let mut free_ports = (first_port..).filter(|port| TcpListener::bind(("0.0.0.0", *port)).is_ok());
+    let [controller_port, node_port] = [(); 2].map(|()| free_ports.next().unwrap());
     let top = directory.display();
     let configuration = format!(
         "ClusterName=test\nSlurmctldHost=localhost(127.0.0.1)\nSlurmctldPort={controller_port}\n\

@@ -35,7 +35,7 @@ fn a_user_gets_a_tree_back_and_nobody_else_sees_it() {
     assert_eq!(node.json(BOB, "du --deleted", 0)[0]["total"]["files"], 1);
     for options in ["--list", "--dry-run", "--to bob/stolen", ""] {
         let line = format!("undelete --no-wait {options}");
-        node.assert_indistinguishable(BOB, &format!("{line} --fid {{}}"), &fid, "[0x200000999:0x1:0x0]");
+        node.assert_indistinguishable(BOB, &format!("{line} --fid {{}}"), &fid, "0x200000999:0x1:0x0");
         node.assert_indistinguishable(BOB, &format!("{line} alice/run/{{}}"), "deep", "absent");
     }
 
@@ -67,7 +67,7 @@ fn a_user_creates_nothing_where_the_kernel_would_refuse() {
     node.create(ROOT, &[("shared/", 0o1777), ("shared/unfinished/", 0o1700)]);
     symlink("../bob", node.site.path("alice/link")).unwrap();
     node.site.archive();
-    let by_fid = format!(".lustre/fid/{}/new", node.site.fid("bob/closed/secret").replace(['[', ']'], ""));
+    let by_fid = format!(".lustre/fid/{}/new", node.site.fid("bob/closed/secret"));
     delete(&node, &["alice/data", "alice/tree"]);
 
     for source in ["alice/data", "alice/tree"] {
