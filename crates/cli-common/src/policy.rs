@@ -34,6 +34,7 @@ pub enum DataCommand {
             "ctool find -l /mnt/lustre/proj 'size > 1GiB and last_access > 30d'",
         ),
         ("List the deleted files of a directory", "ctool find --deleted -l run7"),
+        ("List the files that will be purged, and when", "ctool find --purge -l"),
     ]))]
     Find(FindOptions),
 
@@ -256,6 +257,9 @@ pub struct SearchOptions {
     /// Search the deleted files instead of the existing ones
     #[arg(long)]
     pub deleted: bool,
+    /// Search only the files that a purge rule has announced for deletion
+    #[arg(long, conflicts_with = "deleted")]
+    pub purge: bool,
     #[command(flatten)]
     pub common: CommonOptions,
 }
@@ -263,7 +267,8 @@ pub struct SearchOptions {
 #[derive(Debug, Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct FindOptions {
-    /// Also print the mode, owner, group, size, HSM state, and the time of the modification or deletion
+    /// Also print the mode, owner, group, size, HSM state, and the time of the modification. With --deleted
+    /// or --purge, the time is that of the deletion
     #[arg(short, long, conflicts_with = "json")]
     pub long: bool,
     /// Print the exact bytes of each path and a NUL, for `xargs -0`

@@ -91,7 +91,7 @@ fn details(file: &Match<'_>, names: &mut Names) -> String {
     };
     let end = match file.deleted {
         Some(deleted) => format!("{} copy={} {}", time(deleted.time), copy_name(deleted), file.fid),
-        None => time(attributes.mtime),
+        None => time(file.due.unwrap_or(attributes.mtime)),
     };
     format!(
         "{letter} {:04o} {:<8} {:<8} {:>13} {:<8} {end}",
@@ -124,6 +124,8 @@ struct Record {
     deleted: Option<Timestamp>,
     #[serde(skip_serializing_if = "Option::is_none")]
     copy: Option<&'static str>,
+    #[serde(skip_serializing_if = "Option::is_none")]
+    due: Option<Timestamp>,
 }
 
 impl Record {
@@ -146,6 +148,7 @@ impl Record {
             archive_id: attributes.hsm.archive,
             deleted: file.deleted.map(|deleted| deleted.time),
             copy: file.deleted.map(copy_name),
+            due: file.due,
         }
     }
 }

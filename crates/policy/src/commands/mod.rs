@@ -5,6 +5,7 @@
 
 mod arguments;
 mod audit;
+mod candidate;
 mod check;
 mod control;
 mod du;
@@ -15,6 +16,7 @@ mod freshness;
 mod import;
 mod output;
 mod preview;
+mod purge_list;
 mod recover;
 mod search;
 mod site;

@@ -22,28 +22,38 @@ pub(super) const UNKNOWN_ATTRIBUTE: &str = "its path, or an attribute that the c
 
 pub(super) struct Match<'a> {
     pub fid: Fid,
-    /// Only the path of a deleted file can be unknown.
+    /// Can be missing only for a deleted file, and on the purge list.
     pub path: Option<&'a [u8]>,
     pub attributes: &'a Attributes,
     pub deleted: Option<&'a Deleted>,
-}
-
-impl<'a> Match<'a> {
-    pub(super) fn existing(fid: Fid, path: &'a [u8], attributes: &'a Attributes) -> Self {
-        Self { fid, path: Some(path), attributes, deleted: None }
-    }
+    /// On the purge list, the earliest time at which the file may be deleted.
+    pub due: Option<Timestamp>,
 }
 
 impl<'a> From<&'a Deleted> for Match<'a> {
     fn from(file: &'a Deleted) -> Self {
-        Self { fid: file.fid, path: file.path.as_deref(), attributes: &file.attributes, deleted: Some(file) }
+        Self {
+            fid: file.fid,
+            path: file.path.as_deref(),
+            attributes: &file.attributes,
+            deleted: Some(file),
+            due: None,
+        }
     }
 }
 
 pub(super) struct Query {
     pub start_directory: Vec<u8>,
     pub condition: Condition,
-    deleted: bool,
+    source: Source,
+}
+
+/// The files among which a query searches.
+#[derive(Clone, Copy)]
+enum Source {
+    Existing,
+    Deleted,
+    PurgeList,
 }
 
 impl Query {
@@ -66,21 +76,28 @@ impl Query {
         }
 
         let top = path.map(|path| site.relative(path)).transpose()?.unwrap_or_default();
-        Ok(Self { start_directory: top, condition, deleted: options.deleted })
+        let source = if options.deleted {
+            Source::Deleted
+        } else if options.purge {
+            Source::PurgeList
+        } else {
+            Source::Existing
+        };
+        Ok(Self { start_directory: top, condition, source })
     }
 
     /// Passes each matching file to `sink` once. Returns whether the result is complete.
     pub(super) fn for_each_match(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
         let is_complete = freshness::warn_and_check_complete(site)?;
         let mut search = Search { site, query: self, sink, paths: Paths::default(), undecided: 0 };
-        if self.deleted {
-            search.test_deleted()?;
-        } else if let Some(requester) = &site.requester {
-            user::walk(&mut search, requester)?;
-        } else if self.start_directory.is_empty() {
-            site.each_page(|page| search.test_rows(page))?;
-        } else {
-            search.walk()?;
+        match (self.source, &site.requester) {
+            (Source::Deleted, _) => search.test_deleted()?,
+            (Source::PurgeList, _) => search.test_purge_list()?,
+            (Source::Existing, Some(requester)) => user::walk(&mut search, requester)?,
+            (Source::Existing, None) if self.start_directory.is_empty() => {
+                site.each_page(|page| search.test_rows(page))?
+            }
+            (Source::Existing, None) => search.walk()?,
         }
 
         if search.undecided > 0 {
@@ -166,7 +183,13 @@ impl Search<'_> {
             let file_with_path = FileView::at(path, &entry.attributes, None);
             match condition.evaluate(&file_with_path, self.site.now) {
                 Truth::True if path.is_some() => {
-                    (self.sink)(Match { fid: entry.fid, path, attributes: &entry.attributes, deleted: None });
+                    (self.sink)(Match {
+                        fid: entry.fid,
+                        path,
+                        attributes: &entry.attributes,
+                        deleted: None,
+                        due: None,
+                    });
                 }
                 Truth::False if !entry.attributes.has_several_names() => {}
                 // The result or the path is unknown, or another name of the file may match.
@@ -208,7 +231,7 @@ impl Search<'_> {
 
         match best {
             Some((Truth::True, path @ Some(_))) => {
-                (self.sink)(Match { fid: *fid, path, attributes, deleted: None })
+                (self.sink)(Match { fid: *fid, path, attributes, deleted: None, due: None })
             }
             Some((Truth::False, _)) | None => {}
             Some((_, path)) => self.give_up(*fid, path, UNKNOWN_ATTRIBUTE),

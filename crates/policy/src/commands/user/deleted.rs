@@ -32,6 +32,8 @@ pub(in crate::commands) enum Denial {
     DirectoryClosed,
     #[error("its data now belongs to another user, or is in a directory that is closed to you")]
     DataOutOfReach,
+    #[error("it was a hard link to a file that is gone")]
+    LinkedFileLost,
 }
 
 /// Drops the records that the requester may not see. `start` is the path that the requester has typed.
@@ -42,10 +44,7 @@ pub(in crate::commands) fn visible_records<'a>(
 ) -> Result<Records<'a>> {
     let Some(requester) = &site.requester else { return Ok(records) };
 
-    // Otherwise the duration of the search would show whether a closed directory had this path.
-    if deepest_directory_above(&mut requester.view.lock(), start)?.is_none() {
-        return Err(format!("cannot search {}: permission denied", site.absolute(start)).into());
-    }
+    requester.check_may_reach(site, start)?;
 
     let mut filter = RecordFilter::new(site, requester, start);
     Ok(Box::new(records.filter_map(move |record| {
@@ -86,7 +85,7 @@ impl Requester {
         // The record of a hard link has the attributes from the time at which that name was deleted.
         let may_have_data = match record.copy {
             CopyState::HardLinkOf(fid) => match undeleter.linked_file(fid)? {
-                LinkedFile::Lost => true,
+                LinkedFile::Lost => return Ok(Some(Denial::LinkedFileLost)),
                 LinkedFile::Living(fid) => self.owns_reachable_file(site, fid, target)?,
                 LinkedFile::Deleted(file) => {
                     may_see_record(site, target, &file)? && self.may_have_copy(site, undeleter, &file)?

@@ -116,6 +116,15 @@ impl Requester {
         Ok(relative)
     }
 
+    /// Fails if a directory above `start`, which need not exist, is closed to the user. Otherwise the duration
+    /// of a search would show whether the index has that path.
+    pub(super) fn check_may_reach(&self, site: &Site, start: &[u8]) -> Result<()> {
+        match deepest_directory_above(&mut self.view.lock(), start)? {
+            Some(_) => Ok(()),
+            None => Err(format!("cannot search {}: permission denied", site.absolute(start)).into()),
+        }
+    }
+
     /// Predicts whether the user could create `path` and its missing parents. The creation checks again.
     pub(super) fn may_create(&self, path: &[u8]) -> ports::Result<bool> {
         let mut view = self.view.lock();

@@ -3,15 +3,19 @@
 //! The search never enters a closed directory, so neither its result nor its duration depends on what is
 //! there. A file with several names is tested only under the name that the index has.
 
+use std::io;
+
 use coordinatool_permissions::{Access, OpenFile};
-use coordinatool_policy_core::condition::{FileView, Truth};
+use coordinatool_policy_core::condition::Truth;
 use coordinatool_policy_core::file::{Entry, FileType};
-use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
+use coordinatool_policy_core::ports::Index;
 use coordinatool_policy_core::{Fid, paths};
 
 use super::{Requester, none_if_hidden, permissions_unreadable, searchable_directory};
 use crate::commands::Result;
-use crate::commands::search::{Match, Search, UNKNOWN_ATTRIBUTE, depends_on_unseen_read};
+use crate::commands::candidate::Candidate;
+use crate::commands::search::Search;
+use crate::commands::site::Site;
 
 /// `PATH_MAX` of Linux. Without a limit, the paths of a deep tree would need quadratic memory.
 const MAX_PATH_BYTES: usize = 4096;
@@ -23,8 +27,8 @@ struct Unfinished {
     after: Fid,
 }
 
-/// Walks depth first from the start of the search. Like the names in a closed directory, that directory's
-/// absence from the result is no error, unless the search starts there.
+/// Walks depth first from the start of the search. A closed directory is skipped without a warning, unless
+/// the search starts there.
 pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) -> Result<()> {
     let site = search.site;
     let start = search.query.start_directory.clone();
@@ -38,7 +42,7 @@ pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) 
         }
         unfinished.push(Unfinished { fid: top.fid, path: start.clone(), after: Fid::default() });
     }
-    report_matches(search, vec![(&top, start)]);
+    search.test_candidates(&[Candidate::at(start, &top)]);
 
     let mut page = Vec::new();
     while let Some(Unfinished { fid, path, after }) = unfinished.pop() {
@@ -66,78 +70,54 @@ pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) 
                     after: Fid::default(),
                 });
             }
-            if truth_by_index(search, entry, &entry_path) != Truth::False {
-                candidates.push((entry, entry_path));
-            }
+            candidates.push(Candidate::at(entry_path, entry));
         }
-        let candidates = with_present_names(search, requester, directory, candidates)?;
-        report_matches(search, candidates);
+
+        candidates.retain(|candidate| search.truth_by_index(candidate) != Truth::False);
+        retain_present_names(site, requester, directory, &mut candidates)?;
+        search.test_candidates(&candidates);
     }
     Ok(())
 }
 
-/// Files that may match, with their paths.
-type Candidates<'a> = Vec<(&'a Entry, Vec<u8>)>;
-
 /// Drops the names that only the index still has. The owner of a directory can have removed them just before
 /// opening the directory to others. In the user's own directories, that costly check protects nobody.
-fn with_present_names<'a>(
-    search: &Search<'_>,
+fn retain_present_names(
+    site: &Site,
     requester: &Requester,
     directory: &OpenFile,
-    candidates: Candidates<'a>,
-) -> Result<Candidates<'a>> {
+    candidates: &mut Vec<Candidate<'_>>,
+) -> Result<()> {
     if directory.permissions.uid == requester.uid() {
-        return Ok(candidates);
+        return Ok(());
     }
 
-    let entries: Vec<&Entry> = candidates.iter().map(|(entry, _)| *entry).collect();
-    let mut present = Vec::new();
-    for (candidate, is_present) in
-        candidates.into_iter().zip(search.site.lustre.confirm_names(directory, &entries))
-    {
-        if is_present.map_err(permissions_unreadable)? {
-            present.push(candidate);
-        }
-    }
-    Ok(present)
+    let entries: Vec<&Entry> = candidates.iter().map(|candidate| candidate.entry).collect();
+    let results = site.lustre.confirm_names(directory, &entries).into_iter();
+    let mut is_present = results.collect::<io::Result<Vec<_>>>().map_err(permissions_unreadable)?.into_iter();
+    candidates.retain(|_| is_present.next() == Some(true));
+    Ok(())
 }
 
-fn truth_by_index(search: &Search<'_>, entry: &Entry, path: &[u8]) -> Truth {
-    let condition = &search.query.condition;
-    if depends_on_unseen_read(condition, entry, search.site.now) {
-        return Truth::Unknown;
-    }
-    condition.evaluate(&FileView::at(Some(path), &entry.attributes, None), search.site.now)
-}
-
-/// Passes the matching candidates to the sink. Those that the index cannot decide are read from Lustre.
-fn report_matches(search: &mut Search<'_>, candidates: Candidates<'_>) {
-    let mut undecided = Vec::new();
-    for (entry, path) in candidates {
-        match truth_by_index(search, entry, &path) {
-            Truth::True => (search.sink)(Match::existing(entry.fid, &path, &entry.attributes)),
-            Truth::Unknown => undecided.push((entry, path)),
-            Truth::False => {}
+impl Requester {
+    /// Returns whether a walk from `start` would find the file at `path`, which is the one that the index has.
+    pub(in crate::commands) fn may_see_at(
+        &self,
+        site: &Site,
+        start: &[u8],
+        path: &[u8],
+        entry: &Entry,
+    ) -> Result<bool> {
+        let mut view = self.view.lock();
+        if !view.may_learn_below(start, path).map_err(permissions_unreadable)? {
+            return Ok(false);
         }
-    }
-
-    let fids: Vec<Fid> = undecided.iter().map(|(entry, _)| entry.fid).collect();
-    for ((entry, path), lookup) in undecided.iter().zip(search.site.lustre.inspect(&fids, &[])) {
-        let mut attributes = match lookup {
-            Ok(Lookup::Found(file)) => file.attributes,
-            Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => continue,
-            Err(error) => {
-                search.give_up(entry.fid, Some(path), &error.to_string());
-                continue;
-            }
+        let Some(directory) = searchable_directory(&mut view, paths::split(path).0, entry.parent)? else {
+            return Ok(false);
         };
-        attributes.restored = entry.attributes.restored;
 
-        match search.query.condition.evaluate(&FileView::at(Some(path), &attributes, None), search.site.now) {
-            Truth::True => (search.sink)(Match::existing(entry.fid, path, &attributes)),
-            Truth::Unknown => search.give_up(entry.fid, Some(path), UNKNOWN_ATTRIBUTE),
-            Truth::False => {}
-        }
+        let mut candidates = vec![Candidate::at(path.to_vec(), entry)];
+        retain_present_names(site, self, directory, &mut candidates)?;
+        Ok(!candidates.is_empty())
     }
 }

@@ -53,7 +53,8 @@ fn file_request(verb: &str, paths: &[&str]) -> Value {
 }
 
 fn find_request(mount: &str, path: &str) -> Value {
-    let search = json!({"path": OsStr::new(path), "deleted": false, "common": {"json": false}});
+    let search =
+        json!({"path": OsStr::new(path), "deleted": false, "purge": false, "common": {"json": false}});
     let verb = json!({"find": {"long": false, "null": false, "search": search}});
     json!({"version": 1, "service": "policy", "command": {"mount": OsStr::new(mount), "verb": verb}})
 }
