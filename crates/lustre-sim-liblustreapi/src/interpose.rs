@@ -20,6 +20,8 @@ const MAX_PATH: usize = libc::PATH_MAX as usize;
 const MAX_ARGUMENT_BYTES: usize = 4 * 1024 + 64;
 /// The most bytes of an `HSM_REQUEST` that are forwarded. The server returns `E2BIG` at a much smaller size.
 const MAX_HSM_REQUEST: usize = 64 * 1024;
+/// `OBD_MAX_FIDS_IN_ARRAY`. One more is forwarded, so that the server returns `E2BIG`.
+const MAX_REMOVED_FIDS: usize = 4096;
 
 /// The direction and size of an ioctl's argument.
 enum Argument {
@@ -72,6 +74,8 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         protocol::ioctl::GETOBDCOUNT => Argument::Both(4),
         protocol::ioctl::DATA_VERSION => Argument::Both(16),
         protocol::ioctl::DATA_VERSION_SET => Argument::In(16),
+        protocol::ioctl::RMFID => Argument::Both(16 * (1 + word(0).min(MAX_REMOVED_FIDS + 1))),
+        protocol::ioctl::SETFLAGS => Argument::In(4),
         _ => return None,
     })
 }
@@ -112,8 +116,11 @@ pub unsafe extern "C" fn ioctl(fd: c_int, request: c_ulong, arg: *mut c_void) ->
     // many bytes.
     let body = unsafe { std::slice::from_raw_parts(arg.cast::<u8>(), send) };
     let pipe = if number == num::HSM_CT_START && !is_unregister(body) { word(body, 0) as c_int } else { -1 };
-    let mut out = [0u8; MAX_ARGUMENT_BYTES];
-    let (rc, len) = root.call(number, body, &[fd, pipe], &mut out);
+    // Only this request allocates, because a signal handler may issue one of the others.
+    let mut usual = [0u8; MAX_ARGUMENT_BYTES];
+    let mut large = if number == protocol::ioctl::RMFID { vec![0; receive] } else { Vec::new() };
+    let out = if large.is_empty() { &mut usual[..] } else { &mut large[..] };
+    let (rc, len) = root.call(number, body, &[fd, pipe], out);
     if rc < 0 {
         set_errno(-rc);
         return -1;

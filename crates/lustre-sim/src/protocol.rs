@@ -351,6 +351,10 @@ pub mod ioctl {
     pub const GETOBDCOUNT: u64 = ioc(2, 168, 8);
     /// `LL_IOC_DATA_VERSION`: `struct ioc_data_version`, two 64-bit words: version, flags.
     pub const DATA_VERSION: u64 = ioc(2, 218, 16);
+    /// `LL_IOC_RMFID`: removes the files of a `struct fid_array`, and stores their errors in it.
+    pub const RMFID: u64 = ioc(2, 242, 16);
+    /// `FS_IOC_SETFLAGS`: sets the flags of `chattr`, as an `int`. It is served only for directories.
+    pub const SETFLAGS: u64 = ioc(1, 2, 8);
     /// `LL_IOC_HSM_DATA_VERSION`: sets the data version of the archived copy.
     pub const DATA_VERSION_SET: u64 = ioc(1, 254, 16);
 }

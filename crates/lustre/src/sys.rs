@@ -374,6 +374,27 @@ pub(super) fn request(root: BorrowedFd<'_>, request: &mut [u8]) -> io::Result<()
     call(root, ioctl::HSM_REQUEST, request.as_mut_ptr()).map(|_| ())
 }
 
+/// Sends a `struct fid_array` to the MDTs for removal, and returns the array of the reply.
+pub(super) fn remove_fids(root: BorrowedFd<'_>, fids: &[Fid]) -> io::Result<Vec<Fid>> {
+    /// `_IOR('f', 242, struct fid_array)`.
+    const LL_IOC_RMFID: u64 = 0x8010_66f2;
+    let count = u32::try_from(fids.len()).map_err(|_| io::Error::from_raw_os_error(libc::E2BIG))?;
+
+    // The header has the size of a FID, and starts with the count.
+    let [a, b, c, d] = count.to_ne_bytes();
+    let header = Fid::new(u64::from_ne_bytes([a, b, c, d, 0, 0, 0, 0]), 0, 0);
+    let mut array: Vec<_> = [header].iter().chain(fids).copied().map(lu_fid::from).collect();
+    call(root, LL_IOC_RMFID, array.as_mut_ptr())?;
+    Ok(array.into_iter().skip(1).map(Fid::from).collect())
+}
+
+/// Replaces the flags that `chattr` changes.
+pub(super) fn set_inode_flags(file: BorrowedFd<'_>, mut flags: u32) -> io::Result<()> {
+    /// `_IOW('f', 2, long)`, of which the kernel reads 32 bits.
+    const FS_IOC_SETFLAGS: u64 = 0x4008_6602;
+    call(file, FS_IOC_SETFLAGS, &raw mut flags).map(|_| ())
+}
+
 /// Returns the index of the MDT that holds a file.
 pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
     let mut fid = lu_fid::from(fid);

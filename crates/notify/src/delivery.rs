@@ -18,7 +18,7 @@ const MAX_OUTPUT_BYTES: usize = 4096;
 const CURL: &str = "/usr/bin/curl";
 
 #[derive(Debug, thiserror::Error)]
-pub(crate) enum DeliveryError {
+pub enum DeliveryError {
     #[error("{file}: {source}")]
     SecretFile { file: String, source: SecretFileError },
     #[error(transparent)]
@@ -37,11 +37,20 @@ pub(crate) enum DeliveryError {
 /// call of the site's program, which gets the webhook's JSON on standard input. Secret files are read on each
 /// call.
 pub(crate) async fn deliver(way: NotifyWay, notification: Notification) -> Result<(), DeliveryError> {
+    let input = match &way {
+        NotifyWay::Mail { to, from, .. } => text::mail(&notification, to, from.as_deref()),
+        NotifyWay::Webhook { .. } | NotifyWay::Program { .. } => text::webhook(&notification),
+    };
+    deliver_rendered(way, input).await
+}
+
+/// `input` is a whole mail, or the JSON for a webhook or a program.
+pub(crate) async fn deliver_rendered(way: NotifyWay, input: String) -> Result<(), DeliveryError> {
     match way {
-        NotifyWay::Mail { to, from, sendmail } => {
+        NotifyWay::Mail { sendmail, .. } => {
             // `-t` takes the recipients from the header, and `-i` keeps a line with only a dot from ending
             // the mail.
-            run(&sendmail, &["-t", "-i"], text::mail(&notification, &to, from.as_deref())).await
+            run(&sendmail, &["-t", "-i"], input).await
         }
         NotifyWay::Webhook { url, authorization } => {
             let url = resolve_secret(url).await?;
@@ -51,16 +60,15 @@ pub(crate) async fn deliver(way: NotifyWay, notification: Notification) -> Resul
             };
 
             // Pass the URL and the credentials on standard input, to keep them out of the process list.
-            let json = text::webhook(&notification);
             // curl gives up before it is killed, so that its own error is reported.
             let configuration =
-                text::curl_configuration(&url, authorization.as_deref(), &json, DELIVERY_TIMEOUT / 2);
+                text::curl_configuration(&url, authorization.as_deref(), &input, DELIVERY_TIMEOUT / 2);
             run(CURL, &["-q", "-K", "-"], configuration).await
         }
         NotifyWay::Program { words } => {
             let mut words = words.iter().map(String::as_str);
             let program = words.next().unwrap_or_default();
-            run(program, &words.collect::<Vec<_>>(), text::webhook(&notification)).await
+            run(program, &words.collect::<Vec<_>>(), input).await
         }
     }
 }

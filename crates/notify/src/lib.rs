@@ -6,6 +6,7 @@
 #![warn(unreachable_pub)]
 
 mod delivery;
+mod letter;
 mod text;
 
 use std::collections::BTreeMap;
@@ -14,11 +15,14 @@ use std::sync::Arc;
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::Notify;
+pub use coordinatool_ha_model::config::{NotifyWay, Parameter};
 use coordinatool_ha_model::notices::{Message, Notices};
 use coordinatool_ha_model::status::Alert;
 use tokio::task::JoinHandle;
 
-use crate::delivery::{DeliveryError, deliver};
+pub use crate::delivery::DeliveryError;
+use crate::delivery::deliver;
+pub use crate::letter::Letter;
 
 /// The parts of a notification that depend on the program that sends it.
 #[derive(Debug, Clone)]

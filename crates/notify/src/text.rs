@@ -106,10 +106,13 @@ fn encoded_word(letters: &[char]) -> String {
     format!("=?utf-8?B?{}?=", STANDARD.encode(letters.iter().collect::<String>()))
 }
 
+pub(crate) fn mail(notification: &Notification, to: &[String], from: Option<&str>) -> String {
+    mail_of(&subject(&notification.message), body(notification), to, from)
+}
+
 /// Formats an email for `sendmail -t`. The body is base64-encoded if it has overlong lines or non-ASCII
 /// characters.
-pub(crate) fn mail(notification: &Notification, to: &[String], from: Option<&str>) -> String {
-    let body = body(notification);
+pub(crate) fn mail_of(subject: &str, body: String, to: &[String], from: Option<&str>) -> String {
     let is_plain = body.is_ascii() && body.lines().all(|line| line.len() <= MAX_MAIL_LINE_BYTES);
     let (encoding, body) = if is_plain {
         ("7bit", body)
@@ -124,7 +127,7 @@ pub(crate) fn mail(notification: &Notification, to: &[String], from: Option<&str
         "{from}To: {}\nSubject: {}\nAuto-Submitted: auto-generated\nMIME-Version: 1.0\n\
          Content-Type: text/plain; charset=utf-8\nContent-Transfer-Encoding: {encoding}\n\n{body}",
         to.join(", "),
-        header(&subject(&notification.message))
+        header(subject)
     )
 }
 

@@ -66,6 +66,8 @@ pub enum Reason {
     Undeleting,
     #[error("the file matches `exclude`")]
     Excluded,
+    #[error("the file matches one of the rule's `exemptions`")]
+    Exempt,
     #[error("the file does not match the rule's conditions")]
     NoMatch,
     #[error("an earlier rule applies to the file")]
@@ -165,6 +167,7 @@ impl Decider<'_> {
         }
         let quiet = match self.rule.action {
             Action::Release { .. } | Action::Remove { .. } => return self.selects(file),
+            Action::Purge(ref purge) => return self.purges_file(purge, file),
             Action::Archive { quiet, .. } if self.awaits_placement(file) => {
                 quiet.saturating_add(PLACEMENT_DELAY)
             }
@@ -187,7 +190,7 @@ impl Decider<'_> {
         })
     }
 
-    fn delayed(&self, verdict: Verdict, until: Timestamp) -> Verdict {
+    pub(crate) fn delayed(&self, verdict: Verdict, until: Timestamp) -> Verdict {
         if until > self.now { verdict.min(Verdict::NotBefore(until)) } else { verdict }
     }
 }
@@ -197,6 +200,7 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
     let is_archived = file.hsm.state() == HsmState::Archived;
     match action {
         Action::Remove { .. } => Some(Reason::NotDeleted),
+        Action::Purge(_) => None,
         _ if file.file_type != FileType::File => Some(Reason::NotAFile),
         _ if file.hsm.has(HS_RELEASED) => Some(Reason::Released),
         _ if file.size == 0 => Some(Reason::Empty),

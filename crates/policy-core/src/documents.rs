@@ -11,6 +11,7 @@ use crate::file::{Amount, ScanNumber};
 use crate::layout::OstIndex;
 use crate::policy::{Policy, Rule};
 use crate::ports::{Error, Index, Position, Result, Transaction};
+use crate::purge::PurgeState;
 use crate::time::{RecordTime, Timestamp, Uptime};
 
 /// Returns the default for a document that has never been stored.
@@ -232,6 +233,9 @@ pub struct RuleState {
     /// The sums over all ended runs.
     pub total_done: Amount,
     pub total_failed: u64,
+    /// Present for a purge rule.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub purge: Option<PurgeState>,
 }
 
 impl RuleState {

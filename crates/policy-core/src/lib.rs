@@ -31,6 +31,7 @@ pub mod policy;
 pub mod ports;
 pub mod probe;
 pub mod protections;
+pub mod purge;
 pub mod reader;
 pub mod recover;
 pub mod robinhood;

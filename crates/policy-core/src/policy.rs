@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::condition::Condition;
 use crate::file::ArchiveId;
 use crate::hints::Hints;
+use crate::purge::Purge;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
@@ -70,6 +71,7 @@ pub enum Action {
         pool: String,
         watermark: Option<Watermark>,
     },
+    Purge(Box<Purge>),
 }
 
 #[derive(Debug, Clone, PartialEq)]
@@ -106,12 +108,14 @@ impl Action {
             Self::Mirror { .. } => "mirror",
             Self::Resync { .. } => "resync",
             Self::Migrate { .. } => "migrate",
+            Self::Purge(_) => "purge",
         }
     }
 
     /// Returns whether the action deletes a copy of data. Such a rule is a dry run until it is enabled.
     pub fn is_destructive(&self) -> bool {
         matches!(self, Self::Release { .. } | Self::Remove { .. } | Self::Mirror { drop_others: true, .. })
+            || self.purge().is_some()
     }
 
     /// Returns whether the action is a request that a mover executes.
@@ -122,6 +126,7 @@ impl Action {
     pub fn watermark(&self) -> Option<&Watermark> {
         match self {
             Self::Release { watermark } | Self::Migrate { watermark, .. } => watermark.as_ref(),
+            Self::Purge(purge) => purge.watermark.as_ref(),
             _ => None,
         }
     }
@@ -134,6 +139,7 @@ impl Action {
             | (Self::Remove { .. }, Self::Remove { .. })
             | (Self::Mirror { .. }, Self::Mirror { .. }) => true,
             (Self::Migrate { pool, .. }, Self::Migrate { pool: other_pool, .. }) => pool != other_pool,
+            (Self::Purge(purge), Self::Purge(other)) => purge.competes_with(other),
             _ => false,
         }
     }
@@ -146,10 +152,19 @@ impl Policy {
         earlier.filter(|other| other.action.competes_with(&rule.action))
     }
 
+    pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
+        let of_rules = self.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]);
+        let exemptions = self.purge_rules().flat_map(|(_, purge)| &purge.exemptions);
+        of_rules.chain(exemptions.map(|exemption| &exemption.when)).chain([&self.exclude])
+    }
+
+    pub(crate) fn tests_project(&self) -> bool {
+        self.conditions().any(Condition::tests_project)
+    }
+
     /// Returns the names of the extended attributes that any condition tests.
     pub fn xattrs(&self) -> Vec<String> {
-        let conditions = self.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]);
-        let mut names: Vec<_> = conditions.chain([&self.exclude]).flat_map(Condition::xattrs).collect();
+        let mut names: Vec<_> = self.conditions().flat_map(Condition::xattrs).collect();
         names.sort();
         names.dedup();
         names
@@ -172,6 +187,7 @@ impl Policy {
                 lines.extend(pools.iter().map(|pool| format!("pool {}", pool.as_deref().unwrap_or("*"))));
                 lines.push(format!("drop_others {drop_others}"));
             }
+            Action::Purge(purge) => lines.extend(purge.definition()),
             _ => {}
         }
         lines.join("\n")

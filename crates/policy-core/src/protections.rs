@@ -60,6 +60,9 @@ fn protections(policy: &Policy) -> Vec<(Option<&str>, &Predicate)> {
     for rule in &policy.rules {
         let mut leaves = leaves_that_favor(&rule.unless, true);
         leaves.extend(leaves_that_favor(&rule.when, false));
+        for exemption in rule.action.purge().iter().flat_map(|purge| &purge.exemptions) {
+            leaves.extend(leaves_that_favor(&exemption.when, true));
+        }
 
         // A remove rule protects its files from the later ones that have a shorter grace period.
         if let Action::Remove { grace } = rule.action {

@@ -169,6 +169,8 @@ pub enum Refusal {
     StillExists,
     #[error("devices, FIFOs and sockets are not recreated")]
     Special,
+    #[error("the quarantine has ended, and the file is being deleted")]
+    QuarantineEnded,
     #[error("the record of the file changed meanwhile; try again")]
     Changed,
 }

@@ -9,13 +9,14 @@ use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{
     self, Batch, BatchId, Deferral, FormerName, Index, Queue, QueueSize, Transaction,
 };
+use coordinatool_policy_core::purge::Notice;
 use parking_lot::FairMutex;
 
 use crate::backend::{Backend, Connection, Error, Result};
 use crate::pool::Pool;
 use crate::schema::{self, Epoch};
 use crate::sqlite::Sqlite;
-use crate::{read, write};
+use crate::{notices, read, write};
 
 /// An open index. Clones share their connections, and a call after an error reconnects if necessary.
 ///
@@ -191,6 +192,24 @@ impl Index for Database {
 
     fn deferrals(&self, rule: &str, after: Fid, last: Fid) -> ports::Result<Vec<Deferral>> {
         self.read(|connection| read::deferrals(connection, rule, after, last))
+    }
+
+    fn notices(&self, fids: &[Fid]) -> ports::Result<Vec<Option<Notice>>> {
+        self.read(|connection| {
+            if self.0.epoch.is_none() && !notices::has_table(connection)? {
+                return Ok(vec![None; fids.len()]);
+            }
+            notices::of_files(connection, fids)
+        })
+    }
+
+    fn notices_after(&self, owner: Option<u32>, after: Fid) -> ports::Result<Vec<Notice>> {
+        self.read(|connection| {
+            if self.0.epoch.is_none() && !notices::has_table(connection)? {
+                return Ok(Vec::new());
+            }
+            notices::after(connection, owner, after)
+        })
     }
 
     fn document(&self, key: &str) -> ports::Result<Option<String>> {

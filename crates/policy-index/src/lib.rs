@@ -12,6 +12,7 @@ mod backend;
 mod database;
 pub mod encoding;
 pub mod journal;
+mod notices;
 mod pool;
 #[cfg(feature = "postgresql")]
 pub mod postgresql;

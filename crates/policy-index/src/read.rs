@@ -194,7 +194,7 @@ pub(crate) fn size_bytes(connection: &mut dyn Connection) -> Result<u64> {
     Ok(connection.integer(sql, &[])?.unsigned_abs())
 }
 
-fn collect<T>(
+pub(crate) fn collect<T>(
     connection: &mut dyn Connection,
     sql: &'static str,
     parameters: &[Value<'_>],
@@ -209,7 +209,7 @@ fn collect<T>(
 }
 
 /// Returns one result per FID. It queries in FID order, so that each page of the database is read once.
-fn look_up<T>(
+pub(crate) fn look_up<T>(
     connection: &mut dyn Connection,
     sql: Dialects,
     fids: &[Fid],

@@ -107,6 +107,7 @@ pub(crate) fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
         }
         result => result?,
     }
+    connection.script(connection.choose(crate::notices::CREATE))?;
 
     if version(connection)? == 1 {
         connection.script(connection.choose(UPGRADE_TO_2))?;

@@ -21,6 +21,7 @@ pub(crate) fn apply(connection: &mut dyn Connection, transaction: &Transaction) 
         push(connection, (*queue).into(), changes)?;
     }
     change_deferrals(connection, transaction)?;
+    crate::notices::change(connection, transaction)?;
     for (key, text) in &transaction.put_documents {
         let sql =
             "INSERT INTO documents VALUES ($1, $2) ON CONFLICT (name) DO UPDATE SET body = excluded.body";
@@ -167,7 +168,7 @@ fn push(connection: &mut dyn Connection, queue: QueueNumber, changes: &[Change])
     Ok(())
 }
 
-fn execute_all<const N: usize>(
+pub(crate) fn execute_all<const N: usize>(
     connection: &mut dyn Connection,
     sql: Dialects,
     parameters: impl Iterator<Item = [Vec<u8>; N]>,
@@ -177,7 +178,7 @@ fn execute_all<const N: usize>(
 
 /// Returns the last item of each key, in key order. Sorted writes visit each page of the database once, and
 /// PostgreSQL rejects a statement that changes a row twice.
-fn last_per_key<'a, T, K: Ord>(items: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<&'a T> {
+pub(crate) fn last_per_key<'a, T, K: Ord>(items: &'a [T], key: impl Fn(&'a T) -> K) -> Vec<&'a T> {
     let mut sorted: Vec<_> = items.iter().rev().collect();
     sorted.sort_by_key(|item| key(item));
     sorted.dedup_by_key(|item| key(item));

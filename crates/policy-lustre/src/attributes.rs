@@ -71,7 +71,7 @@ impl Lustre {
     /// (`mdt_add_dirty_flag`, `hsm_cdt_request_completed`), but it does for a release. The ioctl is always
     /// current, but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease
     /// (LU-13668).
-    fn hsm_state(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Hsm> {
+    pub(crate) fn hsm_state(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Hsm> {
         // An encrypted file cannot be opened without its key.
         if self.caches_xattrs
             && !info.is_released()
@@ -87,7 +87,7 @@ impl Lustre {
     }
 }
 
-fn apply_stat(info: &mut FileInfo, stat: &Stat) {
+pub(crate) fn apply_stat(info: &mut FileInfo, stat: &Stat) {
     info.set_size(stat.st_size.cast_unsigned());
     info.is_exact = true;
     info.allocated_bytes = u64::try_from(stat.st_blocks).ok().map(|blocks| blocks.saturating_mul(512));

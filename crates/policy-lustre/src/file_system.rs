@@ -8,7 +8,7 @@ use coordinatool_lustre::{attributes, targets};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Details, Entry, FileType, Link};
 use coordinatool_policy_core::layout::{Ost, OstIndex};
-use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Place, Result};
 use coordinatool_system::parallel;
 use rustix::fs::{Mode, OFlags, openat};
 use rustix::io::Errno;
@@ -18,6 +18,7 @@ use crate::errors::{IoResultExt, quoted};
 use crate::formats::file_info::FileInfo;
 use crate::formats::statfs;
 use crate::names::{Names, is_internal};
+use crate::quarantine::place_of;
 use crate::walk::{self, Tree};
 
 impl FileSystem for Lustre {
@@ -35,9 +36,13 @@ impl FileSystem for Lustre {
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {
         let names = Names::new(self);
-        self.read_each(fids, |info| {
+        self.read_each(fids, |mut info| {
             let fid = info.fid;
-            let Some(Link { parent, name }) = names.current_name(&info)? else { return Ok(Lookup::Internal) };
+            let Link { parent, name } = match names.look_up_name(&mut info)? {
+                Lookup::Found(link) => link,
+                Lookup::Unlinked => return Ok(Lookup::Unlinked),
+                Lookup::Gone | Lookup::Internal => return Ok(Lookup::Internal),
+            };
             Ok(Lookup::Found(Entry {
                 fid,
                 parent,
@@ -136,7 +141,7 @@ impl Lustre {
     }
 
     /// Calls `read` in parallel for the files that have a name.
-    fn read_each<T: Send>(
+    pub(crate) fn read_each<T: Send>(
         &self,
         fids: &[Fid],
         read: impl Fn(FileInfo) -> io::Result<Lookup<T>> + Sync,
@@ -155,11 +160,20 @@ impl Lustre {
 
     /// Reads everything that a rule can test: all paths, the exact attributes, and the named xattrs.
     ///
-    /// A file with any path in a directory of Lustre or coordinatool is `Lookup::Internal`. An xattr that the
-    /// file lacks is omitted, but one that the mount does not support is an error.
-    fn details(&self, info: FileInfo, xattr_names: &[String]) -> io::Result<Lookup<Details>> {
+    /// A file with any path in a directory of Lustre or coordinatool is `Lookup::Internal`, but a name in the
+    /// quarantine does not count. An xattr that the file lacks is omitted, but one that the mount does not
+    /// support is an error.
+    fn details(&self, mut info: FileInfo, xattr_names: &[String]) -> io::Result<Lookup<Details>> {
         let fid = info.fid;
-        let paths = self.paths(&info)?;
+        let mut paths = self.paths(&info)?;
+        if let Some(paths) = &mut paths {
+            let lot_names =
+                paths.extract_if(.., |path| matches!(place_of(path.clone()), Place::InLot(_))).count();
+            if paths.is_empty() {
+                return Ok(Lookup::Unlinked);
+            }
+            info.attributes.links -= lot_names as u32;
+        }
         if paths.iter().flatten().any(|path| is_internal(path)) {
             return Ok(Lookup::Internal);
         }
@@ -187,7 +201,7 @@ impl Lustre {
 
 /// Returns `None` if the file lacks the xattr. An unsupported one must not count as absent, because it may be
 /// the one that protects the file.
-fn read_tested_xattr(dir_entry: &DirectoryEntry<'_>, name: &str) -> io::Result<Option<Vec<u8>>> {
+pub(crate) fn read_tested_xattr(dir_entry: &DirectoryEntry<'_>, name: &str) -> io::Result<Option<Vec<u8>>> {
     dir_entry.xattr(&CString::new(name)?).none_on_errno(Errno::OPNOTSUPP)?.ok_or_else(|| {
         io::Error::other(format!(
             "the mount does not support the attribute {name}; `user.*` needs the mount option user_xattr"

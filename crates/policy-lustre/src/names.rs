@@ -9,7 +9,8 @@ use coordinatool_lustre::{GUARD_DIRECTORY, attributes};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{FileType, Link};
-use coordinatool_policy_core::ports::{Directory, Location};
+use coordinatool_policy_core::ports::{Directory, Location, Lookup};
+use coordinatool_policy_core::purge::lot;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -18,6 +19,7 @@ use crate::client::{DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
+use crate::list_files::LIST_DIRECTORY;
 use crate::walk::Tree;
 
 /// The sequence of `.lustre`, `.lustre/fid` and `.lustre/lost+found`.
@@ -26,7 +28,9 @@ const FID_SEQ_DOT_LUSTRE: u64 = 0x2_0000_0002;
 /// Returns whether a path, relative to the root, belongs to Lustre or to coordinatool.
 pub(crate) fn is_internal(path: &[u8]) -> bool {
     let first_name = path.split(|byte| *byte == b'/').find(|name| !name.is_empty());
-    [".lustre", GUARD_DIRECTORY, STATE_DIRECTORY].iter().any(|name| first_name == Some(name.as_bytes()))
+    [".lustre", GUARD_DIRECTORY, STATE_DIRECTORY, LIST_DIRECTORY]
+        .iter()
+        .any(|name| first_name == Some(name.as_bytes()))
 }
 
 /// Resolves the names of one batch of files.
@@ -42,28 +46,37 @@ impl<'a> Names<'a> {
     }
 
     /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
-    /// it. The root has an empty name. Returns `None` for a stripe, and for a file that belongs to Lustre or
-    /// coordinatool.
-    pub(crate) fn current_name(&self, file: &FileInfo) -> io::Result<Option<Link>> {
+    /// it. The root has an empty name. A stripe is `Internal`, like a file that belongs to Lustre or
+    /// coordinatool. A file whose only names are in the quarantine is `Unlinked`, and for any other file, such
+    /// names are subtracted from its links.
+    pub(crate) fn look_up_name(&self, file: &mut FileInfo) -> io::Result<Lookup<Link>> {
         if file.fid == self.lustre.root {
-            return Ok(Some(Link::default()));
+            return Ok(Lookup::Found(Link::default()));
         }
         // A directory that is striped over several MDTs has a hidden directory on each, its stripes.
         if file.fid.seq == FID_SEQ_DOT_LUSTRE || self.is_stripe(file)? {
-            return Ok(None);
+            return Ok(Lookup::Internal);
         }
 
         // The xattr `trusted.link` lists the file's names. An unlink does not invalidate the client's cached
         // value (`mdt_reint_unlink`), so with several names, each must be checked. A single name must be the
         // current one.
-        let links = self.links(file.fid)?;
+        let mut links = self.links(file.fid)?;
         let may_be_stale = links.len() > 1;
+        let lot_names = self.remove_lot_names(file.fid, &mut links)?;
+        if lot_names >= file.attributes.links {
+            return Ok(Lookup::Unlinked);
+        }
+        file.attributes.links -= lot_names;
+
         for link in links {
             let parent = match self.visible_directory(link.parent) {
-                Ok(Some(parent)) if parent == self.lustre.root && is_internal(&link.name) => return Ok(None),
+                Ok(Some(parent)) if parent == self.lustre.root && is_internal(&link.name) => {
+                    return Ok(Lookup::Internal);
+                }
                 Ok(Some(parent)) => parent,
                 // The parent belongs to Lustre or coordinatool.
-                Ok(None) => return Ok(None),
+                Ok(None) => return Ok(Lookup::Internal),
                 // The directory of an old name can have been deleted.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOENT) => continue,
                 Err(error) => return Err(error),
@@ -71,7 +84,7 @@ impl<'a> Names<'a> {
 
             let link = Link { parent, ..link };
             if !may_be_stale || self.leads_to(&link, file.fid)? {
-                return Ok(Some(link));
+                return Ok(Lookup::Found(link));
             }
         }
 
@@ -79,6 +92,20 @@ impl<'a> Names<'a> {
             "trusted.link has none of the file's names; if this persists, run \
              `lctl lfsck_start -A -t namespace` on the MDS",
         ))
+    }
+
+    /// Removes the names in the lots of the quarantine from `links`, and returns how many of them are current.
+    fn remove_lot_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
+        let mut current = 0;
+        for link in links.extract_if(.., |link| lot::is_file_name(&link.name, fid)).collect::<Vec<_>>() {
+            match self.visible_directory(link.parent).none_on_errno(Errno::NOENT)? {
+                // A user has chosen this name.
+                Some(Some(_)) => links.push(link),
+                Some(None) => current += u32::from(self.leads_to(&link, fid)?),
+                None => {}
+            }
+        }
+        Ok(current)
     }
 
     /// Returns the current names that `trusted.link` lists, without those in the directories of Lustre and
@@ -120,7 +147,10 @@ impl<'a> Names<'a> {
         let location = match (self.visible_directory(fid)?, info) {
             (None, _) => Location::Internal,
             (Some(striped), _) if striped != fid => Location::StripeOf(striped),
-            (Some(_), Some(info)) => self.current_name(&info)?.map_or(Location::Internal, Location::Named),
+            (Some(_), Some(mut info)) => match self.look_up_name(&mut info)? {
+                Lookup::Found(link) => Location::Named(link),
+                _ => Location::Internal,
+            },
             (Some(_), None) => return Err(Errno::PERM.into()),
         };
         Ok(Directory { mdt, location })
@@ -190,7 +220,7 @@ impl Lustre {
     }
 
     /// Returns `None` if the path exceeds `PATH_MAX`, or if a `trusted.link` on the way is missing or empty.
-    fn path(&self, fid: Fid, link: u32) -> io::Result<Option<Vec<u8>>> {
+    pub(crate) fn path(&self, fid: Fid, link: u32) -> io::Result<Option<Vec<u8>>> {
         match self.mount.path_of_link(fid, link) {
             Ok(path) => {
                 // The parts from different MDTs can be joined with extra slashes.

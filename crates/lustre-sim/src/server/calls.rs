@@ -255,6 +255,14 @@ impl<'a> Server<'a> {
                 let fid = state.resolve(fd, &request.body)?;
                 Ok((0, state.file_info(fid)?))
             }
+            protocol::ioctl::RMFID | protocol::ioctl::SETFLAGS if !is_directory(fd)? => Err(ENOTTY),
+            // Lustre requires privileges unless it is mounted with `user_fid2path` (`ll_rmfid`, llite/dir.c).
+            protocol::ioctl::RMFID | protocol::ioctl::SETFLAGS if !self.cred.admin => Err(Errno::PERM),
+            protocol::ioctl::RMFID => Ok((0, self.tracked_state()?.remove_fids(&request.body)?)),
+            protocol::ioctl::SETFLAGS => {
+                self.tracked_state()?.set_directory_flags(fd, body.u32(0)?)?;
+                Ok((0, Vec::new()))
+            }
             // Linux hides `trusted.*` from unprivileged processes.
             protocol::OP_GET_XATTR if !self.cred.admin => Err(Errno::NODATA),
             protocol::OP_GET_XATTR => {
@@ -623,6 +631,8 @@ fn name(op: u64, body: &[u8]) -> String {
         num::FID2MDTIDX => "FID2MDTIDX",
         num::FUTIMES_3 => "FUTIMES_3",
         protocol::ioctl::PATH2FID => "PATH2FID",
+        protocol::ioctl::RMFID => "RMFID",
+        protocol::ioctl::SETFLAGS => "SETFLAGS",
         protocol::ioctl::GETMDNAME => "GETMDNAME",
         protocol::ioctl::GETUUID => "GETUUID",
         protocol::ioctl::GET_MDTIDX => "GET_MDTIDX",

@@ -39,7 +39,8 @@ impl State {
     }
 
     /// Returns `struct lov_user_mds_data_v2`, the result of `IOC_MDC_GETFILEINFO_V2`.
-    pub fn file_info(&self, fid: Fid) -> Result<Vec<u8>, Errno> {
+    pub fn file_info(&mut self, fid: Fid) -> Result<Vec<u8>, Errno> {
+        let atime = self.atime_on_mdt(fid);
         let node = self.namespace.nodes.get(&fid).ok_or(Errno::NOENT)?;
         let statx = if node.file_type.is_dir() {
             rustix::fs::statx(CWD, self.tree.by_fid(fid), AtFlags::empty(), StatxFlags::BASIC_STATS)
@@ -52,6 +53,7 @@ impl State {
             // The backing file has one more link, in `.lustre/fid`.
             statx.stx_nlink = node.links.len() as u32;
         }
+        statx.stx_atime.tv_sec = atime.unwrap_or(statx.stx_atime.tv_sec);
         for time in [&mut statx.stx_atime, &mut statx.stx_mtime, &mut statx.stx_ctime] {
             time.tv_nsec = 0;
         }
@@ -67,6 +69,25 @@ impl State {
         let layout = node.layout.as_ref().map(|layout| layout.to_bytes(fid, is_released)).unwrap_or_default();
         let layout_size = [layout.len() as u32, 0].map(u32::to_ne_bytes).concat();
         Ok([&fid_bytes(fid), bytes_of_statx(&statx), &valid.to_ne_bytes(), &layout_size, &layout].concat())
+    }
+
+    /// An MDT learns of a read when the file is closed (`mdt_mfd_close`), and stores its time only if that is
+    /// `atime_diff` later than the stored one (`mdd_fix_attr`). A new ctime can mean that a user has set the
+    /// atime. Returns `None` unless the file is a regular one.
+    fn atime_on_mdt(&mut self, fid: Fid) -> Option<i64> {
+        const ATIME_DIFF_SECONDS: i64 = 60;
+        let statx = self.tree.statx(fid).ok()?;
+        let node = self.namespace.nodes.get_mut(&fid).filter(|node| node.file_type.is_file())?;
+        let atime = statx.stx_atime.tv_sec;
+        let ctime = (statx.stx_ctime.tv_sec, statx.stx_ctime.tv_nsec);
+
+        let is_stored = node.stored_atime.is_none_or(|(stored_atime, stored_ctime)| {
+            ctime != stored_ctime || (atime > stored_atime + ATIME_DIFF_SECONDS && !self.tree.is_open(fid))
+        });
+        if is_stored {
+            node.stored_atime = Some((atime, ctime));
+        }
+        node.stored_atime.map(|(atime, _)| atime)
     }
 
     /// Returns one of [`crate::protocol::MDT_XATTRS`].

@@ -11,6 +11,7 @@ mod lease;
 mod mounts;
 mod namespace;
 mod peer;
+mod removal;
 mod signals;
 mod state;
 mod tree;

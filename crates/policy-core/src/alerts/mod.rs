@@ -56,6 +56,8 @@ pub enum AlertKind {
     RulesInvalid,
     EmptyProtection,
     CatalogOverdue,
+    PurgeListFailed,
+    QuarantineFailed,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -126,6 +128,7 @@ pub fn find(status: &Status) -> Vec<StatusAlert> {
         alerts.extend(blocked(rule));
         alerts.extend(failed_run(rule));
         alerts.extend(watermark_alert(rule, status.paused));
+        alerts.extend(purge_alerts(rule));
     }
     alerts.extend(status.headline.as_ref().and_then(unarchived));
     alerts.extend(status.catalogs.iter().filter_map(overdue_catalog));
@@ -374,10 +377,34 @@ fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
     Some(AlertKind::RunFailed.critical(name, text, Some(SuggestedAction::RunRule { rule: name.clone() })))
 }
 
+fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
+    let name = &rule.name;
+    let mut alerts = Vec::new();
+    let Some(purge) = &rule.state.purge else { return alerts };
+
+    if let Some(error) = &purge.list_error {
+        let text = format!(
+            "rule {name} cannot publish a list, so its new files get no notice and are not purged: {error}; fix \
+             the cause, then run `ctool policy run {name}`"
+        );
+        let action = SuggestedAction::RunRule { rule: name.clone() };
+        alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
+    }
+    if let Some(error) = &purge.quarantine_error {
+        let text = format!(
+            "rule {name} cannot empty its quarantine, so the files there keep their space: {error}; fix the \
+             cause, and the rule continues by itself"
+        );
+        alerts.push(AlertKind::QuarantineFailed.warning(name, text, None));
+    }
+    alerts
+}
+
 /// Returns an alert if OSTs are too full, and the rule will not free their space by itself. `all_paused`
 /// means that the whole engine is paused, and only changes the advice.
 fn watermark_alert(rule: &RuleStatus, all_paused: bool) -> Option<PolicyAlert> {
-    if rule.state.full_osts.is_empty() {
+    let has_too_many_inodes = rule.state.purge.as_ref().is_some_and(|purge| purge.above_inode_watermark);
+    if rule.state.full_osts.is_empty() && !has_too_many_inodes {
         return None;
     }
 
@@ -426,9 +453,11 @@ fn watermark_unreachable(rule: &RuleStatus) -> Option<PolicyAlert> {
     }
 
     let name = &rule.name;
+    let advice =
+        if rule.state.purge.is_some() { "wait for the notice periods" } else { "archive files sooner" };
     let text = format!(
-        "rule {name} has too few eligible files to reach its low watermark; archive files sooner, widen the \
-         rule's conditions, or add capacity"
+        "rule {name} has too few eligible files to reach its low watermark; {advice}, widen the rule's \
+         conditions, or add capacity"
     );
     Some(AlertKind::WatermarkUnreachable.warning(name, text, Some(SuggestedAction::PreviewPolicy)))
 }

@@ -14,8 +14,8 @@ use std::path::Path;
 pub use self::error::{Expected, ParseError, PatternError};
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
-use self::predicate::FileTime;
 pub use self::predicate::Predicate;
+use self::predicate::{FileTime, Quantity};
 use crate::deleted::Accuracy;
 use crate::file::{Attributes, Xattr};
 use crate::time::Timestamp;
@@ -107,6 +107,12 @@ impl Condition {
             _ => None,
         };
         self.leaves().into_iter().filter_map(name).collect()
+    }
+
+    pub(crate) fn tests_project(&self) -> bool {
+        self.leaves()
+            .into_iter()
+            .any(|predicate| matches!(predicate, Predicate::Number(Quantity::Project, ..)))
     }
 
     pub fn tests_last_access(&self) -> bool {

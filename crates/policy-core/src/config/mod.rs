@@ -1,6 +1,7 @@
 //! Parses the policy file. `docs/policy/rules.md` describes its format.
 
 mod error;
+mod purge;
 mod reader;
 mod rules;
 mod settings;

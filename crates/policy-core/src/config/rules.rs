@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinatool_base::config::value::parse_switch;
 
 use super::error::InvalidValue;
+use super::purge;
 use super::reader::Field;
 use crate::condition::{Condition, Context};
 use crate::file::ArchiveId;
@@ -13,7 +14,7 @@ use crate::hints::Hints;
 use crate::keywords::Keywords;
 use crate::layout::parse_pool_name;
 use crate::policy::{Action, Limits, Policy, Rule, Watermark};
-use crate::units::{HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
+use crate::units::{DAY, HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
 
 /// Each rule has a thread, and reads the whole index in each run.
 pub(crate) const MAX_RULES: usize = 100;
@@ -44,6 +45,7 @@ enum Kind {
     Mirror,
     Resync,
     Migrate,
+    Purge,
 }
 
 const KINDS: Keywords<Kind> = Keywords {
@@ -55,16 +57,18 @@ const KINDS: Keywords<Kind> = Keywords {
         ("mirror", Kind::Mirror),
         ("resync", Kind::Resync),
         ("migrate", Kind::Migrate),
+        ("purge", Kind::Purge),
     ],
 };
 
 impl Kind {
     fn default_limits(self) -> Limits {
         Limits {
-            max_files: DEFAULT_MAX_FILES,
+            // A purge rule runs only once a day.
+            max_files: if self == Self::Purge { MAX_FILES } else { DEFAULT_MAX_FILES },
             max_bytes: u64::MAX,
             max_share_percent: match self {
-                Self::Remove => 10.0,
+                Self::Remove | Self::Purge => 10.0,
                 Self::Release => 50.0,
                 Self::Archive | Self::Mirror | Self::Resync | Self::Migrate => 100.0,
             },
@@ -72,7 +76,7 @@ impl Kind {
             max_error_percent: 50.0,
             parallel: match self {
                 Self::Archive | Self::Remove => 1000,
-                Self::Release => 16,
+                Self::Release | Self::Purge => 16,
                 Self::Mirror | Self::Resync | Self::Migrate => 4,
             },
         }
@@ -81,7 +85,9 @@ impl Kind {
     fn max_parallel(self) -> usize {
         match self {
             Self::Archive | Self::Remove => MAX_PARALLEL_REQUESTS,
-            Self::Release | Self::Mirror | Self::Resync | Self::Migrate => MAX_PARALLEL_OPERATIONS,
+            Self::Release | Self::Mirror | Self::Resync | Self::Migrate | Self::Purge => {
+                MAX_PARALLEL_OPERATIONS
+            }
         }
     }
 
@@ -93,6 +99,7 @@ impl Kind {
             Self::Mirror => &["quiet", "pools", "mirrors", "drop_others"],
             Self::Resync => &["quiet"],
             Self::Migrate => &["quiet", "pool", "watermark"],
+            Self::Purge => purge::KEYS,
         }
     }
 }
@@ -109,7 +116,7 @@ pub(super) fn read(file: Field<'_>, context: &Context<'_>, policy: &mut Policy) 
 }
 
 fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -> Option<Rule> {
-    let rule = field.mapping(&[COMMON_KEYS, ACTION_KEYS].concat())?;
+    let rule = field.mapping(&[COMMON_KEYS, ACTION_KEYS, purge::KEYS].concat())?;
     let name = rule.required("name", "a word that identifies the rule");
     let name = name.and_then(|name| name.parse(|text| parse_name(text, names)));
     let when = rule.optional("when", |text| Condition::parse(text, context));
@@ -117,13 +124,15 @@ fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -
     let every = rule.optional("every", parse_interval);
 
     // The other keys and their defaults depend on the action.
-    let kind = rule.required("action", "archive, release, remove, mirror, resync or migrate")?;
+    let kind = rule.required("action", "archive, release, remove, mirror, resync, migrate or purge")?;
     let kind = kind.parse(|text| KINDS.parse(text))?;
     check_keys(rule, kind);
     let limits = limits(rule, kind);
-    let action = read_action(rule, kind)?;
+    let action = read_action(rule, kind, context)?;
 
     let every = every.unwrap_or(match kind {
+        Kind::Purge if rule.has("watermark") || rule.has("inode_watermark") => HOUR,
+        Kind::Purge => DAY,
         _ if action.watermark().is_some() => MINUTE,
         Kind::Archive | Kind::Mirror | Kind::Resync => 5 * MINUTE,
         Kind::Release | Kind::Remove | Kind::Migrate => HOUR,
@@ -134,7 +143,8 @@ fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -
 fn check_keys(rule: Field<'_>, kind: Kind) {
     let action = KINDS.word(kind);
     for entry in rule.entries() {
-        if ACTION_KEYS.contains(&entry.key) && !kind.keys().contains(&entry.key) {
+        let is_action_key = ACTION_KEYS.contains(&entry.key) || purge::KEYS.contains(&entry.key);
+        if is_action_key && !kind.keys().contains(&entry.key) {
             entry.error(format!(
                 "not a key of {action} rules; their own keys are: {}",
                 kind.keys().join(", ")
@@ -152,7 +162,7 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
 /// Reads the keys that belong to the rule's kind of action. Each invalid value is recorded as an error of the
 /// file. The result is `None` only if `grace` or `pool` is missing or invalid, so `Some` does not mean that
 /// the rule is valid.
-fn read_action(rule: Field<'_>, kind: Kind) -> Option<Action> {
+fn read_action(rule: Field<'_>, kind: Kind, context: &Context<'_>) -> Option<Action> {
     // `quiet` is the time for which a file must have been unchanged.
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
     let quiet = rule.optional("quiet", parse_duration).unwrap_or(default_quiet);
@@ -176,6 +186,7 @@ fn read_action(rule: Field<'_>, kind: Kind) -> Option<Action> {
         },
         Kind::Resync => Action::Resync { quiet },
         Kind::Migrate => Action::Migrate { quiet, pool: migration_pool(rule)?, watermark },
+        Kind::Purge => Action::Purge(Box::new(purge::read(rule, watermark, context))),
     })
 }
 

@@ -9,6 +9,7 @@ use coordinatool_base::config::value::parse_switch;
 use coordinatool_yaml::Node;
 
 use super::error::InvalidValue;
+use super::purge::longest_quarantine;
 use super::reader::{Errors, Field};
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
@@ -70,10 +71,11 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let mount = file.required("mount", "the mount point of the Lustre client");
     let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
 
-    // Undelete needs the record of a deleted file for at least as long as its copy is kept.
+    // Undelete needs the record of a deleted file for at least as long as its copy is kept. A
+    // quarantine lasts longer while its rule is paused.
     let policy = read_policy(file, &mount, rule_reading);
     let default_keep_deleted = match rule_reading {
-        Rules::Read(_) => longest_grace(&policy).max(30 * DAY),
+        Rules::Read(_) => longest_grace(&policy).max(longest_quarantine(&policy) + 30 * DAY),
         // The `grace` of the remove rules is unknown, and any record may still be needed.
         Rules::Skip => Duration::MAX,
     };
@@ -214,7 +216,7 @@ fn tls_files(file: Field<'_>, is_needed: bool) -> Option<TlsFiles> {
     Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
 }
 
-fn parse_path(text: &str) -> Result<PathBuf, InvalidValue> {
+pub(super) fn parse_path(text: &str) -> Result<PathBuf, InvalidValue> {
     let path = Path::new(text);
     let has_parent = path.components().any(|component| component == Component::ParentDir);
     if !path.is_absolute() || has_parent || text.contains(char::is_control) {

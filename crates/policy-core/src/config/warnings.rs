@@ -92,6 +92,11 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
                 .push("only archived files can be released, but the policy has no archive rule".to_owned());
         }
         Action::Remove { grace } => messages.extend(remove_rule_warnings(config, rule, grace)),
+        Action::Purge(ref purge) => {
+            messages
+                .extend(purge.exemptions.iter().filter_map(|exemption| shallow_path(&exemption.when, true)));
+            messages.extend(super::purge::warnings(config, purge));
+        }
         _ => {}
     }
     messages

@@ -235,10 +235,13 @@ fn initial_copy_state(
 }
 
 /// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again,
-/// it needs a new record with a new grace period.
+/// it needs a new record with a new grace period. So does a file that has come back from the quarantine, and
+/// whose record has stood for one of its names since.
 fn delete_outdated_record(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
     if let Some(earlier) = earlier
-        && matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
+        && (matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
+            || [CopyState::HardLinkOf(earlier.fid), CopyState::Undeleted(earlier.fid)]
+                .contains(&earlier.copy))
     {
         // This fails if the record is a new one, from an engine that has taken over.
         index.commit(&Transaction::default())?;

@@ -39,7 +39,7 @@ pub trait FileSystem {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Lookup<T> {
     Found(T),
-    /// The file has no name, but a process still has it open.
+    /// The file has no name that users see, but a process still has it open, or it is in the quarantine.
     Unlinked,
     /// The MDT returned ENOENT for the FID. Nothing else, such as a missing mount, may produce this result.
     Gone,

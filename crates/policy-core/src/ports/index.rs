@@ -6,6 +6,7 @@ use super::{Change, FormerName, Result};
 use crate::Fid;
 use crate::deleted::{CopyState, Deleted};
 use crate::file::Row;
+use crate::purge::Notice;
 use crate::time::{RecordTime, Timestamp};
 
 /// The largest page that an index returns. Short reads keep the database's write-ahead log small.
@@ -60,6 +61,12 @@ pub trait Index {
     /// Returns a rule's deferrals with `after < fid <= last`, in FID order.
     fn deferrals(&self, rule: &str, after: Fid, last: Fid) -> Result<Vec<Deferral>>;
 
+    /// Returns one result per FID.
+    fn notices(&self, fids: &[Fid]) -> Result<Vec<Option<Notice>>>;
+
+    /// Returns the next page of the notices of one owner or of all, in FID order.
+    fn notices_after(&self, owner: Option<u32>, after: Fid) -> Result<Vec<Notice>>;
+
     /// Returns one of the [`crate::documents`].
     fn document(&self, key: &str) -> Result<Option<String>>;
 
@@ -105,6 +112,12 @@ pub struct Transaction {
     pub clear_deferrals: Vec<String>,
     pub drop_deferrals: Vec<(String, Fid)>,
     pub put_deferrals: Vec<(String, Deferral)>,
+    /// Deletes all notices of these rules.
+    pub clear_notices: Vec<String>,
+    /// Deletes the notice of each file if it is one of this rule.
+    pub drop_notices: Vec<(String, Fid)>,
+    /// Inserts or replaces notices.
+    pub put_notices: Vec<Notice>,
     /// Keys and JSON texts.
     pub put_documents: Vec<(String, String)>,
 }

@@ -6,6 +6,7 @@ mod changelog;
 mod coordinator;
 mod file_system;
 mod index;
+mod purge;
 mod recovery;
 
 use coordinatool_base::time::Now;
@@ -19,6 +20,10 @@ pub use self::file_system::{
     Rebuilder, Request, RequestKind,
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
+pub use self::purge::{
+    Draft, Examined, InodeUsage, Linking, Needs, Place, PurgeEvent, PurgeFiles, PurgeLists, PurgeLog,
+    PurgePorts, Quarantine, Removal,
+};
 pub use self::recovery::{
     DamagedFiles, DefaultLayouts, DirectoryInfo, OldCopies, OldCopy, Target, TargetDirectory,
 };

@@ -1,9 +1,10 @@
 //! Runs one rule: decides when a run starts and ends, and stores its reports.
 //!
-//! A *destructive* rule deletes a copy of data: it releases files, removes their copies or drops mirrors. A
-//! *deferral* is the delay before a rule tries a skipped or failed file again.
+//! A *destructive* rule deletes a copy of data: it releases or purges files, removes their copies or drops
+//! mirrors. A *deferral* is the delay before a rule tries a skipped or failed file again.
 
 mod freed_space_wait;
+mod purge;
 mod recheck;
 mod release;
 mod relocate;
@@ -21,6 +22,7 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 
 use self::freed_space_wait::FreedSpaceWait;
+use self::purge::{PurgeRun, RuleClock, RunKind};
 pub(crate) use self::results::MAX_DEFERRAL;
 use self::results::StepResults;
 use self::run::Run;
@@ -32,14 +34,20 @@ use crate::documents::{
 };
 use crate::policy::{Action, Policy, Rule};
 use crate::ports::{
-    Actions, Archives, Clock, Coordinator, Error, FileSystem, Index, Operation, Outcome, Result, Transaction,
+    Actions, Archives, Clock, Coordinator, Error, FileSystem, Index, Operation, Outcome, PurgePorts, Result,
+    Transaction,
 };
+use crate::purge::PurgeState;
 use crate::time::{MAX_CLOCK_STEP, Timestamp};
 use crate::{Fid, Step};
 
 const HISTORY_RUNS: usize = 20;
 /// How long destructive rules wait after a jump, so that the clock can be corrected.
 const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
+/// The longest time between two sweeps of a purge rule's quarantine.
+const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
+/// The longest time between two commits of a purge rule's uptime. A restart loses at most this much of it.
+const UPTIME_INTERVAL: Duration = Duration::from_secs(60);
 
 #[derive(Clone, Copy)]
 pub struct Ports<'a> {
@@ -49,6 +57,8 @@ pub struct Ports<'a> {
     pub coordinator: &'a dyn Coordinator,
     pub archives: &'a dyn Archives,
     pub clock: &'a dyn Clock,
+    /// Only purge rules need these.
+    pub purge: Option<PurgePorts<'a>>,
 }
 
 /// The inputs of one step.
@@ -87,6 +97,8 @@ enum Phase {
     /// The run reads the index.
     Selecting(Selection),
     Acting(Run),
+    /// A purge rule has phases of its own.
+    Purging(Box<PurgeRun>),
     /// A watermark run waits for the OSTs to report the space that it has freed.
     AwaitingFreedSpace(FreedSpaceWait),
 }
@@ -102,6 +114,9 @@ pub struct Runner {
     /// The end of the wait after a clock jump.
     clock_jump_wait_end: Mono,
     next_idle_measurement: Mono,
+    /// These two apply only to a purge rule.
+    rule_clock: RuleClock,
+    next_sweep: Mono,
 }
 
 impl Runner {
@@ -118,6 +133,7 @@ impl Runner {
         // interval.
         let remaining_wait = state.next_run.since(now.into()).min(rule.every);
         let next_run = now.mono + remaining_wait;
+        let uptime_at_start = state.purge.as_ref().map(|purge| purge.uptime).unwrap_or_default();
         let mut runner = Self {
             mdts,
             state,
@@ -126,6 +142,8 @@ impl Runner {
             last_step: now,
             clock_jump_wait_end: now.mono,
             next_idle_measurement: now.mono,
+            rule_clock: RuleClock { uptime_at_start, started: now.mono },
+            next_sweep: now.mono,
         };
 
         // The end of the wait after a clock jump is not stored, so a restart begins that wait again.
@@ -151,10 +169,34 @@ impl Runner {
             runner.state.unfreed.clear();
             runner.next_run = now.mono;
             transaction.clear_deferrals.push(rule.name.clone());
+            runner.reset_purge_state(rule, now, &mut transaction);
         }
 
         documents::commit(ports.index, &key, &runner.state, transaction)?;
         Ok(runner)
+    }
+
+    /// Owners were told of the earlier definition of a purge rule, so all notices start again.
+    fn reset_purge_state(&mut self, rule: &Rule, now: Now, transaction: &mut Transaction) {
+        let earlier = self.state.purge.take();
+        if earlier.is_some() {
+            transaction.clear_notices.push(rule.name.clone());
+        }
+
+        if rule.action.purge().is_some() {
+            let new_epoch = now.wall.0.unsigned_abs() / 1_000_000;
+            let PurgeState { uptime, epoch, quarantined, removed_directories, .. } =
+                earlier.unwrap_or(PurgeState { epoch: new_epoch, ..PurgeState::default() });
+            let lists_outdated = true;
+            self.state.purge = Some(PurgeState {
+                uptime,
+                epoch,
+                quarantined,
+                removed_directories,
+                lists_outdated,
+                ..PurgeState::default()
+            });
+        }
     }
 
     /// Returns whether a run is in progress and not blocked. Frequent steps then keep the movers busy.
@@ -198,7 +240,14 @@ impl Runner {
             }
         }
 
-        let has_changes = self.state != stored_state || transaction != Transaction::default();
+        let mut has_changes = self.state != stored_state || transaction != Transaction::default();
+        if let Some(purge) = &mut self.state.purge {
+            let uptime = self.rule_clock.uptime(ports.clock.now().mono);
+            has_changes |= uptime.since(purge.uptime) >= UPTIME_INTERVAL;
+            if has_changes {
+                purge.uptime = uptime;
+            }
+        }
         if has_changes {
             documents::commit(ports.index, &RuleState::key(&rule.name), &self.state, transaction)?;
         }
@@ -238,7 +287,7 @@ impl Runner {
 
         // A rule in dry-run mode never starts to act, so one that is acting has just been disabled.
         let mode = controls.mode(policy, rule);
-        let was_disabled = mode == Mode::DryRun && matches!(self.phase, Phase::Acting(_));
+        let was_disabled = mode == Mode::DryRun && self.is_acting();
         if mode == Mode::Paused || was_disabled {
             self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Ended(RunEnd::Stopped));
@@ -247,18 +296,29 @@ impl Runner {
         if self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }
-        if self.is_release_with_clock_ahead(context)? {
+        if self.takes_files_by_age_with_clock_ahead(context)? {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
 
         if !matches!(self.phase, Phase::Idle) {
             self.continue_run(context, mode, now, transaction)
         } else if is_requested {
-            self.start_requested_run(context, run_requests, now, transaction)
+            self.start_requested_run(context, mode, run_requests, now, transaction)
         } else if now.mono >= self.next_run {
-            self.start_run(context, now, transaction)
+            let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Scheduled };
+            self.start_run(context, kind, now, transaction)
+        } else if self.state.purge.is_some() && mode == Mode::Active && now.mono >= self.next_sweep {
+            self.start_purge(context, RunKind::Sweep, None, now)
         } else {
             Ok(Progress::Waiting)
+        }
+    }
+
+    fn is_acting(&self) -> bool {
+        match &self.phase {
+            Phase::Acting(_) => true,
+            Phase::Purging(run) => run.kind() != RunKind::Dry,
+            Phase::Idle | Phase::Selecting(_) | Phase::AwaitingFreedSpace(_) => false,
         }
     }
 
@@ -300,6 +360,15 @@ impl Runner {
                 results.queue_changed_files();
                 progress
             }
+            Phase::Purging(run) => {
+                // A sweep between two runs has no report.
+                let mut no_report = RunReport::default();
+                let report = self.state.current.as_mut().unwrap_or(&mut no_report);
+                let mut results = StepResults::new(rule, now.into(), report, transaction);
+                let progress = run.advance(context, self.state.purge.get_or_insert_default(), &mut results);
+                results.queue_changed_files();
+                progress
+            }
             Phase::AwaitingFreedSpace(wait) if now.mono < wait.next_measurement => Ok(Progress::Waiting),
             Phase::AwaitingFreedSpace(wait) => {
                 let osts = context.ports.file_system.osts()?;
@@ -321,8 +390,8 @@ impl Runner {
     }
 
     /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
-    fn is_release_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
-        if !matches!(context.decider.rule.action, Action::Release { .. }) {
+    fn takes_files_by_age_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
+        if !matches!(context.decider.rule.action, Action::Release { .. } | Action::Purge(_)) {
             return Ok(false);
         }
         let cursors = Cursors::load(context.ports.index, &self.mdts)?;
@@ -367,12 +436,14 @@ impl Runner {
     fn start_requested_run(
         &mut self,
         context: &Context<'_>,
+        mode: Mode,
         run_requests: u64,
         now: Now,
         transaction: &mut Transaction,
     ) -> Result<Progress> {
         self.state.unfreed.clear();
-        let progress = self.start_run(context, now, transaction)?;
+        let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Requested };
+        let progress = self.start_run(context, kind, now, transaction)?;
 
         // After an error, the request stays pending for the next step.
         self.state.run_requests = run_requests;
@@ -383,10 +454,11 @@ impl Runner {
 
     /// Starts a run, and schedules the next one for `every` after this start. A watermark run ends at once if
     /// it has no space to free. A release rule first checks the files that it has released earlier, which can
-    /// restore some of them.
+    /// restore some of them. Only a purge rule uses `kind`.
     fn start_run(
         &mut self,
         context: &Context<'_>,
+        kind: RunKind,
         now: Now,
         transaction: &mut Transaction,
     ) -> Result<Progress> {
@@ -398,9 +470,18 @@ impl Runner {
         }
 
         let space_to_free = self.measure_osts(context)?;
+        let is_purge = rule.action.purge().is_some();
+        if is_purge {
+            self.start_purge(context, kind, space_to_free.clone(), now)?;
+        }
         self.next_run = now.mono + rule.every;
         self.state.next_run = context.decider.now.plus(rule.every);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
+
+        // A purge rule publishes its lists below its watermark too.
+        if is_purge {
+            return Ok(Progress::Busy);
+        }
 
         // A watermark rule with no space to free does not need to read the index.
         if space_to_free.as_ref().is_some_and(SpaceToFree::needs_no_more_files) {
@@ -411,6 +492,20 @@ impl Runner {
         }
 
         self.phase = Phase::Selecting(Selection::new(space_to_free));
+        Ok(Progress::Busy)
+    }
+
+    fn start_purge(
+        &mut self,
+        context: &Context<'_>,
+        kind: RunKind,
+        space_to_free: Option<SpaceToFree>,
+        now: Now,
+    ) -> Result<Progress> {
+        let setup = purge::Setup { kind, clock: self.rule_clock, is_scan_only: self.mdts.is_empty() };
+        let run = PurgeRun::new(context, setup, self.state.purge.get_or_insert_default(), space_to_free)?;
+        self.phase = Phase::Purging(Box::new(run));
+        self.next_sweep = now.mono + context.decider.rule.every.min(SWEEP_INTERVAL);
         Ok(Progress::Busy)
     }
 

@@ -108,7 +108,9 @@ pub(super) fn mark_copies_for_removal(
         // The copy may be the file's only data, so the MDT itself must confirm that the FID no longer exists.
         match lookup {
             Err(error) => results.fail(candidate, error),
-            Ok(Lookup::Unlinked) => results.skip(candidate, "a process still has the deleted file open"),
+            Ok(Lookup::Unlinked) => {
+                results.skip(candidate, "the deleted file is still open, or in the quarantine")
+            }
             // The file exists, so its record as a deleted file is wrong.
             Ok(Lookup::Found(_) | Lookup::Internal) => {
                 ports.index.drop_record_if_copy_state_is(file.fid, file.copy)?;

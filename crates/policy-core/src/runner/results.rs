@@ -4,7 +4,9 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use super::selection::Candidate;
+use crate::Fid;
 use crate::documents::RunReport;
+use crate::file::Amount;
 use crate::policy::{Action, Rule};
 use crate::ports::{Change, Deferral, Queue, Transaction};
 use crate::time::Timestamp;
@@ -30,6 +32,15 @@ impl<'a> StepResults<'a> {
         transaction: &'a mut Transaction,
     ) -> Self {
         Self { rule, now, report, transaction, changed: Vec::new() }
+    }
+
+    pub(super) fn set_selected(&mut self, amount: Amount) {
+        self.report.selected = amount;
+    }
+
+    /// Makes the indexer read a file again, without counting it in the report.
+    pub(super) fn read_again(&mut self, fid: Fid) {
+        self.changed.push(Change::ReadAgain(fid));
     }
 
     pub(super) fn done(&mut self, file: &Candidate) {

@@ -12,7 +12,7 @@ use crate::file::{Amount, FileType, Row};
 use crate::paths::Paths;
 use crate::policy::{Action, Limits, Rule};
 use crate::ports::{Deferral, Index, PAGE_ROWS, Result, Transaction};
-use crate::time::Timestamp;
+use crate::time::{Timestamp, Uptime};
 use crate::{Fid, Step};
 
 /// The share of the files never limits a run to fewer than these.
@@ -66,6 +66,8 @@ pub struct Selection {
     nominated: Nominated,
     oldest: Smallest<Candidate>,
     expired_deferrals: Vec<Fid>,
+    /// If present, only the files whose notice periods have ended by this uptime of the rule are candidates.
+    pub(super) notices_ended_by: Option<Uptime>,
 }
 
 /// The result of a [`Selection`].
@@ -99,6 +101,16 @@ impl Selection {
         }
         let Some(last_fid) = last_fid else { return Ok(Step::Idle) };
 
+        if let Some(uptime) = self.notices_ended_by {
+            let fids: Vec<_> = found.iter().map(|(candidate, _)| candidate.fid).collect();
+            let mut notices = index.notices(&fids)?.into_iter();
+            found.retain(|_| {
+                let notice = notices.next().flatten();
+                notice.is_some_and(|notice| {
+                    notice.rule == decider.rule.name && notice.has_ended(decider.now, uptime)
+                })
+            });
+        }
         self.nominate_page(found, last_fid, decider, index)?;
         Ok(Step::Busy)
     }
@@ -182,6 +194,7 @@ impl Selection {
             // by the time since which the data has had no copy, or else by the last change.
             let since = match decider.rule.action {
                 Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
+                Action::Purge(ref purge) => purge.last_use(file),
                 _ => row.lacks_copy_since.unwrap_or(file.ctime),
             };
             found.push((Candidate::new(since, row.entry.fid, file.size), verdict));
@@ -242,8 +255,7 @@ impl Selection {
     }
 
     fn file_limit(&self, limits: &Limits) -> usize {
-        let share = (self.indexed_files as f64 * limits.max_share_percent / 100.0) as usize;
-        limits.max_files.min(share.max(MIN_SHARE_FILES))
+        file_limit(self.indexed_files, limits)
     }
 
     /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
@@ -328,6 +340,12 @@ fn take_needed_candidates(
         }
     }
     Ok(())
+}
+
+/// Returns how many of `indexed_files` one run may take.
+pub(super) fn file_limit(indexed_files: u64, limits: &Limits) -> usize {
+    let share = (indexed_files as f64 * limits.max_share_percent / 100.0) as usize;
+    limits.max_files.min(share.max(MIN_SHARE_FILES))
 }
 
 pub(super) fn fids_of(candidates: &[Candidate]) -> Vec<Fid> {

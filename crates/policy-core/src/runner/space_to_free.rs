@@ -133,6 +133,20 @@ impl SpaceToFree {
         self.count_as_freed(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
     }
 
+    /// Counts space that will be freed later, and whose OSTs are unknown. Each group gets a share by its size.
+    pub(super) fn count_as_pending(&mut self, bytes: u64) {
+        let capacity: f64 = self.groups.iter().map(|group| group.capacity as f64).sum();
+        for group in &mut self.groups {
+            let share = bytes as f64 * group.capacity as f64 / capacity;
+            group.bytes_to_free = group.bytes_to_free.saturating_sub(share as u64);
+        }
+    }
+
+    /// Returns whether any OST was too full in the first measurement.
+    pub(super) fn has_groups(&self) -> bool {
+        !self.groups.is_empty()
+    }
+
     fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
         for (ost, share) in shares(file, bytes) {
             if let Some(group) = self.group_of.get(&ost) {

@@ -5,6 +5,7 @@ use coordinatool_base::duration::span;
 use crate::condition::Condition;
 use crate::file::ArchiveId;
 use crate::policy::{Action, Rule, Watermark};
+use crate::purge::{InodeWatermark, Purge};
 
 impl Rule {
     /// Returns a text such as `archive files that are unchanged for 1 h, if size > 1MiB`.
@@ -39,7 +40,29 @@ fn action(action: &Action) -> String {
         }
         Action::Resync { quiet } => format!("resync the stale mirrors of {}", files(*quiet)),
         Action::Migrate { quiet, pool, .. } => format!("migrate {} to the pool {pool}", files(*quiet)),
+        Action::Purge(settings) => purge(settings),
     }
+}
+
+fn purge(purge: &Purge) -> String {
+    let mut parts = Vec::new();
+    if let Some(age) = purge.age {
+        parts.push(format!(
+            "purge files that are unused for {}, after a notice of {}",
+            span(age),
+            span(purge.notice)
+        ));
+    }
+    if !purge.quarantine.is_zero() {
+        parts.push(format!("with a quarantine of {}", span(purge.quarantine)));
+    }
+    if let Some(age) = purge.empty_directories {
+        parts.push(format!("remove directories that are empty for {}", span(age)));
+    }
+    if let Some(InodeWatermark { high, low }) = purge.inode_watermark {
+        parts.push(format!("when {high} of the inodes are used, down to {low}"));
+    }
+    parts.join(", ")
 }
 
 fn watermark(watermark: &Watermark) -> String {

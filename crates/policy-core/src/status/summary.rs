@@ -7,6 +7,10 @@ use super::Status;
 
 impl Status {
     pub fn describe_headline(&self) -> String {
+        if let Some(text) = self.describe_purge_only_site() {
+            return text;
+        }
+
         let Some(headline) = &self.headline else {
             return "the amount of data without a current copy is not known yet".to_owned();
         };
@@ -27,6 +31,18 @@ impl Status {
             text += " (from an INCOMPLETE index)";
         }
         text
+    }
+
+    /// A file system that is purged and not archived is not meant to have copies.
+    fn describe_purge_only_site(&self) -> Option<String> {
+        let purges: Vec<_> = self.rules.iter().filter_map(|rule| rule.state.purge.as_ref()).collect();
+        if purges.is_empty() || self.rules.iter().any(|rule| rule.action == "archive") {
+            return None;
+        }
+
+        let files = purges.iter().map(|purge| purge.listed.files).sum();
+        let bytes = purges.iter().map(|purge| purge.listed.bytes).fold(0, u64::saturating_add);
+        Some(format!("{} in {} listed for purging", size(bytes), count(files, "file")))
     }
 
     pub fn describe_engine(&self) -> String {

@@ -13,7 +13,7 @@ mod explain;
 mod find;
 mod freshness;
 mod import;
-mod output;
+pub(crate) mod output;
 mod preview;
 mod recover;
 mod search;

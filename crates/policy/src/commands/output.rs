@@ -20,7 +20,7 @@ const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
 /// A path that is safe to print. In JSON it is the field `path`, and also `path_bytes` if it is not UTF-8.
 #[derive(Debug, Clone)]
-pub(super) struct FilePath(pub PathBuf);
+pub(crate) struct FilePath(pub PathBuf);
 
 impl FilePath {
     pub(super) fn as_bytes(&self) -> &[u8] {
@@ -69,7 +69,7 @@ pub(super) fn warn(message: &str) {
 }
 
 /// Also escapes the control characters that JSON allows, because some terminals interpret them.
-pub(super) fn json(value: &impl Serialize) -> String {
+pub(crate) fn json(value: &impl Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {

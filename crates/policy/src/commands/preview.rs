@@ -3,7 +3,7 @@
 use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::PreviewOptions;
 use coordinatool_cli_common::table::Table;
-use coordinatool_cli_common::text::size;
+use coordinatool_cli_common::text::{size, span};
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::decision::Decider;
 use coordinatool_policy_core::documents::{Mode, RunEnd};
@@ -34,6 +34,9 @@ struct Preview<'a> {
     watermark: Option<WatermarkLevel>,
     /// The run that would start at the watermark, if that is not reached.
     at_watermark: Option<Amount>,
+    /// The notice period of a purge rule.
+    #[serde(skip)]
+    notice: Option<std::time::Duration>,
 }
 
 #[derive(Serialize)]
@@ -148,6 +151,7 @@ impl<'a> Preview<'a> {
             capped,
             watermark,
             at_watermark: if would_act_now { None } else { Some(selected.amount) },
+            notice: rule.action.purge().filter(|purge| purge.age.is_some()).map(|purge| purge.notice),
         };
         Ok((preview, selected))
     }
@@ -173,6 +177,9 @@ impl<'a> Preview<'a> {
         }
         if let Some(taken) = self.at_watermark {
             notes.push(format!("at the watermark, a run would take up to {}", amount(taken)));
+        }
+        if let Some(notice) = self.notice {
+            notes.push(format!("a run lists the matching files, and takes them only {} later", span(notice)));
         }
         if self.capped {
             notes.push("the rule's `limits` leave the remaining files to later runs".to_owned());

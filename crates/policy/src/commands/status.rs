@@ -110,6 +110,16 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
         format!("{} ago, {}", span(now.since(run.started)), describe_run(run))
     });
     table.row([&rule.name, &rule.action, mode_name(rule.mode), &next_run, &latest].map(one_line).into());
+    if let Some(purge) = &state.purge {
+        let mut parts = vec![format!("listed: {}", amount(purge.listed))];
+        if purge.quarantined.files > 0 {
+            parts.push(format!("in the quarantine: {}", amount(purge.quarantined)));
+        }
+        if purge.removed_directories > 0 {
+            parts.push(format!("directories removed so far: {}", purge.removed_directories));
+        }
+        table.line(format!("    {}", parts.join("; ")));
+    }
     if let Some(reason) = &state.blocked {
         table.line(format!("    waiting: {}", one_line(&reason.to_string())));
     }

@@ -7,7 +7,8 @@ use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
-use coordinatool_policy_core::ports::{Error, Result};
+use coordinatool_policy_core::ports::{Error, PurgePorts, Result};
+use coordinatool_policy_core::purge::{Notify, withdraw_lists_of_other_rules};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
@@ -16,6 +17,7 @@ use coordinatool_policy_core::{Step, catalog, protections};
 use super::catalogs::{self, CatalogJob};
 use super::engine::Engine;
 use super::probe::{self, Probe};
+use super::purge::{DeletionLog, Lists, Notifier};
 use super::settings::Clients;
 use super::term::Term;
 use super::worker::MAX_STEP_TIME;
@@ -62,6 +64,15 @@ pub(super) enum Job {
         config: Arc<Config>,
         mdts: Vec<MdtIndex>,
     },
+    /// Tells the owners of the lists of one purge rule.
+    Notifier {
+        rule: String,
+        notify: Notify,
+    },
+    /// Deletes the lists of the purge rules that the policy no longer has.
+    OldLists {
+        policy: Arc<Policy>,
+    },
     Catalog(CatalogJob),
     /// Deletes the queued changes that the catalogs of all destinations have.
     CatalogQueue {
@@ -92,6 +103,15 @@ impl Job {
                 mdts: mdts.clone(),
             });
         }
+        for (rule, purge) in policy.purge_rules() {
+            jobs.extend(
+                purge.notify.clone().map(|notify| Self::Notifier { rule: rule.name.clone(), notify }),
+            );
+        }
+        // An engine whose rules are invalid has none, but they will come back.
+        if engine.rules_error.lock().is_none() {
+            jobs.push(Self::OldLists { policy: Arc::clone(&policy) });
+        }
 
         let destinations = catalogs::destinations(engine, config);
         if let Some(interval) = config.catalog_interval {
@@ -116,6 +136,8 @@ impl Job {
             Self::Runner { rule, .. } => format!("rule {}", rule.name),
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
+            Self::Notifier { rule, .. } => format!("notifications {rule}"),
+            Self::OldLists { .. } => "old purge lists".to_owned(),
             Self::Catalog(job) => format!("catalog {}", job.destination),
             Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
@@ -125,7 +147,9 @@ impl Job {
         let Self::Runner { rule, .. } = self else { return MAX_STEP_TIME };
         match rule.action {
             Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => MAX_COPY_TIME,
-            Action::Archive { .. } | Action::Release { .. } | Action::Remove { .. } => MAX_STEP_TIME,
+            Action::Archive { .. } | Action::Release { .. } | Action::Remove { .. } | Action::Purge(_) => {
+                MAX_STEP_TIME
+            }
         }
     }
 
@@ -144,6 +168,14 @@ impl Job {
                 let mut survey = Survey::new(mdts.clone());
                 Ok(Box::new(move || survey.step(config, &term.index, &engine.clock).map(delay_after)))
             }
+            Self::Notifier { rule, notify } => {
+                let mut notifier = Notifier::new(engine, term, rule, notify)?;
+                Ok(Box::new(move || notifier.step()))
+            }
+            Self::OldLists { policy } => Ok(Box::new(move || {
+                withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre))?;
+                Ok(PROTECTIONS_INTERVAL)
+            })),
             Self::Catalog(job) => {
                 let mut step = job.start(engine, term)?;
                 Ok(Box::new(move || step().map(delay_after)))
@@ -190,11 +222,15 @@ fn start_runner<'a>(
     mdts: &[MdtIndex],
 ) -> Result<Stepper<'a>> {
     let mut runner = Runner::new(policy, rule, mdts.to_vec(), runner_ports(engine, term, &engine.clients()))?;
+    let lustre = engine.lustre.with_threads(rule.limits.parallel);
+    let lists = Lists::new(&engine.lustre);
+    let log = DeletionLog(engine);
 
     Ok(Box::new(move || {
         // A reload can replace the clients between two steps.
         let clients = engine.clients();
-        match runner.step(policy, rule, runner_ports(engine, term, &clients))? {
+        let purge = Some(PurgePorts { files: &lustre, quarantine: &lustre, lists: &lists, log: &log });
+        match runner.step(policy, rule, runner::Ports { purge, ..runner_ports(engine, term, &clients) })? {
             Step::Idle if runner.is_running() => Ok(POLL_DELAY),
             step => Ok(delay_after(step)),
         }
@@ -215,6 +251,7 @@ fn runner_ports<'a>(engine: &'a Engine, term: &'a Term, clients: &'a Clients) ->
         coordinator: &clients.daemon,
         archives: &clients.archives,
         clock: &engine.clock,
+        purge: None,
     }
 }
 

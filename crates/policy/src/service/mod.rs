@@ -10,6 +10,7 @@ mod engine;
 mod health;
 mod job;
 mod probe;
+mod purge;
 mod settings;
 mod status;
 mod supervisor;

@@ -30,6 +30,10 @@ impl Clients {
                  `destination` lines to coordinatool.conf on this host"
             );
         }
+        let purges_files = config.policy.purge_rules().any(|(_, purge)| purge.age.is_some());
+        if purges_files && lustre.records_reads() == Ok(false) {
+            tracing::warn!("{}", setup::NO_ATIME_WARNING);
+        }
         Ok(Self { daemon: DaemonClient::new(config, lustre.fsname())?, archives })
     }
 }

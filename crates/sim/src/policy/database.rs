@@ -10,6 +10,7 @@ use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{
     Batch, BatchId, Change, Deferral, Error, FormerName, Index, Queue, QueueSize, Result, Transaction,
 };
+use coordinatool_policy_core::purge::Notice;
 
 use super::thread::Thread;
 
@@ -21,6 +22,7 @@ pub struct Database {
     pub batches: Vec<(Queue, Batch)>,
     pub documents: BTreeMap<String, String>,
     deferrals: BTreeMap<String, BTreeMap<Fid, Deferral>>,
+    pub notices: BTreeMap<Fid, Notice>,
     last_batch: i64,
 }
 
@@ -71,6 +73,12 @@ impl Database {
         for (rule, deferral) in transaction.put_deferrals {
             self.deferrals.entry(rule).or_default().insert(deferral.fid, deferral);
         }
+        self.notices.retain(|fid, notice| {
+            let is_dropped =
+                transaction.drop_notices.iter().any(|(rule, other)| other == fid && *rule == notice.rule);
+            !is_dropped && !transaction.clear_notices.contains(&notice.rule)
+        });
+        self.notices.extend(transaction.put_notices.into_iter().map(|notice| (notice.fid, notice)));
         self.documents.extend(transaction.put_documents);
     }
 }
@@ -211,6 +219,21 @@ impl Index for Thread<'_> {
         self.call("deferrals", Error::Index, |site, _| {
             let Some(all) = site.database.deferrals.get(rule) else { return Ok(Vec::new()) };
             Ok(all.range((Excluded(after), Included(last))).map(|(_, deferral)| deferral.clone()).collect())
+        })
+    }
+
+    fn notices(&self, fids: &[Fid]) -> Result<Vec<Option<Notice>>> {
+        self.call("notices", Error::Index, |site, _| {
+            Ok(fids.iter().map(|fid| site.database.notices.get(fid).cloned()).collect())
+        })
+    }
+
+    fn notices_after(&self, owner: Option<u32>, after: Fid) -> Result<Vec<Notice>> {
+        self.call("notices_after", Error::Index, |site, _| {
+            let page_len = site.page_len();
+            let notices = values_after(&site.database.notices, after);
+            let of_owner = notices.filter(|notice| owner.is_none_or(|owner| owner == notice.owner));
+            Ok(of_owner.take(page_len).cloned().collect())
         })
     }
 

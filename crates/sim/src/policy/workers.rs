@@ -213,5 +213,6 @@ fn runner_ports<'a>(thread: &'a Thread<'_>) -> runner::Ports<'a> {
         coordinator: thread,
         archives: thread,
         clock: thread,
+        purge: None,
     }
 }

@@ -6,7 +6,7 @@
 mod tracking;
 mod watcher;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{FileType, Metadata};
 use std::os::unix::ffi::OsStrExt;
@@ -32,6 +32,9 @@ pub struct Node {
     pub layout: Option<Layout>,
     /// For a directory, the location of new files in it.
     pub default_placement: Option<Placement>,
+    /// The atime that the MDT has, and the ctime of the backing file when that atime was stored. `None` until
+    /// a client has asked for it.
+    pub stored_atime: Option<(i64, (i64, u32))>,
 }
 
 /// A name that has disappeared while its file still exists. It may be the first half of a rename.
@@ -44,6 +47,8 @@ struct VanishedLink {
 #[derive(Default)]
 pub struct Namespace {
     pub nodes: BTreeMap<Fid, Node>,
+    /// The directories that have the flag of `chattr +a`.
+    pub append_only: BTreeSet<Fid>,
     entries: BTreeMap<Link, Fid>,
     vanished: Vec<VanishedLink>,
     watcher: Option<Watcher>,

@@ -134,7 +134,14 @@ impl State {
     fn add_node(&mut self, fid: Fid, parent: Fid, fd: OwnedFd) -> io::Result<()> {
         let file_type = metadata_of(fd.as_fd())?.file_type();
         let hsm = self.fs.file(fid).map(|file| file.hsm).unwrap_or_default();
-        let mut node = Node { file_type, links: Vec::new(), hsm, layout: None, default_placement: None };
+        let mut node = Node {
+            file_type,
+            links: Vec::new(),
+            hsm,
+            layout: None,
+            default_placement: None,
+            stored_atime: None,
+        };
         let inherited = self.namespace.default_placement(parent);
         if file_type.is_file() {
             let placement =

@@ -34,6 +34,8 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
         findings.error(key_in_file, protection.to_string());
     }
 
+    super::access_times::check(config, lustre, findings)?;
+
     let mut remote_mdts = Vec::new();
     for mdt in lustre.mdts()? {
         let name = lustre.mdt_name(mdt);

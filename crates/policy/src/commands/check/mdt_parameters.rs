@@ -84,7 +84,7 @@ impl MdtParameters {
     }
 }
 
-fn get(parameter: &str) -> Option<String> {
+pub(super) fn get(parameter: &str) -> Option<String> {
     let output =
         Command::new("lctl").args(["get_param", "-n", parameter]).stdin(Stdio::null()).output().ok()?;
     if !output.status.success() {

@@ -14,7 +14,7 @@ pub(super) fn forecast(
     decide: impl Fn(Decider<'_>) -> Verdict,
 ) -> Verdict {
     let Decider { policy, now, .. } = decider;
-    let conditions = policy.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]);
+    let conditions = policy.conditions();
     let mut times: BTreeSet<Timestamp> =
         conditions.flat_map(|condition| condition.changes_after(file, now)).chain([now]).collect();
     let mut first_obstacle = None;

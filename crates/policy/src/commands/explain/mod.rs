@@ -1,6 +1,7 @@
 //! `ctool policy explain`. An existing file is read from Lustre, as it is before an action.
 
 mod forecast;
+mod purge;
 
 use std::path::Path;
 
@@ -182,6 +183,11 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
         }
     });
 
+    let (verdict, list_note) = match subject {
+        Subject::Living { file, .. } => purge::add_notice(site, rule, file, verdict)?,
+        Subject::Deleted(_) => (verdict, None),
+    };
+
     let (due, text) = match verdict {
         Verdict::Eligible => (Some(now), "due now".to_owned()),
         Verdict::NotBefore(at) => (Some(at), format!("due in {}, at {}", span(at.since(now)), time(at))),
@@ -194,6 +200,7 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
         Verdict::Eligible | Verdict::NotBefore(_) | Verdict::Unknown => None,
     };
     let notes = due.map(|due| notes(site, rule, subject, due)).transpose()?.unwrap_or_default();
+    let notes = list_note.into_iter().chain(notes).collect();
     Ok(Decision { rule: &rule.name, action: rule.action.name(), due, reason, text, notes })
 }
 

@@ -6,10 +6,11 @@ use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::{FileType, HsmState};
 use coordinatool_policy_core::policy::MdtSetting;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
+use coordinatool_policy_core::purge::undelete::FromQuarantine;
 use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
-use super::PathToRecreate;
 use super::report::{Outcome, Recreated, Shortcoming};
+use super::{PathToRecreate, quarantine};
 use crate::archives::{Destinations, stored_copy};
 use crate::commands::site::Site;
 
@@ -74,6 +75,14 @@ impl FileRecreator<'_> {
         let Some(record) = self.site.index.deleted_file(listed.fid)? else {
             return Ok(VersionOutcome::Refused(Refusal::Changed));
         };
+        match quarantine::undelete(self.site, &record, target, self.options.dry_run)? {
+            FromQuarantine::Undeleted { size } => {
+                return Ok(VersionOutcome::Done(Recreated { size, ..Recreated::default() }));
+            }
+            FromQuarantine::Refused(refusal) => return Ok(VersionOutcome::Refused(refusal)),
+            FromQuarantine::NotQuarantined => {}
+        }
+
         let CopyState::HardLinkOf(fid) = record.copy else {
             return self.recreate_deleted_file(&record, &record, target);
         };

@@ -2,6 +2,7 @@
 
 mod directories;
 mod files;
+mod quarantine;
 mod report;
 
 use std::cmp::Reverse;

@@ -9,6 +9,7 @@ use coordinatool_base::prometheus::Kind::{Counter, Gauge};
 use coordinatool_base::prometheus::{CONTENT_TYPE, Page};
 use coordinatool_policy_core::alerts::{Severity, StatusAlert};
 use coordinatool_policy_core::documents::{Mode, RunReport};
+use coordinatool_policy_core::purge::PurgeState;
 use coordinatool_policy_core::status::{CatalogStatus, IndexStatus, RuleStatus, Status};
 use coordinatool_policy_core::survey::Headline;
 
@@ -25,6 +26,7 @@ pub(super) async fn metrics(State(engine): State<Arc<Engine>>) -> impl IntoRespo
     if let Some(index) = &status.index {
         add_index(&mut page, index, &status);
         add_rules(&mut page, &status.rules);
+        add_purges(&mut page, &status.rules);
         add_catalogs(&mut page, &status.catalogs);
     }
     ([(header::CONTENT_TYPE, CONTENT_TYPE)], page.finish())
@@ -129,6 +131,31 @@ fn add_rules(page: &mut Page, rules: &[RuleStatus]) {
 
     page.family("lustre_policy_rule_failures_total", Counter, "Files on which the action failed.");
     add_per_rule(page, rules, |rule| with_current_run(rule.state.total_failed, rule, |run| run.failed));
+}
+
+fn add_purges(page: &mut Page, rules: &[RuleStatus]) {
+    page.family("lustre_policy_purge_listed_files", Gauge, "Files in the owners' lists.");
+    add_per_purge_rule(page, rules, |purge| purge.listed.files);
+
+    page.family("lustre_policy_purge_listed_bytes", Gauge, "Data in the owners' lists.");
+    add_per_purge_rule(page, rules, |purge| purge.listed.bytes);
+
+    page.family("lustre_policy_purge_quarantined_files", Gauge, "Files in the quarantine.");
+    add_per_purge_rule(page, rules, |purge| purge.quarantined.files);
+
+    page.family("lustre_policy_purge_quarantined_bytes", Gauge, "Data in the quarantine.");
+    add_per_purge_rule(page, rules, |purge| purge.quarantined.bytes);
+
+    page.family("lustre_policy_purge_directories_total", Counter, "Empty directories that were removed.");
+    add_per_purge_rule(page, rules, |purge| purge.removed_directories);
+}
+
+fn add_per_purge_rule(page: &mut Page, rules: &[RuleStatus], value: fn(&PurgeState) -> u64) {
+    for rule in rules {
+        if let Some(purge) = &rule.state.purge {
+            page.value(&[("rule", &rule.name)], value(purge));
+        }
+    }
 }
 
 /// Adds one sample for each rule to the current family.

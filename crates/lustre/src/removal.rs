@@ -1,0 +1,37 @@
+//! Removes files by FID, and protects the names in a directory from that.
+
+use std::collections::BTreeMap;
+use std::io;
+use std::os::fd::AsFd;
+
+use lustreapi_sys::Fid;
+use rustix::io::Errno;
+
+use super::mount::Mount;
+use super::sys;
+
+/// Removes all names of each file, like `lfs rmfid`, and returns one result per FID. The MDT stops at a file's
+/// first name that it cannot remove, and returns EBUSY while the file is open (`mdt_rmfid_one`).
+///
+/// Takes at most 4096 FIDs. A FID that no MDT serves can be reported as removed (`lmv_rmfid`).
+pub fn remove(mount: &Mount, fids: &[Fid]) -> io::Result<Vec<Result<(), Errno>>> {
+    // The reply is sorted by MDT, and has the error of each FID in place of its version.
+    let mut codes = BTreeMap::new();
+    for reply in sys::remove_fids(mount.root(), fids)? {
+        codes.entry((reply.seq, reply.oid)).or_insert(reply.ver.cast_signed());
+    }
+
+    let results = fids.iter().map(|fid| match codes.get(&(fid.seq, fid.oid)) {
+        Some(0) => Ok(()),
+        Some(code @ -4095..0) => Err(Errno::from_raw_os_error(-code)),
+        _ => Err(Errno::PROTO),
+    });
+    Ok(results.collect())
+}
+
+/// Sets or clears the flag that lets a directory gain names but lose none. This clears all its other flags,
+/// including the one that passes on its project.
+pub fn set_append_only(directory: impl AsFd, is_append_only: bool) -> io::Result<()> {
+    const FS_APPEND_FL: u32 = 0x20;
+    sys::set_inode_flags(directory.as_fd(), if is_append_only { FS_APPEND_FL } else { 0 })
+}

@@ -1,0 +1,181 @@
+//! The calls of a purge rule. [`crate::purge`] explains the lots.
+//!
+//! Calls that take a slice work in parallel, and return one result per element.
+
+use std::collections::BTreeSet;
+use std::time::Duration;
+
+use serde::Serialize;
+
+use super::{Creation, Lookup, Result};
+use crate::Fid;
+use crate::documents::MdtIndex;
+use crate::file::{Attributes, Details};
+use crate::policy::Rule;
+use crate::purge::ListedFile;
+use crate::purge::lot::{Lot, Name, PurgedFile};
+
+#[derive(Clone, Copy)]
+pub struct PurgePorts<'a> {
+    pub files: &'a dyn PurgeFiles,
+    pub quarantine: &'a dyn Quarantine,
+    pub lists: &'a dyn PurgeLists,
+    pub log: &'a dyn PurgeLog,
+}
+
+pub trait PurgeFiles {
+    /// Reads files and directories, with the times that the MDT and the OSTs have. Changes no time.
+    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>>;
+
+    /// Returns the first `count` places of each file, in the order in which [`Self::remove`] takes them.
+    /// `None` if the file has fewer, or if one is unknown.
+    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>>;
+
+    /// Removes the names of each file, oldest first, and stops at the first one that cannot be removed
+    /// (`mdt_rmfid_one`). Starts nothing later than `within` after this call.
+    ///
+    /// After an error, the MDT may have removed names, and may still do so.
+    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>>;
+
+    /// Gives a file one of its former names. Succeeds if the file already has this name.
+    fn put_back(&self, fid: Fid, name: &Name) -> Result<Creation>;
+
+    fn inodes(&self) -> Result<InodeUsage>;
+}
+
+/// The attributes that cost a call of their own, and that a policy tests.
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct Needs {
+    pub xattrs: Vec<String>,
+    pub project: bool,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Examined {
+    /// Its `paths` are `None` unless all places are visible.
+    pub details: Details,
+    /// The FID of the directory of each of `details.paths`.
+    pub parents: Vec<Fid>,
+    /// `None` if any of them is unknown.
+    pub places: Option<Vec<Place>>,
+    pub mdt: MdtIndex,
+    pub is_empty_directory: bool,
+}
+
+/// Where one name of a file is.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Place {
+    /// A path relative to the root.
+    Visible(Vec<u8>),
+    InLot(Lot),
+    /// In another directory of Lustre or coordinatool.
+    Internal,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum Removal {
+    /// The file has no name any more.
+    Removed,
+    /// The MDT has stopped at a name: its directory is append-only, a user has just removed it, or it is a
+    /// directory that is not empty.
+    Stopped,
+    /// The MDT has stopped because a process has the file open.
+    Open,
+    /// The time was over, so nothing was sent to the MDT.
+    TooLate,
+    Failed(super::Error),
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct InodeUsage {
+    pub used: u64,
+    pub total: u64,
+}
+
+/// The directory of the lots, which only root can enter. A call fails if its lot has been renamed.
+pub trait Quarantine {
+    fn lots(&self) -> Result<Vec<Lot>>;
+
+    /// Creates the lot on `mdt`, with its record. Returns only after a test has shown that
+    /// [`PurgeFiles::remove`] cannot remove a name from it.
+    fn create_protected(&self, lot: &Lot, mdt: MdtIndex, record: &str) -> Result<()>;
+
+    /// Ends the protection, so that the lot can be renamed and its names removed.
+    fn unprotect(&self, lot: &Lot) -> Result<()>;
+
+    fn rename(&self, lot: &Lot, renamed: &Lot) -> Result<()>;
+
+    /// Returns `None` if the lot has no file. Its record can then be incomplete.
+    fn record(&self, lot: &Lot) -> Result<Option<String>>;
+
+    /// Deletes the lot, unless it has a file.
+    fn remove_if_empty(&self, lot: &Lot) -> Result<()>;
+
+    /// Gives each file a further name in the lot. This sets its ctime.
+    fn link(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Linking>>;
+
+    /// Returns the attributes that the MDT has, or `None` if the file is not in the lot at that moment.
+    fn attributes(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Option<Attributes>>>;
+
+    /// Removes the file's name in the lot, and no other.
+    fn unlink(&self, lot: &Lot, fid: Fid) -> Result<()>;
+
+    /// Returns the lots in which the file has a name.
+    fn lots_of(&self, fid: Fid) -> Result<Vec<Lot>>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Linking {
+    Linked,
+    Gone,
+    /// The file is immutable or append-only.
+    Protected,
+}
+
+/// The published lists: one file per rule and owner.
+pub trait PurgeLists {
+    /// Returns the rules that have lists.
+    fn rules(&self) -> Result<Vec<String>>;
+
+    /// Deletes all lists of a rule.
+    fn withdraw(&self, rule: &str) -> Result<()>;
+
+    /// Deletes the rule's drafts, so that an engine that was replaced can publish no list any more.
+    /// Returns the owners that have a list.
+    fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>>;
+
+    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft>;
+
+    /// Adds files with their paths. A path that the owner may not learn is left out.
+    fn append(&self, draft: &Draft, files: &[(ListedFile, Option<Vec<u8>>)]) -> Result<()>;
+
+    /// Replaces the owner's list, and returns when that is durable. Fails for a discarded draft.
+    fn publish(&self, draft: &Draft) -> Result<()>;
+}
+
+/// A list that its owner cannot read yet.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Draft {
+    pub rule: String,
+    pub owner: u32,
+    /// Differs between all drafts, also those of other engines.
+    pub id: u64,
+}
+
+pub trait PurgeLog {
+    /// Returns when the entries are durable.
+    fn write(&self, rule: &str, event: PurgeEvent, files: &[&PurgedFile]) -> Result<()>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
+#[serde(rename_all = "snake_case")]
+pub enum PurgeEvent {
+    /// The file has lost its names, and is in the quarantine.
+    Quarantined,
+    /// The file or directory is about to be deleted. Unless `Kept` follows, it is.
+    Deleted,
+    /// The MDT has refused the deletion.
+    Kept,
+    /// The file was used during its purge, and has got its names back.
+    Returned,
+}

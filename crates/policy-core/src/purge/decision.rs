@@ -1,0 +1,144 @@
+//! Decides whether a file or a directory is old enough for a purge rule. The notice is a further condition,
+//! which the run tests.
+
+use std::time::Duration;
+
+use super::Purge;
+use crate::condition::{FileView, Predicate, Truth};
+use crate::decision::{Decider, Reason, Verdict};
+use crate::file::FileType;
+
+impl Decider<'_> {
+    pub(crate) fn purges_file(&self, purge: &Purge, file: &FileView<'_>) -> Verdict {
+        let Some(age) = purge.age else { return Verdict::Ineligible(Reason::NoMatch) };
+        if !self.purges_type(file.attributes.file_type) {
+            return Verdict::Ineligible(Reason::NotAFile);
+        }
+
+        let verdict = self.selects(file).min(self.unless_exempt(purge, file));
+        self.delayed(verdict, purge.last_use(file.attributes).plus(age))
+    }
+
+    /// Does not test whether the directory is empty. `age` is the time for which it must have been unchanged.
+    pub(crate) fn purges_directory(&self, purge: &Purge, directory: &FileView<'_>, age: Duration) -> Verdict {
+        let attributes = directory.attributes;
+        if attributes.file_type != FileType::Directory {
+            return Verdict::Ineligible(Reason::NoMatch);
+        }
+
+        let by_level = match directory.path {
+            None => Verdict::Unknown,
+            Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::Excluded),
+            Some(_) => Verdict::Eligible,
+        };
+        let verdict = by_level.min(self.selects(directory)).min(self.unless_exempt(purge, directory));
+        // The atime does not count, because each `find` or `du` sets it.
+        self.delayed(verdict, attributes.mtime.max(attributes.ctime).plus(age))
+    }
+
+    /// Lustre does not record the use of a symbolic link or a special file, so a rule must name these types.
+    fn purges_type(&self, file_type: FileType) -> bool {
+        match file_type {
+            FileType::File => true,
+            FileType::Directory => false,
+            FileType::Symlink | FileType::Special => {
+                self.rule.when.leaves().contains(&&Predicate::Type(file_type))
+            }
+        }
+    }
+
+    fn unless_exempt(&self, purge: &Purge, file: &FileView<'_>) -> Verdict {
+        let current =
+            purge.exemptions.iter().filter(|exemption| exemption.end.is_none_or(|end| end > self.now));
+        let verdicts = current.map(|exemption| match exemption.when.evaluate(file, self.now) {
+            Truth::True => exemption.end.map_or(Verdict::Ineligible(Reason::Exempt), Verdict::NotBefore),
+            Truth::Unknown => Verdict::Unknown,
+            Truth::False => Verdict::Eligible,
+        });
+        verdicts.min().unwrap_or(Verdict::Eligible)
+    }
+}
+
+/// The root has the level 0.
+fn level(path: &[u8]) -> usize {
+    path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()).count()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::config::{self, NoAccounts};
+    use crate::file::Attributes;
+    use crate::time::Timestamp;
+
+    const DAY: i64 = 86_400;
+    /// 2027-01-01 at 00:00 UTC.
+    const NOW: i64 = 20_819 * DAY;
+
+    fn decide(keys: &str, path: &str, attributes: &Attributes) -> Verdict {
+        let text = format!(
+            "mount: /m\nchangelog_user: cl1\nexclude: path under \"keep\"\n\
+             rules: [{{name: a, action: purge, age: 30d, empty_directories: 30d, {keys}}}]"
+        );
+        let policy = config::parse(&text, &NoAccounts).unwrap().config.policy;
+        let (rule, purge) = policy.purge_rules().next().unwrap();
+        let decider = Decider { policy: &policy, rule, now: Timestamp(NOW) };
+        let view = FileView::at(Some(path.as_bytes()), attributes, None);
+        match attributes.file_type {
+            FileType::Directory => decider.purges_directory(purge, &view, purge.empty_directories.unwrap()),
+            _ => decider.purges_file(purge, &view),
+        }
+    }
+
+    #[test]
+    fn the_age_counts_from_the_latest_of_all_times() {
+        let recent = Timestamp(NOW - DAY);
+        let waits = Verdict::NotBefore(Timestamp(NOW + 29 * DAY));
+        let old = Attributes::default;
+        assert_eq!(decide("", "a", &old()), Verdict::Eligible);
+        assert_eq!(decide("", "a", &Attributes { atime: recent, ..old() }), waits);
+        assert_eq!(decide("", "a", &Attributes { mtime: recent, ..old() }), waits);
+        assert_eq!(decide("", "a", &Attributes { restored: Some(recent), ..old() }), waits);
+
+        let renamed = Attributes { ctime: recent, ..old() };
+        assert_eq!(decide("", "a", &renamed), waits);
+        assert_eq!(decide("ignore_ctime: true", "a", &renamed), Verdict::Eligible);
+    }
+
+    #[test]
+    fn an_exemption_lasts_until_its_day_has_ended_everywhere() {
+        for (exemption, expected) in [
+            ("when: owner == 0", Verdict::Ineligible(Reason::Exempt)),
+            ("when: owner == 1", Verdict::Eligible),
+            ("when: project == 1", Verdict::Unknown),
+            ("when: owner == 0, until: 2026-12-31", Verdict::NotBefore(Timestamp(NOW + DAY / 2))),
+            ("when: owner == 0, until: 2026-12-30", Verdict::Eligible),
+        ] {
+            let keys = format!("exemptions: [{{{exemption}}}]");
+            assert_eq!(decide(&keys, "a", &Attributes::default()), expected, "{exemption}");
+        }
+    }
+
+    #[test]
+    fn a_symbolic_link_is_purged_only_if_the_rule_names_its_type() {
+        let link = Attributes { file_type: FileType::Symlink, ..Attributes::default() };
+        assert_eq!(decide("", "a", &link), Verdict::Ineligible(Reason::NotAFile));
+        assert_eq!(decide("when: 'type in (file, symlink)'", "a", &link), Verdict::Eligible);
+        assert_eq!(decide("when: type != symlink", "a", &link), Verdict::Ineligible(Reason::NoMatch));
+    }
+
+    #[test]
+    fn the_top_levels_and_protected_directories_stay() {
+        let directory = Attributes { file_type: FileType::Directory, ..Attributes::default() };
+        for (keys, path, is_removed) in [
+            ("", "", false),
+            ("", "users/alice", false),
+            ("", "users/alice/run", true),
+            ("keep_levels: 1", "users/alice", true),
+            ("", "keep/a/b", false),
+            ("exemptions: [{when: path under \"users/alice/run\"}]", "users/alice/run", false),
+        ] {
+            assert_eq!(decide(keys, path, &directory) == Verdict::Eligible, is_removed, "{keys} {path}");
+        }
+    }
+}

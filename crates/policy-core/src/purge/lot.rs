@@ -1,0 +1,231 @@
+//! The name and the record of a lot. Both are stored in Lustre, so that the quarantine outlives the index.
+//!
+//! The record is a line with the format's version, and one line per file: the FID, the type, the mode, the
+//! owner, the group, the size, the atime, the mtime and the ctime, and for each name the FID of its directory
+//! and its path. Paths are percent-encoded.
+
+use std::fmt::{self, Write};
+use std::time::Duration;
+
+use crate::Fid;
+use crate::file::{Amount, Attributes, TYPES};
+use crate::keywords::Keywords;
+use crate::time::{Timestamp, Uptime};
+
+const RECORD_HEADER: &str = "coordinatool-purge 1";
+const FILE_PREFIX: &str = ".coordinatool-purged.";
+
+/// A directory with a further name of each file of one batch. The directory's name holds all these fields, so
+/// a rename changes them atomically.
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
+pub struct Lot {
+    pub state: LotState,
+    /// The [`super::PurgeState::epoch`] to which `start` refers.
+    pub epoch: u64,
+    /// The start of the quarantine.
+    pub start: Uptime,
+    /// The length of the quarantine.
+    pub period: Duration,
+    /// Identifies the lot through its renames.
+    pub serial: u64,
+    pub files: u64,
+    pub bytes: u64,
+    pub rule: String,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum LotState {
+    /// The files may still have their names, and an engine may be about to remove them.
+    Unfinished,
+    Quarantined,
+    /// The files are being deleted, so undelete must not rely on them. This state is final.
+    Expired,
+}
+
+const STATES: Keywords<LotState> = Keywords {
+    noun: "state",
+    words: &[
+        ("unfinished", LotState::Unfinished),
+        ("quarantined", LotState::Quarantined),
+        ("expired", LotState::Expired),
+    ],
+};
+
+impl Lot {
+    /// Parses the result of `to_string`.
+    pub fn parse(name: &str) -> Option<Self> {
+        let mut fields = name.splitn(8, '-');
+        let state = STATES.parse(fields.next()?).ok()?;
+        let mut number = || fields.next()?.parse::<u64>().ok();
+        let lot = Self {
+            state,
+            epoch: number()?,
+            start: Uptime(number()?),
+            period: Duration::from_secs(number()?),
+            serial: number()?,
+            files: number()?,
+            bytes: number()?,
+            rule: fields.next()?.to_owned(),
+        };
+        if lot.to_string() == name { Some(lot) } else { None }
+    }
+
+    pub fn amount(&self) -> Amount {
+        Amount { files: self.files, bytes: self.bytes }
+    }
+}
+
+impl fmt::Display for Lot {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { state, epoch, start, period, serial, files, bytes, rule } = self;
+        let state = STATES.word(*state);
+        write!(f, "{state}-{epoch}-{}-{}-{serial}-{files}-{bytes}-{rule}", start.0, period.as_secs())
+    }
+}
+
+/// Returns the name that a file has in a lot.
+pub fn file_name(fid: Fid) -> String {
+    format!("{FILE_PREFIX}{}", fid.file_name())
+}
+
+pub fn is_file_name(name: &[u8], fid: Fid) -> bool {
+    name.starts_with(FILE_PREFIX.as_bytes()) && name == file_name(fid).as_bytes()
+}
+
+/// One name of a file.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Name {
+    pub parent: Fid,
+    /// Relative to the root.
+    pub path: Vec<u8>,
+}
+
+/// A file as it was at the last check before its purge.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct PurgedFile {
+    pub fid: Fid,
+    /// A record has only the type, the mode, the owner, the group, the size and the times.
+    pub attributes: Attributes,
+    pub names: Vec<Name>,
+}
+
+pub fn encode_record(files: &[PurgedFile]) -> String {
+    let mut record = format!("{RECORD_HEADER}\n");
+    for PurgedFile { fid, attributes, names } in files {
+        let Attributes { file_type, permissions, uid, gid, size, atime, mtime, ctime, .. } = attributes;
+        record += &format!("{fid} {} {permissions:o} {uid} {gid} {size}", file_type.name());
+        record += &format!(" {} {} {}", atime.0, mtime.0, ctime.0);
+        for name in names {
+            record += &format!(" {} {}", name.parent, encode_path(&name.path));
+        }
+        record.push('\n');
+    }
+    record
+}
+
+/// Returns `None` if the record is damaged or has another version.
+pub fn decode_record(record: &str) -> Option<Vec<PurgedFile>> {
+    let mut lines = record.strip_suffix('\n')?.split('\n');
+    if lines.next()? != RECORD_HEADER {
+        return None;
+    }
+    lines.map(decode_file).collect()
+}
+
+fn decode_file(line: &str) -> Option<PurgedFile> {
+    let fields: Vec<_> = line.split(' ').collect();
+    let [fid, file_type, mode, uid, gid, size, atime, mtime, ctime, names @ ..] = fields.as_slice() else {
+        return None;
+    };
+
+    let names = names.chunks(2).map(|name| match name {
+        [parent, path] => Some(Name { parent: parent.parse().ok()?, path: decode_path(path)? }),
+        _ => None,
+    });
+    let names: Vec<_> = names.collect::<Option<_>>()?;
+
+    let attributes = Attributes {
+        file_type: TYPES.parse(file_type).ok()?,
+        permissions: u16::from_str_radix(mode, 8).ok()?,
+        uid: uid.parse().ok()?,
+        gid: gid.parse().ok()?,
+        links: names.len().try_into().ok()?,
+        size: size.parse().ok()?,
+        atime: Timestamp(atime.parse().ok()?),
+        mtime: Timestamp(mtime.parse().ok()?),
+        ctime: Timestamp(ctime.parse().ok()?),
+        ..Attributes::default()
+    };
+    Some(PurgedFile { fid: fid.parse().ok()?, attributes, names })
+}
+
+fn encode_path(path: &[u8]) -> String {
+    let mut text = String::new();
+    for byte in path {
+        if byte.is_ascii_graphic() && *byte != b'%' {
+            text.push(char::from(*byte));
+        } else {
+            // Writing to a string cannot fail.
+            let _ = write!(text, "%{byte:02x}");
+        }
+    }
+    text
+}
+
+fn decode_path(text: &str) -> Option<Vec<u8>> {
+    let mut parts = text.split('%');
+    let mut path = parts.next()?.as_bytes().to_vec();
+    for part in parts {
+        let (digits, rest) = part.split_at_checked(2)?;
+        path.push(u8::from_str_radix(digits, 16).ok()?);
+        path.extend(rest.as_bytes());
+    }
+    Some(path)
+}
+
+#[cfg(test)]
+mod tests {
+    use proptest::prelude::*;
+
+    use super::*;
+    use crate::file::FileType;
+
+    const SAMPLE: &str = include_str!("../../../../tests/data/formats/purge-lot-1.txt");
+
+    #[test]
+    fn the_sample_of_format_1_is_read() {
+        let (name, record) = SAMPLE.split_once('\n').unwrap();
+        let lot = Lot::parse(name).unwrap();
+        assert_eq!(
+            (lot.state, lot.start, lot.period.as_secs()),
+            (LotState::Quarantined, Uptime(600), 86_400)
+        );
+        assert_eq!((lot.amount(), lot.rule.as_str()), (Amount { files: 2, bytes: 4100 }, "old-files"));
+
+        let files = decode_record(record).unwrap();
+        assert_eq!(
+            files[0].names[1],
+            Name { parent: Fid::new(0x2_0000_0401, 3, 0), path: b"b/\xff %\n".into() }
+        );
+        assert_eq!((files[0].attributes.uid, files[0].attributes.mtime), (1000, Timestamp(-5)));
+        assert_eq!(files[1].attributes.file_type, FileType::Symlink);
+        assert_eq!(encode_record(&files), record);
+    }
+
+    #[test]
+    fn a_record_of_another_version_or_without_its_end_is_rejected() {
+        let record = SAMPLE.split_once('\n').unwrap().1;
+        assert_eq!(decode_record(&record.replace("purge 1", "purge 2")), None);
+        assert_eq!(decode_record(record.trim_end()), None);
+    }
+
+    proptest! {
+        #[test]
+        fn any_path_survives_the_record(path in prop::collection::vec(any::<u8>(), 1..40)) {
+            let names = vec![Name { parent: Fid::new(1, 2, 0), path }];
+            let attributes = Attributes { links: 1, ..Attributes::default() };
+            let files = vec![PurgedFile { fid: Fid::new(1, 3, 0), attributes, names }];
+            prop_assert_eq!(decode_record(&encode_record(&files)), Some(files));
+        }
+    }
+}

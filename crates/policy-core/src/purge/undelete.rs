@@ -1,0 +1,112 @@
+//! Brings a file back from the quarantine. The file itself returns, with its FID, its data and all its
+//! attributes.
+
+use super::lot::{Lot, LotState};
+use crate::Fid;
+use crate::deleted::{CopyState, Deleted};
+use crate::file::{Attributes, FileType};
+use crate::ports::{Creation, FileSystem, Index, Lookup, Quarantine, Rebuilder, Result};
+use crate::undelete::{Refusal, add_to_index};
+
+#[derive(Clone, Copy)]
+pub struct QuarantineUndeleter<'a> {
+    pub index: &'a dyn Index,
+    pub file_system: &'a dyn FileSystem,
+    pub rebuilder: &'a dyn Rebuilder,
+    pub quarantine: &'a dyn Quarantine,
+    /// Gets the present attributes of the file, and returns whether the caller may have it.
+    pub may_undelete: &'a dyn Fn(&Attributes) -> bool,
+    pub dry_run: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum FromQuarantine {
+    Undeleted {
+        size: u64,
+    },
+    Refused(Refusal),
+    /// An archive may still have a copy.
+    NotQuarantined,
+}
+
+impl QuarantineUndeleter<'_> {
+    /// Gives the file of `record` the name `path`, whose directory must exist. `record` can stand for one of
+    /// the file's hard links. An interrupted call can be repeated.
+    pub fn undelete(&self, record: &Deleted, path: &[u8]) -> Result<FromQuarantine> {
+        let fid = match record.copy {
+            _ if record.attributes.file_type == FileType::Directory => {
+                return Ok(FromQuarantine::NotQuarantined);
+            }
+            CopyState::Absent | CopyState::Kept => record.fid,
+            CopyState::HardLinkOf(fid) => fid,
+            _ => return Ok(FromQuarantine::NotQuarantined),
+        };
+        let lots = self.quarantine.lots_of(fid)?;
+        let Some(lot) = lots.first() else { return Ok(FromQuarantine::NotQuarantined) };
+
+        let Some(file) = self.quarantine.attributes(lot, &[fid]).pop().transpose()?.flatten() else {
+            return Ok(FromQuarantine::Refused(Refusal::Changed));
+        };
+        if !(self.may_undelete)(&file) {
+            return Ok(FromQuarantine::Refused(Refusal::Changed));
+        }
+        if is_any_expired(&lots) {
+            return Ok(FromQuarantine::Refused(Refusal::QuarantineEnded));
+        }
+
+        let refusal = if self.dry_run { self.predict(fid, path)? } else { self.take_out(record, fid, path)? };
+        Ok(refusal
+            .map_or(FromQuarantine::Undeleted { size: record.attributes.size }, FromQuarantine::Refused))
+    }
+
+    fn predict(&self, fid: Fid, path: &[u8]) -> Result<Option<Refusal>> {
+        let is_taken = self.file_system.entry_at(path)?.is_some_and(|entry| entry.fid != fid);
+        Ok(if is_taken { Some(Refusal::NameInUse) } else { None })
+    }
+
+    fn take_out(&self, record: &Deleted, fid: Fid, path: &[u8]) -> Result<Option<Refusal>> {
+        if self.rebuilder.link(fid, path)? == Creation::NameInUse {
+            return Ok(Some(Refusal::NameInUse));
+        }
+
+        // The engine marks a lot as expired before its last check. If the lot is not marked yet, that check
+        // will see the new name. Otherwise the engine may be about to delete the file with all its names.
+        let lots = self.quarantine.lots_of(fid)?;
+        if is_any_expired(&lots) {
+            return Ok(Some(Refusal::QuarantineEnded));
+        }
+        for lot in lots.iter().filter(|lot| lot.state == LotState::Quarantined) {
+            // This fails if the engine has just renamed the lot. The engine then removes the name itself, as
+            // it does in an unfinished lot.
+            if let Err(error) = self.quarantine.unlink(lot, fid) {
+                tracing::debug!("{error}");
+            }
+        }
+
+        let Some(Lookup::Found(entry)) = self.file_system.look_up(&[fid]).pop().transpose()? else {
+            return Ok(Some(Refusal::Changed));
+        };
+        add_to_index(entry, self.index)?;
+        self.update_records(record, fid)?;
+        Ok(None)
+    }
+
+    fn update_records(&self, record: &Deleted, fid: Fid) -> Result<()> {
+        if record.fid == fid {
+            return self.index.drop_record_if_copy_state_is(fid, record.copy).map(drop);
+        }
+
+        // The file's own record now stands only for its name, which has not come back yet.
+        self.index.compare_and_set_copy_state(record.fid, record.copy, CopyState::Undeleted(fid))?;
+        if let Some(Deleted { copy: copy @ (CopyState::Absent | CopyState::Kept), .. }) =
+            self.index.deleted_file(fid)?
+        {
+            self.index.compare_and_set_copy_state(fid, copy, CopyState::HardLinkOf(fid))?;
+        }
+        Ok(())
+    }
+}
+
+fn is_any_expired(lots: &[Lot]) -> bool {
+    lots.iter().any(|lot| lot.state == LotState::Expired)
+}

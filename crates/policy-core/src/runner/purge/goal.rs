@@ -1,0 +1,123 @@
+//! How much a run must purge, and how it ends.
+
+use coordinatool_base::time::Mono;
+
+use super::RunKind;
+use crate::documents::RunEnd;
+use crate::file::Attributes;
+use crate::ports::{PurgeFiles, Result};
+use crate::purge::{Purge, PurgeState};
+use crate::runner::Progress;
+use crate::runner::freed_space_wait::FreedSpaceWait;
+use crate::runner::space_to_free::SpaceToFree;
+
+/// Without a watermark, a run takes every file that is due.
+#[derive(Debug, Clone, Default)]
+pub(super) struct Goal {
+    /// Present if the rule has a watermark of space.
+    space: Option<SpaceToFree>,
+    /// The inodes that the run has yet to free. Present if the rule has a watermark of inodes.
+    inodes: Option<u64>,
+    is_above_watermark: bool,
+    /// How the run ends if it uses up its candidates. `None` until it has selected them.
+    pub end_if_exhausted: Option<RunEnd>,
+}
+
+impl Goal {
+    /// The files in the quarantine count as freed. Otherwise each run would purge the same amount again.
+    pub(super) fn measure(
+        purge: &Purge,
+        files: &dyn PurgeFiles,
+        state: &mut PurgeState,
+        mut space: Option<SpaceToFree>,
+    ) -> Result<Self> {
+        let mut inodes = None;
+        let mut has_too_many_inodes = false;
+        if let Some(watermark) = purge.inode_watermark {
+            let usage = files.inodes()?;
+            let excess = usage.used.saturating_sub(watermark.low.inodes(usage.total));
+            has_too_many_inodes = excess > 0
+                && (state.above_inode_watermark || usage.used >= watermark.high.inodes(usage.total));
+            inodes =
+                Some(if has_too_many_inodes { excess.saturating_sub(state.quarantined.files) } else { 0 });
+        }
+        state.above_inode_watermark = has_too_many_inodes;
+
+        let has_full_osts = space.as_ref().is_some_and(|space| !space.full_osts().is_empty());
+        if let Some(space) = &mut space {
+            space.count_as_pending(state.quarantined.bytes);
+        }
+        Ok(Self {
+            space,
+            inodes,
+            is_above_watermark: has_too_many_inodes || has_full_osts,
+            end_if_exhausted: None,
+        })
+    }
+
+    fn has_watermark(&self) -> bool {
+        self.space.is_some() || self.inodes.is_some()
+    }
+
+    fn needs_inodes(&self) -> bool {
+        self.inodes.is_some_and(|inodes| inodes > 0)
+    }
+
+    pub(super) fn allows_purge(&self) -> bool {
+        !self.has_watermark() || self.is_above_watermark
+    }
+
+    pub(super) fn is_reached(&self) -> bool {
+        self.has_watermark()
+            && !self.needs_inodes()
+            && self.space.as_ref().is_none_or(SpaceToFree::needs_no_more_files)
+    }
+
+    pub(super) fn needs(&self, file: &Attributes) -> bool {
+        !self.has_watermark()
+            || self.needs_inodes()
+            || self.space.as_ref().is_some_and(|space| space.needs_space_of(file))
+    }
+
+    /// Returns the space to free if only files on full OSTs are of use.
+    pub(super) fn space_filter(&self) -> Option<SpaceToFree> {
+        if self.needs_inodes() { None } else { self.space.clone() }
+    }
+
+    pub(super) fn space_mut(&mut self) -> Option<&mut SpaceToFree> {
+        self.space.as_mut()
+    }
+
+    pub(super) fn count_as_freed(&mut self, file: &Attributes) {
+        self.inodes = self.inodes.map(|inodes| inodes.saturating_sub(1));
+        if let Some(space) = &mut self.space {
+            space.count_size_as_freed(file);
+        }
+    }
+
+    pub(super) fn end_of_run(self, purge: &Purge, kind: RunKind, now: Mono) -> Progress {
+        let is_stuck =
+            self.space.as_ref().is_some_and(|space| !space.full_osts().is_empty() && space.is_stuck());
+        let end = match self.end_if_exhausted {
+            _ if !self.allows_purge() => RunEnd::BelowWatermark,
+            _ if kind == RunKind::Dry => RunEnd::DryRun,
+            None if is_stuck => RunEnd::SpaceNotFreed,
+            // The quarantine frees the space later.
+            _ if self.is_reached() && !purge.quarantine.is_zero() => RunEnd::AboveWatermark,
+            _ if self.is_reached() => RunEnd::Completed,
+            Some(RunEnd::Completed) if self.has_watermark() => RunEnd::OutOfCandidates,
+            end => end.unwrap_or(RunEnd::Completed),
+        };
+
+        // Without a quarantine, the OSTs must show the effect of the run.
+        let has_deleted =
+            kind != RunKind::Dry && self.end_if_exhausted.is_some() && purge.quarantine.is_zero();
+        match self.space {
+            Some(space) if has_deleted && space.has_groups() => {
+                let end_if_full = if end == RunEnd::Completed { RunEnd::AboveWatermark } else { end };
+                Progress::LastFileTaken(FreedSpaceWait::new(space, end_if_full, now))
+            }
+            _ => Progress::Ended(end),
+        }
+    }
+}

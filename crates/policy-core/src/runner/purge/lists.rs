@@ -1,0 +1,152 @@
+//! The stage that publishes the lists. A notice period starts only after its list is durable.
+
+use super::Work;
+use crate::documents;
+use crate::file::Amount;
+use crate::paths::Paths;
+use crate::ports::{Draft, Error, Result};
+use crate::purge::notifications::Announcement;
+use crate::purge::{Notice, Publication};
+use crate::time::Timestamp;
+use crate::{Fid, Step};
+
+/// Rewrites the list of each owner whose notices have changed.
+#[derive(Debug, Default)]
+pub(super) struct Publishing {
+    /// The owner whose list was started last.
+    last_owner: Option<u32>,
+    list: Option<List>,
+    paths: Paths,
+    error: Option<String>,
+}
+
+#[derive(Debug)]
+struct List {
+    draft: Draft,
+    is_published: bool,
+    /// The last notice that has been written, or after the publication, that has been started.
+    after: Fid,
+    /// The date of the new files.
+    due: Timestamp,
+    new: Amount,
+    total: Amount,
+}
+
+impl Publishing {
+    /// A list that cannot be written stays as it is, and is tried again in the next run. Its new files get no
+    /// notice period until then.
+    pub(super) fn step(&mut self, work: &mut Work<'_, '_>) -> Result<Step> {
+        let result = match self.list.take() {
+            Some(list) if list.is_published => self.start_notice_periods(list, work),
+            Some(list) => self.write_page(list, work),
+            None => {
+                let mut owners = work.books.changed_owners.iter().copied();
+                let Some(owner) = owners.find(|owner| Some(*owner) > self.last_owner) else {
+                    work.state.list_error = self.error.take();
+                    return Ok(Step::Idle);
+                };
+                self.last_owner = Some(owner);
+                self.start_list(owner, work)
+            }
+        };
+
+        match result {
+            Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
+            Err(error) => self.error = Some(error.to_string()),
+            Ok(()) => {}
+        }
+        Ok(Step::Busy)
+    }
+
+    fn start_list(&mut self, owner: u32, work: &mut Work<'_, '_>) -> Result<()> {
+        let decider = work.context.decider;
+        let list = List {
+            draft: work.ports.lists.start_draft(decider.rule, owner)?,
+            is_published: false,
+            after: Fid::default(),
+            due: decider.now.plus(work.purge.notice),
+            new: Amount::default(),
+            total: Amount::default(),
+        };
+        self.write_page(list, work)
+    }
+
+    fn write_page(&mut self, mut list: List, work: &mut Work<'_, '_>) -> Result<()> {
+        let Some(notices) = list.next_notices(work)? else { return self.publish(list, work) };
+
+        let index = work.context.ports.index;
+        let fids: Vec<_> = notices.iter().map(|notice| notice.fid).collect();
+        let mut files = Vec::new();
+        for (notice, row) in notices.iter().zip(index.rows(&fids)?) {
+            list.total.add_file(notice.size);
+            if notice.publication.is_none() {
+                list.new.add_file(notice.size);
+            }
+
+            let due = notice.publication.map_or(list.due, |publication| publication.due);
+            let path = match row {
+                Some(row) => self.paths.of(&row.entry, index)?.map(<[u8]>::to_vec),
+                None => None,
+            };
+            files.push((notice.listed_as_due(due), path));
+        }
+
+        work.ports.lists.append(&list.draft, &files)?;
+        self.list = Some(list);
+        Ok(())
+    }
+
+    fn publish(&mut self, list: List, work: &mut Work<'_, '_>) -> Result<()> {
+        // An engine that takes over later discards this draft, so this list cannot replace a newer one.
+        work.confirm_still_active()?;
+        work.ports.lists.publish(&list.draft)?;
+
+        let owner = list.draft.owner;
+        if list.new.files == 0 {
+            work.books.changed_owners.remove(&owner);
+            return Ok(());
+        }
+
+        work.books.announcements += 1;
+        work.books.announced_owners.insert(owner);
+        let announcement = Announcement {
+            number: work.books.announcements,
+            owner,
+            new: list.new,
+            due: list.due,
+            listed: list.total,
+        };
+        let key = Announcement::key(work.rule(), owner);
+        documents::put(work.results.transaction, &key, &announcement)?;
+
+        self.list = Some(List { is_published: true, after: Fid::default(), ..list });
+        Ok(())
+    }
+
+    fn start_notice_periods(&mut self, mut list: List, work: &mut Work<'_, '_>) -> Result<()> {
+        let Some(notices) = list.next_notices(work)? else {
+            work.books.changed_owners.remove(&list.draft.owner);
+            return Ok(());
+        };
+
+        let publication = Some(Publication { due: list.due, end: work.end_of(work.purge.notice) });
+        for notice in notices.into_iter().filter(|notice| notice.publication.is_none()) {
+            work.state.listed.add_file(notice.size);
+            work.results.transaction.put_notices.push(Notice { publication, ..notice });
+        }
+        self.list = Some(list);
+        Ok(())
+    }
+}
+
+impl List {
+    /// Returns the next page of the owner's notices, or `None` after the last one.
+    fn next_notices(&mut self, work: &Work<'_, '_>) -> Result<Option<Vec<Notice>>> {
+        let mut notices = work.context.ports.index.notices_after(Some(self.draft.owner), self.after)?;
+        let Some(last) = notices.last() else { return Ok(None) };
+        self.after = last.fid;
+
+        notices.retain(|notice| notice.rule == work.rule());
+        Ok(Some(notices))
+    }
+}

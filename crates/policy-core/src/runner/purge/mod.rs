@@ -1,0 +1,256 @@
+//! Runs a purge rule, as a series of stages. [`crate::purge`] explains the notices and the lots.
+
+mod directories;
+mod files;
+mod goal;
+mod lists;
+mod lots;
+mod notices;
+mod sweep;
+
+use std::collections::VecDeque;
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+
+use self::directories::Directories;
+use self::files::Files;
+use self::goal::Goal;
+use self::lists::Publishing;
+use self::notices::{Addition, Review};
+use self::sweep::Sweep;
+use super::results::StepResults;
+use super::space_to_free::SpaceToFree;
+use super::{Context, Progress};
+use crate::documents::{self, RunEnd};
+use crate::ports::{Error, Examined, Lookup, Needs, PurgePorts, Removal, Result};
+use crate::purge::lot::{Name, PurgedFile};
+use crate::purge::{Books, Notice, Purge, PurgeState};
+use crate::time::Uptime;
+use crate::{Fid, Step};
+
+/// No name is removed later than this after the start of its file's check.
+const MAX_GAP: Duration = Duration::from_secs(60);
+
+/// Gives [`PurgeState::uptime`] at any moment. The stored value can be a minute older.
+#[derive(Debug, Clone, Copy, Default)]
+pub(super) struct RuleClock {
+    pub uptime_at_start: Uptime,
+    pub started: Mono,
+}
+
+impl RuleClock {
+    pub(super) fn uptime(self, now: Mono) -> Uptime {
+        self.uptime_at_start.plus(now.since(self.started))
+    }
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum RunKind {
+    Dry,
+    Scheduled,
+    /// Started by `ctool policy run`.
+    Requested,
+    /// Only looks after the quarantine, and has no report.
+    Sweep,
+}
+
+/// The facts about the engine that a run needs.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Setup {
+    pub kind: RunKind,
+    pub clock: RuleClock,
+    pub is_scan_only: bool,
+}
+
+#[derive(Debug)]
+pub(super) struct PurgeRun {
+    setup: Setup,
+    stages: VecDeque<Stage>,
+    books: Books,
+    goal: Goal,
+}
+
+#[derive(Debug)]
+enum Stage {
+    Sweep(Sweep),
+    Review(Review),
+    Addition(Addition),
+    Publishing(Publishing),
+    Files(Box<Files>),
+    Directories(Directories),
+}
+
+/// The inputs and outputs of one step.
+struct Work<'a, 'r> {
+    context: &'a Context<'a>,
+    ports: PurgePorts<'a>,
+    purge: &'a Purge,
+    setup: Setup,
+    state: &'a mut PurgeState,
+    books: &'a mut Books,
+    results: &'a mut StepResults<'r>,
+}
+
+impl PurgeRun {
+    /// `space_to_free` is present if the rule has a watermark of space.
+    pub(super) fn new(
+        context: &Context<'_>,
+        setup: Setup,
+        state: &mut PurgeState,
+        space_to_free: Option<SpaceToFree>,
+    ) -> Result<Self> {
+        let (purge, ports) = settings_and_ports(context)?;
+        let books: Books = documents::load(context.ports.index, &Books::key(&context.decider.rule.name))?;
+        let goal = match setup.kind {
+            RunKind::Sweep => Goal::default(),
+            _ => Goal::measure(purge, ports.files, state, space_to_free)?,
+        };
+
+        let review = Stage::Review(Review::default());
+        let publishing = Stage::Publishing(Publishing::default());
+        let files = Stage::Files(Box::default());
+        let stages = match setup.kind {
+            RunKind::Sweep => vec![Stage::Sweep(Sweep::default())],
+            // The notices of the earlier definition are deleted, so this only empties its lists.
+            RunKind::Dry if state.lists_outdated => vec![review, publishing, files],
+            RunKind::Dry => vec![files],
+            // Lists are published before the deletions, which can take long or fail, and again after them.
+            RunKind::Scheduled | RunKind::Requested => vec![
+                Stage::Sweep(Sweep::default()),
+                review,
+                Stage::Addition(Addition::new(setup.clock.uptime(context.ports.clock.now().mono))),
+                publishing,
+                files,
+                Stage::Directories(Directories::default()),
+                Stage::Publishing(Publishing::default()),
+            ],
+        };
+        Ok(Self { setup, stages: stages.into(), books, goal })
+    }
+
+    pub(super) fn kind(&self) -> RunKind {
+        self.setup.kind
+    }
+
+    /// Does one step of the current stage. After an error, the next call repeats that step.
+    pub(super) fn advance(
+        &mut self,
+        context: &Context<'_>,
+        state: &mut PurgeState,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
+        let (purge, ports) = settings_and_ports(context)?;
+        if results.has_too_many_errors() {
+            return Ok(Progress::Ended(RunEnd::TooManyErrors));
+        }
+        let Some(stage) = self.stages.front_mut() else {
+            let now = context.ports.clock.now().mono;
+            return Ok(std::mem::take(&mut self.goal).end_of_run(purge, self.setup.kind, now));
+        };
+
+        let stored_books = self.books.clone();
+        let work =
+            &mut Work { context, ports, purge, setup: self.setup, state, books: &mut self.books, results };
+        let step = match stage {
+            Stage::Sweep(sweep) => sweep.step(work),
+            Stage::Review(review) => review.step(work),
+            Stage::Addition(addition) => addition.step(work),
+            Stage::Publishing(publishing) => publishing.step(work),
+            Stage::Files(files) => files.step(work, &mut self.goal),
+            Stage::Directories(_) if !self.goal.allows_purge() => Ok(Step::Idle),
+            Stage::Directories(directories) => directories.step(work),
+        };
+
+        // Even a step that fails can have changed notices, and the books must be committed with them.
+        if self.books != stored_books {
+            documents::put(results.transaction, &Books::key(&context.decider.rule.name), &self.books)?;
+        }
+        if step? == Step::Idle {
+            self.stages.pop_front();
+        }
+        Ok(Progress::Busy)
+    }
+}
+
+fn settings_and_ports<'a>(context: &Context<'a>) -> Result<(&'a Purge, PurgePorts<'a>)> {
+    let both = context.decider.rule.action.purge().zip(context.ports.purge);
+    both.ok_or_else(|| Error::Lustre("this program cannot run purge rules".to_owned()))
+}
+
+impl Work<'_, '_> {
+    fn rule(&self) -> &str {
+        &self.context.decider.rule.name
+    }
+
+    fn now(&self) -> Mono {
+        self.context.ports.clock.now().mono
+    }
+
+    fn uptime(&self) -> Uptime {
+        self.setup.clock.uptime(self.now())
+    }
+
+    /// Returns the uptime at which a period that starts now has certainly ended. The extra second makes up
+    /// for the rounding.
+    fn end_of(&self, period: Duration) -> Uptime {
+        self.uptime().plus(period).plus(Duration::from_secs(1))
+    }
+
+    fn confirm_still_active(&self) -> Result<()> {
+        self.context.ports.actions.confirm_still_active()
+    }
+
+    /// Reads files from Lustre, with everything that the policy tests.
+    fn examine(&self, fids: &[Fid]) -> Result<Vec<Result<Lookup<Examined>>>> {
+        let policy = self.context.decider.policy;
+        let rows = self.context.ports.index.rows(fids)?;
+        let needs = Needs { xattrs: policy.xattrs(), project: policy.tests_project() };
+        let mut lookups = self.ports.files.examine(fids, &needs);
+
+        // A restore counts as an access, but Lustre does not record its time. Only the index has it.
+        for (lookup, row) in lookups.iter_mut().zip(rows) {
+            if let Ok(Lookup::Found(file)) = lookup {
+                file.details.attributes.restored = row.and_then(|row| row.entry.attributes.restored);
+            }
+        }
+        Ok(lookups)
+    }
+
+    /// Removes the names of files whose check began at `checked`, unless that is too long ago.
+    fn remove(&self, fids: &[Fid], checked: Mono) -> Result<Vec<Removal>> {
+        if fids.is_empty() {
+            return Ok(Vec::new());
+        }
+        self.confirm_still_active()?;
+        self.ports.files.remove(fids, MAX_GAP.saturating_sub(self.now().since(checked)))
+    }
+
+    /// Returns this rule's notice of each file.
+    fn notices(&self, fids: &[Fid]) -> Result<Vec<Option<Notice>>> {
+        let notices = self.context.ports.index.notices(fids)?.into_iter();
+        Ok(notices.map(|notice| notice.filter(|notice| notice.rule == self.rule())).collect())
+    }
+
+    /// Takes a file off its owner's list. If the file is found again, its notice period starts anew.
+    fn drop_notice(&mut self, notice: &Notice) {
+        self.results.transaction.drop_notices.push((notice.rule.clone(), notice.fid));
+        self.books.changed_owners.insert(notice.owner);
+        if notice.publication.is_some() {
+            let listed = &mut self.state.listed;
+            listed.files = listed.files.saturating_sub(1);
+            listed.bytes = listed.bytes.saturating_sub(notice.size);
+        }
+    }
+}
+
+/// Returns `None` unless all names of the file are known, and are those of users.
+fn with_names(file: &Examined) -> Option<PurgedFile> {
+    let paths = file.details.paths.clone()?;
+    let names = file.parents.iter().zip(paths).map(|(parent, path)| Name { parent: *parent, path });
+    Some(PurgedFile {
+        fid: file.details.fid,
+        attributes: file.details.attributes.clone(),
+        names: names.collect(),
+    })
+}

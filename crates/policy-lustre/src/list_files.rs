@@ -1,0 +1,146 @@
+//! The files of the published purge lists: `.coordinatool-purge/RULE/UID` in the root of the file system.
+//!
+//! Only root can change these directories, so no user can replace a list or put a link in its place. A list
+//! belongs to its owner, and nobody else can read it.
+
+use std::collections::BTreeSet;
+use std::fs::File;
+use std::io::{self, Write};
+use std::os::fd::OwnedFd;
+use std::path::PathBuf;
+
+use coordinatool_lustre::guard::open_trusted_directory;
+use coordinatool_policy_core::ports::{Draft, Result};
+use rustix::fs::{
+    AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, mkdirat, openat, renameat, statat, unlinkat,
+};
+use rustix::io::Errno;
+
+use crate::client::Lustre;
+use crate::errors::IoResultExt;
+use crate::quarantine::{list, open_below};
+
+pub(crate) const LIST_DIRECTORY: &str = ".coordinatool-purge";
+const DRAFT_PREFIX: &str = ".draft-";
+const TOP_MODE: Mode = Mode::from_bits_retain(0o755);
+/// Users cannot see who else has a list.
+const RULE_MODE: Mode = Mode::from_bits_retain(0o711);
+
+#[derive(Debug, Clone, Copy)]
+pub struct ListFiles<'a>(pub &'a Lustre);
+
+impl ListFiles<'_> {
+    pub fn path(&self, rule: &str, owner: u32) -> PathBuf {
+        self.0.mount_point().join(LIST_DIRECTORY).join(rule).join(owner.to_string())
+    }
+
+    pub fn rules(&self) -> Result<Vec<String>> {
+        let names = self.open_top().and_then(|top| top.map_or(Ok(Vec::new()), |top| list(&top)));
+        let names =
+            names.or_cannot(|| format!("list {}", self.0.mount_point().join(LIST_DIRECTORY).display()))?;
+        Ok(names.into_iter().filter_map(|name| name.into_string().ok()).collect())
+    }
+
+    pub fn withdraw(&self, rule: &str) -> Result<()> {
+        let result = self.open_top().and_then(|top| {
+            let Some(top) = top else { return Ok(()) };
+            let directory = open_below(&top, rule)?;
+            for name in list(&directory)? {
+                unlinkat(&directory, name, AtFlags::empty())?;
+            }
+            Ok(unlinkat(&top, rule, AtFlags::REMOVEDIR)?)
+        });
+        result.or_cannot(|| format!("delete {}", self.describe(rule)))
+    }
+
+    /// Returns the owners that have a list.
+    pub fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>> {
+        let mut owners = BTreeSet::new();
+        let result = self.open_top().and_then(|top| {
+            let Some(top) = top else { return Ok(()) };
+            let Some(directory) = open_below(&top, rule).none_on_errno(Errno::NOENT)? else { return Ok(()) };
+            for name in list(&directory)? {
+                if name.as_bytes().starts_with(DRAFT_PREFIX.as_bytes()) {
+                    unlinkat(&directory, &name, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
+                }
+                owners.extend(name.to_str().ok().and_then(|name| name.parse::<u32>().ok()));
+            }
+            Ok(())
+        });
+        result.or_cannot(|| format!("read {}", self.describe(rule)))?;
+        Ok(owners)
+    }
+
+    pub fn create_draft(&self, draft: &Draft, text: &str) -> Result<()> {
+        self.write_list(draft, |directory| {
+            open_draft(directory, draft, OFlags::CREATE | OFlags::EXCL)?.write_all(text.as_bytes())
+        })
+    }
+
+    pub fn append(&self, draft: &Draft, text: &str) -> Result<()> {
+        self.write_list(draft, |directory| {
+            open_draft(directory, draft, OFlags::APPEND)?.write_all(text.as_bytes())
+        })
+    }
+
+    pub fn publish(&self, draft: &Draft) -> Result<()> {
+        self.write_list(draft, |directory| {
+            // The owner comes last, because the owner's quota may be used up.
+            let file = open_draft(directory, draft, OFlags::APPEND)?;
+            file.sync_all()?;
+            fchmod(&file, Mode::RUSR)?;
+            fchown(&file, Some(Uid::from_raw_unchecked(draft.owner)), None)?;
+
+            renameat(directory, draft_name(draft), directory, draft.owner.to_string())?;
+            Ok(fsync(directory)?)
+        })
+    }
+
+    /// Returns `None` before the first list.
+    fn open_top(&self) -> io::Result<Option<OwnedFd>> {
+        let mount = &self.0.mount;
+        if statat(mount.root(), LIST_DIRECTORY, AtFlags::SYMLINK_NOFOLLOW)
+            .none_on_errno(Errno::NOENT)?
+            .is_none()
+        {
+            return Ok(None);
+        }
+        open_trusted_directory(mount, LIST_DIRECTORY, TOP_MODE).map(Some)
+    }
+
+    /// Calls `work` with the rule's directory, and creates that if necessary.
+    fn write_list(&self, draft: &Draft, work: impl FnOnce(&OwnedFd) -> io::Result<()>) -> Result<()> {
+        let result = open_trusted_directory(&self.0.mount, LIST_DIRECTORY, TOP_MODE).and_then(|top| {
+            if statat(&top, &draft.rule, AtFlags::SYMLINK_NOFOLLOW).none_on_errno(Errno::NOENT)?.is_none() {
+                mkdirat(&top, &draft.rule, RULE_MODE)?;
+            }
+
+            // The umask, or an administrator, may have closed the way to the lists.
+            let directory = open_below(&top, &draft.rule)?;
+            ensure_mode(&top, TOP_MODE)?;
+            ensure_mode(&directory, RULE_MODE)?;
+            work(&directory)
+        });
+        result.or_cannot(|| format!("write {}", self.path(&draft.rule, draft.owner).display()))
+    }
+
+    fn describe(&self, rule: &str) -> String {
+        self.0.mount_point().join(LIST_DIRECTORY).join(rule).display().to_string()
+    }
+}
+
+fn ensure_mode(directory: &OwnedFd, mode: Mode) -> io::Result<()> {
+    if Mode::from_raw_mode(rustix::fs::fstat(directory)?.st_mode) != mode {
+        fchmod(directory, mode)?;
+    }
+    Ok(())
+}
+
+fn draft_name(draft: &Draft) -> String {
+    format!("{DRAFT_PREFIX}{:016x}", draft.id)
+}
+
+fn open_draft(directory: &OwnedFd, draft: &Draft, flags: OFlags) -> io::Result<File> {
+    let flags = flags | OFlags::WRONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+    Ok(openat(directory, draft_name(draft), flags, Mode::RUSR | Mode::WUSR)?.into())
+}

@@ -1,0 +1,196 @@
+//! Implements the port [`PurgeFiles`].
+
+use std::collections::HashMap;
+use std::ffi::CString;
+use std::io;
+use std::os::fd::AsFd;
+use std::time::{Duration, Instant};
+
+use coordinatool_lustre::{attributes, removal};
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{Details, FileType};
+use coordinatool_policy_core::ports::{
+    Creation, Error, Examined, InodeUsage, Lookup, Needs, Place, PurgeFiles, Removal, Result,
+};
+use coordinatool_policy_core::purge::lot::Name;
+use coordinatool_policy_core::{Fid, paths};
+use coordinatool_system::parallel;
+use parking_lot::Mutex;
+use rustix::fs::{AtFlags, Dir, StatVfsMountFlags, fstatvfs, statat};
+use rustix::io::Errno;
+
+use crate::attributes::{PROJECT_XATTR, apply_stat};
+use crate::client::{DirectoryEntry, Lustre};
+use crate::errors::{IoResultExt, quoted};
+use crate::file_system::read_tested_xattr;
+use crate::formats::file_info::FileInfo;
+use crate::formats::xattrs;
+use crate::quarantine::place_of;
+use crate::walk::Tree;
+
+/// One thread of the MDT works through a request, so several small requests are faster than a large one.
+const MAX_FIDS_PER_REQUEST: usize = 64;
+
+/// The FIDs of the directories of one batch, by their paths.
+type Parents = Mutex<HashMap<Vec<u8>, Fid>>;
+
+impl PurgeFiles for Lustre {
+    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
+        let parents = Parents::default();
+        self.read_each(fids, |info| self.examine_one(info, needs, &parents).map(Lookup::Found))
+    }
+
+    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>> {
+        parallel::map(self.threads, files, |&(fid, count)| {
+            let places = (0..count as u32).map(|link| {
+                let path = self.path(fid, link).none_on_errno(Errno::NOENT)?.flatten();
+                Ok(path.map(place_of))
+            });
+            places.collect::<io::Result<_>>().or_cannot(|| format!("read the names of {fid}"))
+        })
+    }
+
+    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>> {
+        let started = Instant::now();
+        let request_fids = fids.len().div_ceil(self.threads.max(1)).clamp(1, MAX_FIDS_PER_REQUEST);
+        let requests: Vec<_> = fids.chunks(request_fids).collect();
+
+        let replies = parallel::map(self.threads, &requests, |fids| {
+            if started.elapsed() >= within {
+                return Ok(vec![Removal::TooLate; fids.len()]);
+            }
+            let results =
+                removal::remove(&self.mount, fids).or_cannot(|| "remove files by FID".to_owned())?;
+            Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
+        });
+        Ok(replies.into_iter().collect::<Result<Vec<_>>>()?.concat())
+    }
+
+    /// The directory is found by its FID, because a user can have put another one at its path.
+    fn put_back(&self, fid: Fid, name: &Name) -> Result<Creation> {
+        let linked = self.open_directory(name.parent).and_then(|directory| match directory {
+            Some(directory) => {
+                self.link_at(fid, &DirectoryEntry::new(directory.as_fd(), paths::split(&name.path).1)?)
+            }
+            None => Ok(Creation::NameInUse),
+        });
+        linked.or_cannot(|| format!("give {fid} its name {} back", quoted(&name.path)))
+    }
+
+    fn inodes(&self) -> Result<InodeUsage> {
+        let usage =
+            fstatvfs(self.mount.root()).or_cannot(|| format!("count the inodes of {}", self.fsname()))?;
+        Ok(InodeUsage { used: usage.f_files.saturating_sub(usage.f_ffree), total: usage.f_files })
+    }
+}
+
+fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
+    match result {
+        Ok(()) => Removal::Removed,
+        Err(Errno::BUSY) => Removal::Open,
+        Err(Errno::PERM | Errno::NOTEMPTY | Errno::NOENT | Errno::REMCHG) => Removal::Stopped,
+        Err(errno) => Removal::Failed(Error::Lustre(format!("cannot remove {fid}: {errno}"))),
+    }
+}
+
+impl Lustre {
+    /// Returns a handle whose calls work on this many files in parallel.
+    #[must_use]
+    pub fn with_threads(&self, threads: usize) -> Self {
+        let mut lustre = self.clone();
+        lustre.threads = threads;
+        lustre
+    }
+
+    /// A client that is mounted with `noatime` or read-only records no reads (`file_is_noatime`).
+    pub fn records_reads(&self) -> Result<bool> {
+        let mount =
+            fstatvfs(self.mount.root()).or_cannot(|| format!("query {}", self.mount_point().display()))?;
+        Ok(!mount.f_flag.intersects(StatVfsMountFlags::NOATIME | StatVfsMountFlags::RDONLY))
+    }
+
+    /// Unlike `inspect`, this reads no attribute that the policy does not test, because each costs a request.
+    fn examine_one(&self, mut info: FileInfo, needs: &Needs, parents: &Parents) -> io::Result<Examined> {
+        let fid = info.fid;
+        let dir_entry = self.entry_by_fid(fid)?;
+        let file_type = info.attributes.file_type;
+
+        // The OSTs have the time of a write, and possibly of a read, that the MDT has not learned of.
+        if !info.is_exact {
+            let mtime_on_mdt = info.attributes.mtime;
+            apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
+            info.attributes.mtime = info.attributes.mtime.max(mtime_on_mdt);
+        }
+        if info.has_hsm_state {
+            info.attributes.hsm = self.hsm_state(&dir_entry, &info)?;
+        }
+        if needs.project {
+            info.attributes.project = self.project(&dir_entry, &info)?;
+        }
+
+        let mut xattrs = Vec::new();
+        for name in &needs.xattrs {
+            // Linux has the attributes `user.*` only on regular files and directories.
+            if matches!(file_type, FileType::File | FileType::Directory) || !name.starts_with("user.") {
+                xattrs.extend(read_tested_xattr(&dir_entry, name)?.map(|value| (name.clone(), value)));
+            }
+        }
+
+        let places: Option<Vec<_>> =
+            self.paths(&info)?.map(|paths| paths.into_iter().map(place_of).collect());
+        let paths = places.as_deref().and_then(visible_paths);
+        let parents =
+            paths.iter().flatten().map(|path| self.parent_of(path, parents)).collect::<io::Result<_>>()?;
+
+        Ok(Examined {
+            is_empty_directory: file_type == FileType::Directory && self.is_empty(fid)?,
+            mdt: MdtIndex(self.mount.mdt_of(fid)?),
+            details: Details { fid, attributes: info.attributes, paths, xattrs, ..Details::default() },
+            parents,
+            places,
+        })
+    }
+
+    /// Before Lustre 2.15, the project needs an open file. If that fails, it is unknown.
+    fn project(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Option<u32>> {
+        if self.has_project_xattr {
+            return Ok(dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project));
+        }
+        Ok(match info.attributes.file_type {
+            FileType::File => self.mount.project_of(info.fid).ok(),
+            FileType::Directory => self.open_directory(info.fid)?.and_then(|fd| attributes::project(fd).ok()),
+            FileType::Symlink | FileType::Special => None,
+        })
+    }
+
+    fn parent_of(&self, path: &[u8], parents: &Parents) -> io::Result<Fid> {
+        let directory = paths::split(path).0;
+        if let Some(fid) = parents.lock().get(directory) {
+            return Ok(*fid);
+        }
+
+        let fid = attributes::fid(self.directory_at(directory)?)?;
+        parents.lock().insert(directory.to_vec(), fid);
+        Ok(fid)
+    }
+
+    fn is_empty(&self, directory: Fid) -> io::Result<bool> {
+        let Some(directory) = self.open_directory(directory)? else { return Ok(false) };
+        Ok(names_in(Dir::new(directory)?).next().transpose()?.is_none())
+    }
+}
+
+/// Returns `None` unless all places are visible.
+fn visible_paths(places: &[Place]) -> Option<Vec<Vec<u8>>> {
+    let paths = places.iter().map(|place| match place {
+        Place::Visible(path) => Some(path.clone()),
+        Place::InLot(_) | Place::Internal => None,
+    });
+    paths.collect()
+}
+
+/// Returns the names in a directory, without `.` and `..`.
+pub(crate) fn names_in(directory: Dir) -> impl Iterator<Item = io::Result<CString>> {
+    let names = directory.map(|entry| Ok(entry?.file_name().to_owned()));
+    names.filter(|name| !matches!(name.as_ref().map(CString::as_bytes), Ok(b"." | b"..")))
+}

@@ -1,0 +1,52 @@
+//! Warns about the mounts and settings with which a purge rule would take files in use for unused ones.
+
+use std::time::Duration;
+
+use coordinatool_cli_common::text::span;
+use coordinatool_policy_core::config::Config;
+use coordinatool_policy_core::ports::Result;
+use coordinatool_policy_lustre::Lustre;
+
+use super::Findings;
+use super::mdt_parameters::get;
+
+/// A coarser atime than this part of the age makes a noticeable difference.
+const MAX_ATIME_DIFF_DIVISOR: u32 = 10;
+
+pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+    let Some(age) = config.policy.purge_rules().filter_map(|(_, purge)| purge.age).min() else {
+        return Ok(());
+    };
+
+    if !lustre.records_reads()? {
+        findings.warning("mount", format!("mount: {}", crate::setup::NO_ATIME_WARNING));
+    }
+    findings.unchecked.push(
+        "the mounts of other clients; a purge rule does not see reads on a client that is mounted with `noatime` \
+         or read-only"
+            .to_owned(),
+    );
+
+    let mut remote_mdts = Vec::new();
+    for name in lustre.mdts()?.into_iter().map(|mdt| lustre.mdt_name(mdt)) {
+        match get(&format!("mdd.{name}.atime_diff")).and_then(|value| value.trim().parse().ok()) {
+            Some(seconds) if Duration::from_secs(seconds) > age / MAX_ATIME_DIFF_DIVISOR => {
+                let message = format!(
+                    "age: {name} stores a read only if the last one was {} ago, so files can be purged that much \
+                     too early; lower `mdd.{name}.atime_diff`",
+                    span(Duration::from_secs(seconds))
+                );
+                findings.warning("age", message);
+            }
+            Some(_) => {}
+            None => remote_mdts.push(name),
+        }
+    }
+    if !remote_mdts.is_empty() {
+        let mdts = remote_mdts.join(", ");
+        findings
+            .unchecked
+            .push(format!("`atime_diff` of {mdts}, which only an MDS can read; its default is safe"));
+    }
+    Ok(())
+}

@@ -1,0 +1,120 @@
+//! The text of the published lists.
+
+use std::cell::RefCell;
+use std::collections::BTreeSet;
+use std::ffi::OsStr;
+use std::os::unix::ffi::OsStrExt;
+
+use coordinatool_cli_common::text::{shown, span};
+use coordinatool_policy_core::policy::Rule;
+use coordinatool_policy_core::ports::{Draft, Error, PurgeLists, Result};
+use coordinatool_policy_core::purge::{ListedFile, Purge};
+use coordinatool_policy_lustre::{ListFiles, LookupError, Lustre, User, UserView};
+
+use super::local_time;
+
+const ROOT_UID: u32 = 0;
+
+pub(in crate::service) struct Lists<'a> {
+    lustre: &'a Lustre,
+    /// What the owner of the current draft may learn.
+    sight: RefCell<Sight>,
+}
+
+enum Sight {
+    AllPaths,
+    /// The name service does not know the owner, so the owner's groups are unknown.
+    NoPaths,
+    OfUser(Box<UserView>),
+}
+
+impl<'a> Lists<'a> {
+    pub(in crate::service) fn new(lustre: &'a Lustre) -> Self {
+        Self { lustre, sight: RefCell::new(Sight::NoPaths) }
+    }
+
+    fn files(&self) -> ListFiles<'a> {
+        ListFiles(self.lustre)
+    }
+
+    fn sight_of(&self, owner: u32) -> Result<Sight> {
+        match User::look_up(owner) {
+            _ if owner == ROOT_UID => Ok(Sight::AllPaths),
+            Ok(user) => Ok(Sight::OfUser(Box::new(self.lustre.view_of(user)?))),
+            Err(LookupError::Unknown(_)) => Ok(Sight::NoPaths),
+            Err(error) => Err(Error::Lustre(format!("cannot write the list of the user {owner}: {error}"))),
+        }
+    }
+
+    /// Returns the path as the list shows it, or `None` if the owner could not find it in the file system.
+    fn shown_path(&self, path: &[u8]) -> Result<Option<String>> {
+        let absolute = self.lustre.mount_point().join(OsStr::from_bytes(path));
+        let may_learn = match &mut *self.sight.borrow_mut() {
+            Sight::AllPaths => true,
+            Sight::NoPaths => false,
+            Sight::OfUser(view) => view.may_learn(path).map_err(|error| {
+                Error::Lustre(format!("cannot read the permissions above {}: {error}", shown(&absolute)))
+            })?,
+        };
+        Ok(if may_learn { Some(shown(&absolute)) } else { None })
+    }
+}
+
+impl PurgeLists for Lists<'_> {
+    fn rules(&self) -> Result<Vec<String>> {
+        self.files().rules()
+    }
+
+    fn withdraw(&self, rule: &str) -> Result<()> {
+        self.files().withdraw(rule)
+    }
+
+    fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>> {
+        self.files().discard_drafts(rule)
+    }
+
+    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft> {
+        self.sight.replace(self.sight_of(owner)?);
+        let id = coordinatool_system::random()
+            .map_err(|error| Error::Lustre(format!("cannot name a list: {error}")))?;
+        let draft = Draft { rule: rule.name.clone(), owner, id };
+        self.files().create_draft(&draft, &rule.action.purge().map(header).unwrap_or_default())?;
+        Ok(draft)
+    }
+
+    fn append(&self, draft: &Draft, files: &[(ListedFile, Option<Vec<u8>>)]) -> Result<()> {
+        // In this order, the check of the permissions reads each directory once.
+        let mut files: Vec<_> = files.iter().collect();
+        files.sort_by_key(|(_, path)| path);
+
+        let mut text = String::new();
+        for (file, path) in files {
+            let path = path.as_deref().map(|path| self.shown_path(path)).transpose()?.flatten();
+            let path = path.as_deref().unwrap_or("-");
+            text += &format!("{}\t{}\t{}\t{path}\n", local_time(file.due), file.size, file.fid);
+        }
+        self.files().append(draft, &text)
+    }
+
+    fn publish(&self, draft: &Draft) -> Result<()> {
+        self.sight.replace(Sight::NoPaths);
+        self.files().publish(draft)
+    }
+}
+
+fn header(purge: &Purge) -> String {
+    let mut lines = vec![
+        format!(
+            "These files of yours have not been used for {}. Each can be deleted from its date.",
+            span(purge.age.unwrap_or_default())
+        ),
+        "A file that you use before then is kept, although it can stay in this list until its date."
+            .to_owned(),
+    ];
+    if !purge.quarantine.is_zero() {
+        lines.push(format!("A deleted file can be undeleted for {}.", span(purge.quarantine)));
+    }
+    lines.push("The path is - if the file is in a directory that you cannot list.".to_owned());
+    lines.push("date\tbytes\tFID\tpath".to_owned());
+    lines.iter().map(|line| format!("# {line}\n")).collect()
+}

@@ -1,0 +1,89 @@
+//! The log of purged files: one JSON object per line, and one file per day in the state directory.
+
+use std::ffi::OsStr;
+use std::fs::{DirBuilder, File};
+use std::io::{self, Write};
+use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
+use std::path::{Path, PathBuf};
+
+use coordinatool_policy_core::ports::{Clock, Error, PurgeEvent, PurgeLog, Result};
+use coordinatool_policy_core::purge::lot::PurgedFile;
+use coordinatool_policy_core::time::Timestamp;
+use serde::Serialize;
+
+use super::local_time;
+use crate::commands::output::{FilePath, json};
+use crate::service::engine::Engine;
+
+pub(in crate::service) struct DeletionLog<'a>(pub &'a Engine);
+
+#[derive(Serialize)]
+struct Line<'a> {
+    time: Timestamp,
+    event: PurgeEvent,
+    rule: &'a str,
+    #[serde(flatten)]
+    path: FilePath,
+    fid: String,
+    r#type: &'static str,
+    uid: u32,
+    gid: u32,
+    size: u64,
+    atime: Timestamp,
+    mtime: Timestamp,
+    ctime: Timestamp,
+}
+
+impl PurgeLog for DeletionLog<'_> {
+    /// A file with several names gets one line for each.
+    fn write(&self, rule: &str, event: PurgeEvent, files: &[&PurgedFile]) -> Result<()> {
+        if files.is_empty() {
+            return Ok(());
+        }
+
+        let engine = self.0;
+        let time = engine.clock.now().into();
+        let mut text = String::new();
+        for PurgedFile { fid, attributes, names } in files {
+            for name in names {
+                text += &json(&Line {
+                    time,
+                    event,
+                    rule,
+                    path: FilePath(engine.lustre.mount_point().join(OsStr::from_bytes(&name.path))),
+                    fid: fid.to_string(),
+                    r#type: attributes.file_type.name(),
+                    uid: attributes.uid,
+                    gid: attributes.gid,
+                    size: attributes.size,
+                    atime: attributes.atime,
+                    mtime: attributes.mtime,
+                    ctime: attributes.ctime,
+                });
+                text.push('\n');
+            }
+        }
+
+        let directory = engine.config().state_dir(engine.lustre.fsname());
+        let path = file_of_day(&directory, time);
+        append(&directory, &path, &text)
+            .map_err(|error| Error::Lustre(format!("cannot write {}: {error}", path.display())))
+    }
+}
+
+fn file_of_day(directory: &Path, time: Timestamp) -> PathBuf {
+    let time = local_time(time);
+    directory.join(format!("purge-{}.log", time.split(' ').next().unwrap_or_default()))
+}
+
+fn append(directory: &Path, path: &Path, text: &str) -> io::Result<()> {
+    // With an index in PostgreSQL, nothing else creates the directory.
+    DirBuilder::new().recursive(true).mode(0o700).create(directory)?;
+    let mut file = File::options().append(true).create(true).mode(0o600).open(path)?;
+    let is_new = file.metadata()?.len() == 0;
+
+    file.write_all(text.as_bytes())?;
+    file.sync_data()?;
+    if is_new { File::open(directory)?.sync_all() } else { Ok(()) }
+}
