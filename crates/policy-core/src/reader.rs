@@ -15,7 +15,7 @@ use crate::mdt_clock::MdtClock;
 use crate::ports::{
     Changelog, Clearing, Clock, FormerName, Index, Position, Queue, Record, Result, Transaction,
 };
-use crate::purge::lot;
+use crate::purge::batch;
 use crate::time::{Timestamp, Uptime};
 
 /// Clearing also resets the idle time after which an MDT deregisters a user (`mdd_changelog_clear_cb`).
@@ -167,7 +167,8 @@ impl Reader {
         for record in records {
             self.advance_cursor(record.position, now);
             // A purged file is judged by the name that its user knew, and not by the one in the quarantine.
-            for lost in record.lost_names.iter().filter(|lost| !lot::is_file_name(&lost.link.name, lost.fid))
+            for lost in
+                record.lost_names.iter().filter(|lost| !batch::is_file_name(&lost.link.name, lost.fid))
             {
                 let former = FormerName { lost: lost.clone(), mdt: self.mdt, until: record.position };
                 transaction.add_former_names.push(former);

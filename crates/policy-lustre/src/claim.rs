@@ -8,7 +8,7 @@
 //! silently. |
 //! | `undelete.lock` | Locked by a running undelete. |
 //! | `recover.lock` | Locked by a running recovery. |
-//! | `quarantine` | The [lots](crate::quarantine) of purge rules. |
+//! | `quarantine` | The [batches](crate::quarantine) of purge rules. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
 //! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an

@@ -167,12 +167,12 @@ impl Lustre {
         let fid = info.fid;
         let mut paths = self.paths(&info)?;
         if let Some(paths) = &mut paths {
-            let lot_names =
-                paths.extract_if(.., |path| matches!(place_of(path.clone()), Place::InLot(_))).count();
+            let batch_names =
+                paths.extract_if(.., |path| matches!(place_of(path.clone()), Place::InQuarantine(_))).count();
             if paths.is_empty() {
                 return Ok(Lookup::Unlinked);
             }
-            info.attributes.links -= lot_names as u32;
+            info.attributes.links -= batch_names as u32;
         }
         if paths.iter().flatten().any(|path| is_internal(path)) {
             return Ok(Lookup::Internal);

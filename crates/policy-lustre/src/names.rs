@@ -10,7 +10,7 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{FileType, Link};
 use coordinatool_policy_core::ports::{Directory, Location, Lookup};
-use coordinatool_policy_core::purge::lot;
+use coordinatool_policy_core::purge::batch;
 use parking_lot::Mutex;
 use rustix::io::Errno;
 
@@ -63,11 +63,8 @@ impl<'a> Names<'a> {
         // current one.
         let mut links = self.links(file.fid)?;
         let may_be_stale = links.len() > 1;
-        let lot_names = self.remove_lot_names(file.fid, &mut links)?;
-        if lot_names >= file.attributes.links {
-            return Ok(Lookup::Unlinked);
-        }
-        file.attributes.links -= lot_names;
+        let batch_names = self.remove_batch_names(file.fid, &mut links)?;
+        file.attributes.links = file.attributes.links.saturating_sub(batch_names).max(1);
 
         for link in links {
             let parent = match self.visible_directory(link.parent) {
@@ -88,16 +85,19 @@ impl<'a> Names<'a> {
             }
         }
 
+        if batch_names > 0 {
+            return Ok(Lookup::Unlinked);
+        }
         Err(io::Error::other(
             "trusted.link has none of the file's names; if this persists, run \
              `lctl lfsck_start -A -t namespace` on the MDS",
         ))
     }
 
-    /// Removes the names in the lots of the quarantine from `links`, and returns how many of them are current.
-    fn remove_lot_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
+    /// Removes the names in the batches of the quarantine from `links`, and returns how many of them are current.
+    fn remove_batch_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
         let mut current = 0;
-        for link in links.extract_if(.., |link| lot::is_file_name(&link.name, fid)).collect::<Vec<_>>() {
+        for link in links.extract_if(.., |link| batch::is_file_name(&link.name, fid)).collect::<Vec<_>>() {
             match self.visible_directory(link.parent).none_on_errno(Errno::NOENT)? {
                 // A user has chosen this name.
                 Some(Some(_)) => links.push(link),

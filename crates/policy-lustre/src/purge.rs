@@ -12,7 +12,7 @@ use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::ports::{
     Creation, Error, Examined, InodeUsage, Lookup, Needs, Place, PurgeFiles, Removal, Result,
 };
-use coordinatool_policy_core::purge::lot::Name;
+use coordinatool_policy_core::purge::batch::Name;
 use coordinatool_policy_core::{Fid, paths};
 use coordinatool_system::parallel;
 use parking_lot::Mutex;
@@ -184,7 +184,7 @@ impl Lustre {
 fn visible_paths(places: &[Place]) -> Option<Vec<Vec<u8>>> {
     let paths = places.iter().map(|place| match place {
         Place::Visible(path) => Some(path.clone()),
-        Place::InLot(_) | Place::Internal => None,
+        Place::InQuarantine(_) | Place::Internal => None,
     });
     paths.collect()
 }

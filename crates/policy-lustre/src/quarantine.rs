@@ -1,6 +1,6 @@
 //! Implements the port [`Quarantine`] in `.coordinatool-policy/quarantine`.
 //!
-//! A lot's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They need
+//! A batch's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They need
 //! no OST, so a purge works when the OSTs are full. They need no sync either: the MDT that stores them also
 //! removes the names, and commits its changes in order.
 
@@ -13,7 +13,7 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Linking, Place, Quarantine, Result};
-use coordinatool_policy_core::purge::lot::{self, Lot};
+use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};
 use coordinatool_system::parallel;
 use rustix::fs::{AtFlags, Dir, Mode, linkat, mkdirat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
@@ -36,51 +36,54 @@ pub(crate) fn place_of(path: Vec<u8>) -> Place {
     }
     let path = String::from_utf8_lossy(&path);
     match path.split('/').collect::<Vec<_>>()[..] {
-        [STATE_DIRECTORY, QUARANTINE, lot, _file] => Lot::parse(lot).map_or(Place::Internal, Place::InLot),
+        [STATE_DIRECTORY, QUARANTINE, batch, _file] => {
+            QuarantineBatch::parse(batch).map_or(Place::Internal, Place::InQuarantine)
+        }
         _ => Place::Internal,
     }
 }
 
 impl Quarantine for Lustre {
-    fn lots(&self) -> Result<Vec<Lot>> {
+    fn batches(&self) -> Result<Vec<QuarantineBatch>> {
         self.in_state_directory("list the quarantine", |state| {
             let Some(quarantine) = open_below(state, QUARANTINE).none_on_errno(Errno::NOENT)? else {
                 return Ok(Vec::new());
             };
             let names = list(&quarantine)?;
-            Ok(names.iter().filter_map(|name| Lot::parse(name.to_str().ok()?)).collect())
+            Ok(names.iter().filter_map(|name| QuarantineBatch::parse(name.to_str().ok()?)).collect())
         })
     }
 
-    fn create_protected(&self, lot: &Lot, mdt: MdtIndex, record: &str) -> Result<()> {
-        let directory = self.in_state_directory("create a lot of the quarantine", |state| {
+    fn create_protected(&self, batch: &QuarantineBatch, mdt: MdtIndex, record: &str) -> Result<()> {
+        let directory = self.in_state_directory("create a batch of the quarantine", |state| {
             mkdirat(state, QUARANTINE, Mode::RWXU).none_on_errno(Errno::EXIST)?;
-            self.create_on(mdt, &open_below(state, QUARANTINE)?, &lot.to_string())
+            self.create_on(mdt, &open_below(state, QUARANTINE)?, &batch.to_string())
         })?;
 
-        let result = self.protect_and_fill(&directory, record).or_cannot(|| format!("prepare the lot {lot}"));
-        // A sweep removes the lot if this fails too.
+        let result =
+            self.protect_and_fill(&directory, record).or_cannot(|| format!("prepare the batch {batch}"));
+        // A sweep removes the batch if this fails too.
         if result.is_err()
-            && let Err(error) = self.unprotect(lot).and_then(|()| self.remove_if_empty(lot))
+            && let Err(error) = self.unprotect(batch).and_then(|()| self.remove_if_empty(batch))
         {
             tracing::debug!("{error}");
         }
         result
     }
 
-    fn unprotect(&self, lot: &Lot) -> Result<()> {
-        self.in_lot(lot, "clear the flags of", |directory| set_append_only(directory, false))
+    fn unprotect(&self, batch: &QuarantineBatch) -> Result<()> {
+        self.in_batch(batch, "clear the flags of", |directory| set_append_only(directory, false))
     }
 
-    fn rename(&self, lot: &Lot, renamed: &Lot) -> Result<()> {
-        self.in_state_directory(&format!("rename the lot {lot}"), |state| {
+    fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
+        self.in_state_directory(&format!("rename the batch {batch}"), |state| {
             let quarantine = open_below(state, QUARANTINE)?;
-            Ok(renameat(&quarantine, lot.to_string(), &quarantine, renamed.to_string())?)
+            Ok(renameat(&quarantine, batch.to_string(), &quarantine, renamed.to_string())?)
         })
     }
 
-    fn record(&self, lot: &Lot) -> Result<Option<String>> {
-        self.in_lot(lot, "read the record of", |directory| {
+    fn record(&self, batch: &QuarantineBatch) -> Result<Option<String>> {
+        self.in_batch(batch, "read the record of", |directory| {
             let names = list(directory)?;
             if names.iter().all(is_part_of_record) {
                 return Ok(None);
@@ -94,10 +97,10 @@ impl Quarantine for Lustre {
         })
     }
 
-    fn remove_if_empty(&self, lot: &Lot) -> Result<()> {
-        self.in_state_directory(&format!("remove the lot {lot}"), |state| {
+    fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()> {
+        self.in_state_directory(&format!("remove the batch {batch}"), |state| {
             let quarantine = open_below(state, QUARANTINE)?;
-            let directory = open_below(&quarantine, &lot.to_string())?;
+            let directory = open_below(&quarantine, &batch.to_string())?;
             let names = list(&directory)?;
             if !names.iter().all(is_part_of_record) {
                 return Ok(());
@@ -106,12 +109,12 @@ impl Quarantine for Lustre {
             for name in names {
                 unlinkat(&directory, name, AtFlags::empty())?;
             }
-            Ok(unlinkat(&quarantine, lot.to_string(), AtFlags::REMOVEDIR)?)
+            Ok(unlinkat(&quarantine, batch.to_string(), AtFlags::REMOVEDIR)?)
         })
     }
 
-    fn link(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Linking>> {
-        self.for_each_in_lot(lot, fids, "link", |fid, name| {
+    fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>> {
+        self.for_each_in_batch(batch, fids, "link", |fid, name| {
             let file = self.entry_by_fid(fid)?;
             match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
                 Ok(()) => Ok(Linking::Linked),
@@ -122,8 +125,8 @@ impl Quarantine for Lustre {
         })
     }
 
-    fn attributes(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Option<Attributes>>> {
-        self.for_each_in_lot(lot, fids, "check", |fid, name| {
+    fn attributes(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Option<Attributes>>> {
+        self.for_each_in_batch(batch, fids, "check", |fid, name| {
             match name.info().none_on_errno(Errno::NOENT)? {
                 Some(info) if info.fid != fid => Err(io::Error::other("its name leads to another file")),
                 info => Ok(info.map(|info| info.attributes)),
@@ -131,14 +134,14 @@ impl Quarantine for Lustre {
         })
     }
 
-    fn unlink(&self, lot: &Lot, fid: Fid) -> Result<()> {
-        self.in_lot(lot, &format!("take {fid} out of"), |directory| {
-            unlinkat(directory, lot::file_name(fid), AtFlags::empty()).none_on_errno(Errno::NOENT).map(drop)
+    fn unlink(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
+        self.in_batch(batch, &format!("take {fid} out of"), |directory| {
+            unlinkat(directory, batch::file_name(fid), AtFlags::empty()).none_on_errno(Errno::NOENT).map(drop)
         })
     }
 
-    fn lots_of(&self, fid: Fid) -> Result<Vec<Lot>> {
-        self.find_lots_of(fid).or_cannot(|| format!("look for {fid} in the quarantine"))
+    fn batches_of(&self, fid: Fid) -> Result<Vec<QuarantineBatch>> {
+        self.find_batches_of(fid).or_cannot(|| format!("look for {fid} in the quarantine"))
     }
 }
 
@@ -182,36 +185,41 @@ impl Lustre {
         }
     }
 
-    fn find_lots_of(&self, fid: Fid) -> io::Result<Vec<Lot>> {
-        let mut lots = Vec::new();
+    fn find_batches_of(&self, fid: Fid) -> io::Result<Vec<QuarantineBatch>> {
+        let mut batches = Vec::new();
         for link in 0..self.info(fid)?.map_or(0, |info| info.attributes.links) {
             let path = self.path(fid, link).none_on_errno(Errno::NOENT)?.flatten();
-            if let Some(Place::InLot(lot)) = path.map(place_of) {
-                lots.push(lot);
+            if let Some(Place::InQuarantine(batch)) = path.map(place_of) {
+                batches.push(batch);
             }
         }
-        Ok(lots)
+        Ok(batches)
     }
 
-    fn in_lot<T>(&self, lot: &Lot, verb: &str, work: impl FnOnce(&OwnedFd) -> io::Result<T>) -> Result<T> {
-        self.in_state_directory(&format!("{verb} the lot {lot}"), |state| {
-            work(&open_below(&open_below(state, QUARANTINE)?, &lot.to_string())?)
+    fn in_batch<T>(
+        &self,
+        batch: &QuarantineBatch,
+        verb: &str,
+        work: impl FnOnce(&OwnedFd) -> io::Result<T>,
+    ) -> Result<T> {
+        self.in_state_directory(&format!("{verb} the batch {batch}"), |state| {
+            work(&open_below(&open_below(state, QUARANTINE)?, &batch.to_string())?)
         })
     }
 
-    /// Calls `work` in parallel with each file and its name in the lot.
-    fn for_each_in_lot<T: Send + Clone>(
+    /// Calls `work` in parallel with each file and its name in the batch.
+    fn for_each_in_batch<T: Send + Clone>(
         &self,
-        lot: &Lot,
+        batch: &QuarantineBatch,
         fids: &[Fid],
         verb: &str,
         work: impl Fn(Fid, &DirectoryEntry<'_>) -> io::Result<T> + Sync,
     ) -> Vec<Result<T>> {
-        let results = self.in_lot(lot, "open", |directory| {
+        let results = self.in_batch(batch, "open", |directory| {
             Ok(parallel::map(self.threads, fids, |&fid| {
-                DirectoryEntry::new(directory.as_fd(), lot::file_name(fid))
+                DirectoryEntry::new(directory.as_fd(), batch::file_name(fid))
                     .and_then(|name| work(fid, &name))
-                    .or_cannot(|| format!("{verb} {fid} in the lot {lot}"))
+                    .or_cannot(|| format!("{verb} {fid} in the batch {batch}"))
             }))
         });
         results.unwrap_or_else(|error| vec![Err(error); fids.len()])

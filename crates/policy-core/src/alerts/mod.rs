@@ -10,6 +10,7 @@ use std::time::Duration;
 
 use coordinatool_base::alert::{self, AlertId};
 use coordinatool_base::duration::span;
+use coordinatool_base::text::count;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -58,6 +59,7 @@ pub enum AlertKind {
     CatalogOverdue,
     PurgeListFailed,
     QuarantineFailed,
+    QuarantineNotEmptied,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -151,6 +153,7 @@ fn engine_alert(problem: &Problem) -> Option<PolicyAlert> {
         Problem::RulesInvalid { error } => Some(rules_invalid(error)),
         Problem::EmptyProtection(protection) => Some(empty_protection(protection)),
         Problem::ChangelogFault(fault) => incomplete_mask(fault),
+        Problem::AbandonedQuarantine { files } => Some(abandoned_quarantine(*files)),
         Problem::Unknown => None,
     }
 }
@@ -397,7 +400,27 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
         );
         alerts.push(AlertKind::QuarantineFailed.warning(name, text, None));
     }
+    if purge.quarantined.files > 0 && rule.mode != Mode::Active {
+        let text = format!(
+            "rule {name} is paused or a dry run, so the {} in its quarantine are not deleted, and keep their space",
+            count(purge.quarantined.files, "file")
+        );
+        alerts.push(AlertKind::QuarantineNotEmptied.warning(
+            name,
+            text,
+            Some(SuggestedAction::ShowPolicyStatus),
+        ));
+    }
     alerts
+}
+
+fn abandoned_quarantine(files: u64) -> PolicyAlert {
+    let text = format!(
+        "the policy has no purge rule, so the {} in the quarantine are not deleted, and keep their space; enable any \
+         purge rule until the quarantine is empty",
+        count(files, "file")
+    );
+    AlertKind::QuarantineNotEmptied.warning("", text, None)
 }
 
 /// Returns an alert if OSTs are too full, and the rule will not free their space by itself. `all_paused`

@@ -1,4 +1,4 @@
-//! The calls of a purge rule. [`crate::purge`] explains the lots.
+//! The calls of a purge rule. [`crate::purge`] explains the batches.
 //!
 //! Calls that take a slice work in parallel, and return one result per element.
 
@@ -13,7 +13,7 @@ use crate::documents::MdtIndex;
 use crate::file::{Attributes, Details};
 use crate::policy::Rule;
 use crate::purge::ListedFile;
-use crate::purge::lot::{Lot, Name, PurgedFile};
+use crate::purge::batch::{Name, PurgedFile, QuarantineBatch};
 
 #[derive(Clone, Copy)]
 pub struct PurgePorts<'a> {
@@ -67,7 +67,7 @@ pub struct Examined {
 pub enum Place {
     /// A path relative to the root.
     Visible(Vec<u8>),
-    InLot(Lot),
+    InQuarantine(QuarantineBatch),
     /// In another directory of Lustre or coordinatool.
     Internal,
 }
@@ -92,36 +92,36 @@ pub struct InodeUsage {
     pub total: u64,
 }
 
-/// The directory of the lots, which only root can enter. A call fails if its lot has been renamed.
+/// The directory of the batches, which only root can enter. A call fails if its batch has been renamed.
 pub trait Quarantine {
-    fn lots(&self) -> Result<Vec<Lot>>;
+    fn batches(&self) -> Result<Vec<QuarantineBatch>>;
 
-    /// Creates the lot on `mdt`, with its record. Returns only after a test has shown that
+    /// Creates the batch on `mdt`, with its record. Returns only after a test has shown that
     /// [`PurgeFiles::remove`] cannot remove a name from it.
-    fn create_protected(&self, lot: &Lot, mdt: MdtIndex, record: &str) -> Result<()>;
+    fn create_protected(&self, batch: &QuarantineBatch, mdt: MdtIndex, record: &str) -> Result<()>;
 
-    /// Ends the protection, so that the lot can be renamed and its names removed.
-    fn unprotect(&self, lot: &Lot) -> Result<()>;
+    /// Ends the protection, so that the batch can be renamed and its names removed.
+    fn unprotect(&self, batch: &QuarantineBatch) -> Result<()>;
 
-    fn rename(&self, lot: &Lot, renamed: &Lot) -> Result<()>;
+    fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()>;
 
-    /// Returns `None` if the lot has no file. Its record can then be incomplete.
-    fn record(&self, lot: &Lot) -> Result<Option<String>>;
+    /// Returns `None` if the batch has no file. Its record can then be incomplete.
+    fn record(&self, batch: &QuarantineBatch) -> Result<Option<String>>;
 
-    /// Deletes the lot, unless it has a file.
-    fn remove_if_empty(&self, lot: &Lot) -> Result<()>;
+    /// Deletes the batch, unless it has a file.
+    fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()>;
 
-    /// Gives each file a further name in the lot. This sets its ctime.
-    fn link(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Linking>>;
+    /// Gives each file a further name in the batch. This sets its ctime.
+    fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>>;
 
-    /// Returns the attributes that the MDT has, or `None` if the file is not in the lot at that moment.
-    fn attributes(&self, lot: &Lot, fids: &[Fid]) -> Vec<Result<Option<Attributes>>>;
+    /// Returns the attributes that the MDT has, or `None` if the file is not in the batch at that moment.
+    fn attributes(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Option<Attributes>>>;
 
-    /// Removes the file's name in the lot, and no other.
-    fn unlink(&self, lot: &Lot, fid: Fid) -> Result<()>;
+    /// Removes the file's name in the batch, and no other.
+    fn unlink(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()>;
 
-    /// Returns the lots in which the file has a name.
-    fn lots_of(&self, fid: Fid) -> Result<Vec<Lot>>;
+    /// Returns the batches in which the file has a name.
+    fn batches_of(&self, fid: Fid) -> Result<Vec<QuarantineBatch>>;
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -7,13 +7,13 @@
 //! revokes its lock. No check before that call can therefore prove that a file is unused. So a purge has two
 //! steps:
 //!
-//! 1. The file gets a further name in a *lot*: an append-only directory that only root can enter. `rmfid`
-//!    removes the user's names, unless the file is open, and stops at the name in the lot.
+//! 1. The file gets a further name in a *batch*: an append-only directory that only root can enter. `rmfid`
+//!    removes the user's names, unless the file is open, and stops at the name in the batch.
 //! 2. The times are now final. A file that was used gets its names back. A second `rmfid` deletes the others,
 //!    at once or at the end of the quarantine.
 
+pub mod batch;
 mod decision;
-pub mod lot;
 mod notice;
 pub mod notifications;
 mod state;
@@ -23,7 +23,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::notice::{ListedFile, Notice, Publication, listed, withdraw_lists_of_other_rules};
-pub(crate) use self::state::Books;
+pub(crate) use self::state::PurgeBookkeeping;
 pub use self::state::PurgeState;
 use crate::condition::Condition;
 use crate::file::Attributes;

@@ -2,7 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
-use super::Books;
+use super::PurgeBookkeeping;
 use crate::documents;
 use crate::file::Amount;
 use crate::ports::{Index, Result, Transaction};
@@ -40,7 +40,7 @@ fn sent_key(rule: &str, owner: u32) -> String {
 /// Looks for the announcements of one rule.
 #[derive(Debug, Default)]
 pub struct Unsent {
-    /// The value of [`Books::announcements`] at the last search.
+    /// The value of [`PurgeBookkeeping::announcements`] at the last search.
     searched_up_to: u64,
 }
 
@@ -48,13 +48,13 @@ impl Unsent {
     /// Returns the announcements that have not been sent, unless the rule has made none since the last call.
     /// Those whose date has passed are left out.
     pub fn find(&mut self, rule: &str, index: &dyn Index, now: Timestamp) -> Result<Vec<Announcement>> {
-        let books: Books = documents::load(index, &Books::key(rule))?;
+        let bookkeeping: PurgeBookkeeping = documents::load(index, &PurgeBookkeeping::key(rule))?;
         let mut unsent = Vec::new();
-        if books.announcements == self.searched_up_to {
+        if bookkeeping.announcements == self.searched_up_to {
             return Ok(unsent);
         }
 
-        for owner in books.announced_owners {
+        for owner in bookkeeping.announced_owners {
             let announcement: Announcement = documents::load(index, &Announcement::key(rule, owner))?;
             if announcement.due > now
                 && documents::load::<u64>(index, &sent_key(rule, owner))? != announcement.number
@@ -62,7 +62,7 @@ impl Unsent {
                 unsent.push(announcement);
             }
         }
-        self.searched_up_to = books.announcements;
+        self.searched_up_to = bookkeeping.announcements;
         Ok(unsent)
     }
 }

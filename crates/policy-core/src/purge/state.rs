@@ -34,20 +34,20 @@ pub struct PurgeState {
 /// The part of the state that can be large, and that the status does not show.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(default)]
-pub(crate) struct Books {
+pub(crate) struct PurgeBookkeeping {
     /// The owners whose lists differ from their notices.
     pub changed_owners: BTreeSet<u32>,
-    /// The start of the last run that has added files to the lists.
+    /// The start of the last run that has looked for new files.
     pub last_addition: Option<Uptime>,
     /// Counts the published lists that had new files.
     pub announcements: u64,
     /// The owners who have had such a list.
     pub announced_owners: BTreeSet<u32>,
-    /// When each lot that an interrupted run has left was first seen, by its serial number.
-    pub unfinished_lots: BTreeMap<u64, Uptime>,
+    /// When each batch that an interrupted run has left was first seen, by its serial number.
+    pub unfinished_batches: BTreeMap<u64, Uptime>,
 }
 
-impl Books {
+impl PurgeBookkeeping {
     pub(crate) fn key(rule: &str) -> String {
         format!("purge/{rule}")
     }

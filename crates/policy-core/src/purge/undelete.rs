@@ -1,7 +1,7 @@
 //! Brings a file back from the quarantine. The file itself returns, with its FID, its data and all its
 //! attributes.
 
-use super::lot::{Lot, LotState};
+use super::batch::{BatchState, QuarantineBatch};
 use crate::Fid;
 use crate::deleted::{CopyState, Deleted};
 use crate::file::{Attributes, FileType};
@@ -41,16 +41,16 @@ impl QuarantineUndeleter<'_> {
             CopyState::HardLinkOf(fid) => fid,
             _ => return Ok(FromQuarantine::NotQuarantined),
         };
-        let lots = self.quarantine.lots_of(fid)?;
-        let Some(lot) = lots.first() else { return Ok(FromQuarantine::NotQuarantined) };
+        let batches = self.quarantine.batches_of(fid)?;
+        let Some(batch) = batches.first() else { return Ok(FromQuarantine::NotQuarantined) };
 
-        let Some(file) = self.quarantine.attributes(lot, &[fid]).pop().transpose()?.flatten() else {
+        let Some(file) = self.quarantine.attributes(batch, &[fid]).pop().transpose()?.flatten() else {
             return Ok(FromQuarantine::Refused(Refusal::Changed));
         };
         if !(self.may_undelete)(&file) {
             return Ok(FromQuarantine::Refused(Refusal::Changed));
         }
-        if is_any_expired(&lots) {
+        if is_any_expired(&batches) {
             return Ok(FromQuarantine::Refused(Refusal::QuarantineEnded));
         }
 
@@ -69,16 +69,16 @@ impl QuarantineUndeleter<'_> {
             return Ok(Some(Refusal::NameInUse));
         }
 
-        // The engine marks a lot as expired before its last check. If the lot is not marked yet, that check
+        // The engine marks a batch as expired before its last check. If the batch is not marked yet, that check
         // will see the new name. Otherwise the engine may be about to delete the file with all its names.
-        let lots = self.quarantine.lots_of(fid)?;
-        if is_any_expired(&lots) {
+        let batches = self.quarantine.batches_of(fid)?;
+        if is_any_expired(&batches) {
             return Ok(Some(Refusal::QuarantineEnded));
         }
-        for lot in lots.iter().filter(|lot| lot.state == LotState::Quarantined) {
-            // This fails if the engine has just renamed the lot. The engine then removes the name itself, as
-            // it does in an unfinished lot.
-            if let Err(error) = self.quarantine.unlink(lot, fid) {
+        for batch in batches.iter().filter(|batch| batch.state == BatchState::Quarantined) {
+            // This fails if the engine has just renamed the batch. The engine then removes the name itself, as
+            // it does in an unfinished batch.
+            if let Err(error) = self.quarantine.unlink(batch, fid) {
                 tracing::debug!("{error}");
             }
         }
@@ -107,6 +107,6 @@ impl QuarantineUndeleter<'_> {
     }
 }
 
-fn is_any_expired(lots: &[Lot]) -> bool {
-    lots.iter().any(|lot| lot.state == LotState::Expired)
+fn is_any_expired(batches: &[QuarantineBatch]) -> bool {
+    batches.iter().any(|batch| batch.state == BatchState::Expired)
 }

@@ -14,6 +14,8 @@ pub(super) enum Kind {
     Archive,
     Release,
     Remove,
+    PurgeFiles,
+    PurgeDirectories,
 }
 
 impl Kind {
@@ -24,7 +26,14 @@ impl Kind {
             "lhsm(archive)" => Ok(Self::Archive),
             "lhsm(release)" => Ok(Self::Release),
             "lhsm(removed)" | "lhsm(deleted)" => Ok(Self::Remove),
-            _ => Err(manager.place.error("it is not an archive, release or remove policy of Lustre HSM")),
+            _ => match (name, definition.required("default_action")?.value_and_arguments()?) {
+                ("none", ("common.unlink", [])) => Ok(Self::PurgeFiles),
+                ("none", ("common.rmdir", [])) => Ok(Self::PurgeDirectories),
+                _ => Err(manager.place.error(
+                    "it is not an archive, release or remove policy of Lustre HSM, nor one with the action \
+                     `common.unlink` or `common.rmdir`",
+                )),
+            },
         }
     }
 
@@ -33,6 +42,7 @@ impl Kind {
             Self::Archive => "archive",
             Self::Release => "release",
             Self::Remove => "remove",
+            Self::PurgeFiles | Self::PurgeDirectories => "purge",
         }
     }
 }
@@ -60,7 +70,12 @@ impl Invocation<'_> {
             (("lhsm.archive", []), Kind::Archive)
             | (("lhsm.release", []), Kind::Release)
             | (("lhsm.hsm_remove" | "lhsm.remove", []), Kind::Remove) => self.request_of_module(),
-            (("cmd", [command]), _) => self.request_of_command(command, kind),
+            (("common.unlink", []), Kind::PurgeFiles) | (("common.rmdir", []), Kind::PurgeDirectories) => {
+                Ok(Request::default())
+            }
+            (("cmd", [command]), Kind::Archive | Kind::Release | Kind::Remove) => {
+                self.request_of_command(command, kind)
+            }
             ((name, _), _) => {
                 Err(self.action.place.error(format!("the action `{name}` is not supported here")))
             }

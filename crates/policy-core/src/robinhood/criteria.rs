@@ -5,7 +5,7 @@ use std::path::Path;
 use super::actions::Kind;
 use super::site::Site;
 use super::tree::{Form, Item, Term};
-use super::{Error, Result, values};
+use super::{Error, Result, purge, values};
 use crate::condition::{Condition, Context, Expression, Glob, escape};
 use crate::units::{format_duration, format_size};
 
@@ -21,7 +21,7 @@ const ORDERED_CRITERIA: [&str; 7] =
 pub(super) fn translate(expression: &Expression<Term>, kind: Kind, site: &Site<'_>) -> Result<Formula> {
     let assuming = |status| Translator { site, kind: Some(kind), status }.expression(expression);
     match kind {
-        Kind::Remove => assuming(None),
+        Kind::Remove | Kind::PurgeFiles | Kind::PurgeDirectories => assuming(None),
         Kind::Release => assuming(Some("synchro")),
         Kind::Archive => {
             let new = assuming(Some("new"))?;
@@ -80,6 +80,11 @@ impl Translator<'_> {
     fn term(&self, term: &Term) -> Result<Formula> {
         let (name, operator, value) = comparison(term)?;
         match name.as_str() {
+            "dircount" if self.kind == Some(Kind::PurgeDirectories) => {
+                purge::holds_for_empty_directory(operator, value)
+                    .map(Formula::Constant)
+                    .ok_or_else(|| unsupported(term))
+            }
             // For a regular file, robinhood finds no match with any operator.
             "dircount" => Ok(Formula::Constant(false)),
             "rm_time" => Err(term.place.error(
@@ -108,8 +113,11 @@ impl Translator<'_> {
             _ if value.contains("**") => None,
             "name" | "iname" | "owner" | "group" => Some(pattern_test(&format!("{name} =="), value)),
 
-            // Rules act only on regular files, and `self.status` is the HSM status for which this translation
-            // is made. These two tests therefore have a fixed result.
+            // A rule acts only on one type, and `self.status` is the HSM status for which this translation is
+            // made. These tests therefore have a fixed result.
+            "type" if self.kind == Some(Kind::PurgeDirectories) => {
+                file_type(value).map(|file_type| Formula::Constant(file_type == "directory"))
+            }
             "type" => file_type(value).map(|file_type| Formula::Constant(file_type == "file")),
             "status" if STATUSES.contains(&value) => {
                 self.status.map(|status| Formula::Constant(status == value))

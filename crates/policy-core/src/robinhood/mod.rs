@@ -1,4 +1,4 @@
-//! Converts the HSM policies of robinhood 3 into a policy file.
+//! Converts the HSM and purge policies of robinhood 3 into a policy file.
 //!
 //! A policy is converted completely or not at all, because dropping a part such as an `ignore` would widen
 //! it. Comments cite the sources of robinhood 3.2.0.
@@ -9,6 +9,7 @@ mod criteria;
 mod lexer;
 mod parser;
 mod policy;
+mod purge;
 mod site;
 #[cfg(test)]
 mod tests;

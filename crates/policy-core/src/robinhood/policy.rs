@@ -11,7 +11,7 @@ use super::actions::{Invocation, Kind, Request};
 use super::criteria::{self, Formula};
 use super::site::Site;
 use super::tree::{Block, Item, Term, at_most_one};
-use super::{Notes, Result, triggers, values, yaml};
+use super::{Notes, Result, purge, triggers, values, yaml};
 use crate::condition::Expression;
 use crate::config::MAX_RULES;
 use crate::units::format_duration;
@@ -179,15 +179,17 @@ impl Policy<'_> {
         };
         let (attribute, direction) = order.value_and_arguments()?;
         let is_ours = match (attribute.to_ascii_lowercase().as_str(), self.kind) {
-            ("none", _) | ("last_mod", Kind::Archive) | ("rm_time", Kind::Remove) => true,
-            ("last_access", Kind::Release) => !self.site.last_access_only_atime,
+            ("none", _)
+            | ("last_mod", Kind::Archive | Kind::PurgeDirectories)
+            | ("rm_time", Kind::Remove) => true,
+            ("last_access", Kind::Release | Kind::PurgeFiles) => !self.site.last_access_only_atime,
             _ => false,
         };
         if !is_ours || direction.iter().any(|direction| !direction.eq_ignore_ascii_case("asc")) {
             if has_watermark {
                 return Err(order
                     .place
-                    .error("files can be released only in the order of their last read or write"));
+                    .error("files can be released or purged only in the order of their last read or write"));
             }
             notes.insert(format!("the order by `{attribute}` was dropped; the oldest files come first"));
         }
@@ -206,8 +208,18 @@ impl Policy<'_> {
     /// Returns the files that are out of scope or ignored.
     fn ignored_files(&self) -> Result<Formula> {
         let mut ignored = vec![!self.translate(&expression_or(self.definition.required("scope")?, "all")?)?];
+        let takes_directories = self.kind == Kind::PurgeDirectories;
         for ignore in self.rules.all("ignore") {
-            ignored.push(self.translate(ignore.expression()?)?);
+            // A limit on the depth becomes `keep_levels`.
+            if !takes_directories || purge::kept_levels(ignore.expression()?).is_none() {
+                ignored.push(self.translate(ignore.expression()?)?);
+            }
+        }
+        // `exclude` covers the entries of an unscanned directory, but not always that directory itself.
+        if takes_directories && let Some(scan) = self.site.file.block("FS_Scan")? {
+            for ignore in scan.all("Ignore") {
+                ignored.push(self.translate(ignore.expression()?)?);
+            }
         }
         for reference in self.rules.all("ignore_fileclass") {
             ignored.push(self.class(reference)?.1);
@@ -272,8 +284,8 @@ impl Policy<'_> {
             &policy_params_key,
         ])?;
 
-        // In a remove policy, `rm_time > AGE` becomes the rule's grace period.
-        let (condition, grace) = self.split_off_grace_period(block.required("condition")?)?;
+        // In a remove policy, `rm_time > AGE` becomes the rule's grace period. A purge has an age too.
+        let (condition, age) = self.split_off_age(block.required("condition")?)?;
         let action = self.action(block)?;
 
         let mut cases = Vec::new();
@@ -302,8 +314,11 @@ impl Policy<'_> {
                 Kind::Release => (condition.clone(), Vec::new()),
                 Kind::Remove => (
                     remove_condition(condition.clone(), &request, rule)?,
-                    vec![format!("grace: {}", format_duration(grace))],
+                    vec![format!("grace: {}", format_duration(age))],
                 ),
+                Kind::PurgeFiles | Kind::PurgeDirectories => {
+                    (condition.clone(), purge::settings(self.kind, age, rule, self.rules, notes)?)
+                }
             };
             cases.push(Case { class, condition, settings });
         }
@@ -333,21 +348,24 @@ impl Policy<'_> {
         }
     }
 
-    /// Returns a rule's condition without its lower bound on `rm_time`, and that bound.
-    fn split_off_grace_period(&self, condition: &Item) -> Result<(Formula, Duration)> {
-        let mut grace = Duration::ZERO;
+    /// Returns a rule's condition without its lower bounds on the [`purge::age_criteria`], and the highest bound.
+    fn split_off_age(&self, condition: &Item) -> Result<(Formula, Duration)> {
+        let criteria = purge::age_criteria(self.kind);
+        let mut highest = Duration::ZERO;
         let mut others = Vec::new();
         for requirement in expression_or(condition, "true")?.requirements() {
-            if let (Kind::Remove, Expression::Leaf(term)) = (self.kind, requirement)
+            if !criteria.is_empty()
+                && let Expression::Leaf(term) = requirement
                 && let (name, ">" | ">=", value) = criteria::comparison(term)?
-                && let ("rm_time", Some(age)) = (name.as_str(), values::duration(value))
+                && criteria.contains(&name.as_str())
+                && let Some(age) = values::duration(value)
             {
-                grace = grace.max(age);
+                highest = highest.max(age);
             } else {
                 others.push(self.translate(requirement)?);
             }
         }
-        Ok((Formula::all(others), grace))
+        Ok((Formula::all(others), highest))
     }
 }
 

@@ -22,11 +22,11 @@ impl Sources for Files<'_> {
     }
 }
 
-fn run(text: &str) -> Result<Import> {
+pub(super) fn run(text: &str) -> Result<Import> {
     import(Path::new("etc/main.conf"), &Files(text), &NoAccounts)
 }
 
-fn converted(text: &str) -> Config {
+pub(super) fn converted(text: &str) -> Config {
     let import = run(text).unwrap();
     assert_eq!(import.failed, [], "{text}");
     config::parse(&import.yaml, &NoAccounts).unwrap().config

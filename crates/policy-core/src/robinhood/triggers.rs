@@ -19,6 +19,7 @@ const TRIGGER_KEYS: &[&str] = &[
     "alert_low",
 ];
 const THRESHOLD_KEYS: &[&str] = &["high_threshold_pct", "low_threshold_pct"];
+const COUNT_KEYS: &[&str] = &["high_threshold_cnt", "low_threshold_cnt"];
 const CONVERTED_PARAMETERS: &[&str] = &[
     "action",
     "action_params",
@@ -69,7 +70,7 @@ pub(super) struct Watermark {
 
 /// Returns the watermark of each rule that the trigger needs. A periodic trigger has none.
 ///
-/// A trigger on the usage is accepted only in a release policy.
+/// A trigger on the usage is accepted only in a policy that releases or purges files.
 pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> {
     let trigger_on = trigger.required("trigger_on")?;
     let (name, pools) = trigger_on.value_and_arguments()?;
@@ -78,10 +79,13 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
             trigger.reject_keys_except(TRIGGER_KEYS)?;
             return Ok(Vec::new());
         }
-        ("ost_usage", [], Kind::Release) => vec![Scope::EachOst],
-        ("global_usage", [], Kind::Release) => vec![Scope::FileSystem],
+        ("global_usage", [], Kind::PurgeFiles) if trigger.optional("high_threshold_cnt")?.is_some() => {
+            return Ok(vec![inode_watermark(trigger)?]);
+        }
+        ("ost_usage", [], Kind::Release | Kind::PurgeFiles) => vec![Scope::EachOst],
+        ("global_usage", [], Kind::Release | Kind::PurgeFiles) => vec![Scope::FileSystem],
         // A watermark has one pool, so each pool needs its own rule.
-        ("pool_usage", [_, ..], Kind::Release) => {
+        ("pool_usage", [_, ..], Kind::Release | Kind::PurgeFiles) => {
             let scopes = pools.iter().map(|pool| parse_pool_name(pool).map(Scope::Pool));
             scopes.collect::<std::result::Result<_, _>>().map_err(|cause| trigger_on.place.error(cause))?
         }
@@ -95,6 +99,14 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
     let high = trigger.required("high_threshold_pct")?.parse(values::percent)?;
     let low = trigger.required("low_threshold_pct")?.parse(values::percent)?;
     Ok(scopes.into_iter().map(|scope| scope.watermark(high, low)).collect())
+}
+
+fn inode_watermark(trigger: &Block) -> Result<Watermark> {
+    trigger.reject_keys_except(&[TRIGGER_KEYS, COUNT_KEYS].concat())?;
+    let high = trigger.required("high_threshold_cnt")?.parse(values::count)?;
+    let low = trigger.required("low_threshold_cnt")?.parse(values::count)?;
+    let yaml_line = format!("inode_watermark: {{high: {high}, low: {low}}}");
+    Ok(Watermark { yaml_line, file_condition: Formula::Constant(true) })
 }
 
 /// The space whose usage a trigger measures.
@@ -139,8 +151,8 @@ pub(super) fn schedule(
 fn limit_entries(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut Notes) -> Result<Vec<String>> {
     let mut limits = Vec::new();
     let file_cap = lower_cap(trigger, parameters, "max_action_count", values::count)?;
-    limits.extend(max_files_entry(file_cap, notes));
-    // Release and remove rules have a default `max_share`.
+    limits.extend(max_files_entry(file_cap, kind, notes));
+    // The other rules have a default `max_share`.
     if kind != Kind::Archive {
         notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
     }
@@ -178,10 +190,12 @@ fn lower_cap(
 
 /// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from
 /// robinhood's.
-fn max_files_entry(cap: Option<u64>, notes: &mut Notes) -> Option<String> {
+fn max_files_entry(cap: Option<u64>, kind: Kind, notes: &mut Notes) -> Option<String> {
     let Some(files) = cap else {
+        let is_purge = matches!(kind, Kind::PurgeFiles | Kind::PurgeDirectories);
+        let default = if is_purge { MAX_FILES } else { DEFAULT_MAX_FILES };
         notes.insert(format!(
-            "robinhood had no cap, but a run now takes at most {DEFAULT_MAX_FILES} files; raise `max_files` \
+            "robinhood had no cap, but a run now takes at most {default} files; raise `max_files` \
              in `limits`, or shorten `every`"
         ));
         return None;

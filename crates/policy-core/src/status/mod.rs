@@ -83,6 +83,10 @@ pub enum Problem {
     },
     EmptyProtection(EmptyProtection),
     ChangelogFault(ChangelogFault),
+    /// The quarantine has files, and the policy has no purge rule.
+    AbandonedQuarantine {
+        files: u64,
+    },
     /// A problem of a newer version.
     #[serde(other)]
     Unknown,

@@ -48,6 +48,8 @@ pub(super) struct Engine {
     pub empty_protections: Mutex<Vec<EmptyProtection>>,
     /// The changelogs whose last probe has failed.
     pub changelog_faults: Mutex<BTreeMap<MdtIndex, ChangelogFault>>,
+    /// The files that were last found in the quarantine while the policy had no purge rule.
+    pub abandoned_files: Mutex<u64>,
     pub alert_starts: Mutex<StartTimes>,
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
@@ -70,6 +72,7 @@ impl Engine {
             rules_error: Mutex::default(),
             empty_protections: Mutex::default(),
             changelog_faults: Mutex::default(),
+            abandoned_files: Mutex::default(),
             alert_starts: Mutex::default(),
             queries: IndexCalls::new(QUERY_TIMEOUT),
             commands: IndexCalls::new(COMMAND_TIMEOUT),

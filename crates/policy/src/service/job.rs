@@ -7,7 +7,7 @@ use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
-use coordinatool_policy_core::ports::{Error, PurgePorts, Result};
+use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
 use coordinatool_policy_core::purge::{Notify, withdraw_lists_of_other_rules};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
@@ -69,8 +69,8 @@ pub(super) enum Job {
         rule: String,
         notify: Notify,
     },
-    /// Deletes the lists of the purge rules that the policy no longer has.
-    OldLists {
+    /// Looks after the lists and the quarantine of the purge rules that the policy no longer has.
+    RemovedPurgeRules {
         policy: Arc<Policy>,
     },
     Catalog(CatalogJob),
@@ -110,7 +110,7 @@ impl Job {
         }
         // An engine whose rules are invalid has none, but they will come back.
         if engine.rules_error.lock().is_none() {
-            jobs.push(Self::OldLists { policy: Arc::clone(&policy) });
+            jobs.push(Self::RemovedPurgeRules { policy: Arc::clone(&policy) });
         }
 
         let destinations = catalogs::destinations(engine, config);
@@ -137,7 +137,7 @@ impl Job {
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
             Self::Notifier { rule, .. } => format!("notifications {rule}"),
-            Self::OldLists { .. } => "old purge lists".to_owned(),
+            Self::RemovedPurgeRules { .. } => "removed purge rules".to_owned(),
             Self::Catalog(job) => format!("catalog {}", job.destination),
             Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
@@ -172,10 +172,9 @@ impl Job {
                 let mut notifier = Notifier::new(engine, term, rule, notify)?;
                 Ok(Box::new(move || notifier.step()))
             }
-            Self::OldLists { policy } => Ok(Box::new(move || {
-                withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre))?;
-                Ok(PROTECTIONS_INTERVAL)
-            })),
+            Self::RemovedPurgeRules { policy } => {
+                Ok(Box::new(move || check_removed_purge_rules(engine, term, policy)))
+            }
             Self::Catalog(job) => {
                 let mut step = job.start(engine, term)?;
                 Ok(Box::new(move || step().map(delay_after)))
@@ -240,6 +239,15 @@ fn start_runner<'a>(
 fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
     let found = protections::find_empty(policy, &engine.lustre)?;
     *engine.empty_protections.lock() = found;
+    Ok(PROTECTIONS_INTERVAL)
+}
+
+fn check_removed_purge_rules(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
+    withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre))?;
+
+    // Any other purge rule takes over the quarantine of a removed one.
+    let abandoned = if policy.purge_rules().next().is_none() { engine.lustre.batches()? } else { Vec::new() };
+    *engine.abandoned_files.lock() = abandoned.iter().map(|batch| batch.files).fold(0, u64::saturating_add);
     Ok(PROTECTIONS_INTERVAL)
 }
 

@@ -68,6 +68,9 @@ async fn query_index(
     let config = engine.config();
     let empty_protections = engine.empty_protections.lock().clone();
     engine_status.problems.extend(empty_protections.into_iter().map(Problem::EmptyProtection));
+    if let files @ 1.. = *engine.abandoned_files.lock() {
+        engine_status.problems.push(Problem::AbandonedQuarantine { files });
+    }
     let mut changelog_faults = engine.changelog_faults.lock().clone();
     let destinations = catalogs::destinations(engine, &config);
 

@@ -5,15 +5,15 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
+use super::batches::{self, FileOutcome, Removals};
 use super::goal::Goal;
-use super::lots::{self, Fate, Removals};
-use super::{RunKind, Work, with_names};
+use super::{PurgeContext, RunKind, with_names};
 use crate::decision::{Reason, Verdict};
 use crate::documents::MdtIndex;
 use crate::file::Amount;
 use crate::ports::{Error, Examined, Linking, Lookup, Place, Removal, Result};
 use crate::purge::Notice;
-use crate::purge::lot::{self, Lot, LotState, PurgedFile};
+use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 use crate::runner::selection::{Candidate, Selection, fids_of};
 use crate::{Fid, Step};
 
@@ -60,28 +60,28 @@ enum Obstacle {
 }
 
 impl Files {
-    pub(super) fn step(&mut self, work: &mut Work<'_, '_>, goal: &mut Goal) -> Result<Step> {
-        if work.purge.age.is_none() || goal.is_reached() {
+    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
+        if run.purge.age.is_none() || goal.is_reached() {
             return Ok(Step::Idle);
         }
-        let Some(candidates) = &mut self.candidates else { return self.select(work, goal) };
-        if candidates.is_empty() || work.setup.kind == RunKind::Dry {
+        let Some(candidates) = &mut self.candidates else { return self.select(run, goal) };
+        if candidates.is_empty() || run.setup.kind == RunKind::Dry {
             return Ok(Step::Idle);
         }
 
         // Users or other rules may have freed space since the last batch.
         if let Some(space) = goal.space_mut() {
-            space.update(&work.context.ports.file_system.osts()?);
+            space.update(&run.context.ports.file_system.osts()?);
         }
         self.batch_files = self.batch_files.clamp(MIN_BATCH_FILES, MAX_BATCH_FILES);
-        let batch = take_batch(candidates, self.batch_files, work, goal)?;
+        let next = take_candidates(candidates, self.batch_files, run, goal)?;
 
-        let checked = work.now();
-        for (mdt, files) in check(&batch, work)? {
-            purge_files(files, mdt, checked, work, goal)?;
+        let checked = run.now();
+        for (mdt, files) in check(&next, run)? {
+            purge_files(files, mdt, checked, run, goal)?;
         }
 
-        let duration = work.now().since(checked);
+        let duration = run.now().since(checked);
         if duration > BATCH_TIME {
             self.batch_files /= 2;
         } else if duration < BATCH_TIME / 2 {
@@ -91,23 +91,23 @@ impl Files {
     }
 
     /// Reads one page of the index. A dry run has no notices, and counts all files that are old enough.
-    fn select(&mut self, work: &mut Work<'_, '_>, goal: &mut Goal) -> Result<Step> {
-        let decider = &work.context.decider;
-        let index = work.context.ports.index;
+    fn select(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
+        let decider = &run.context.decider;
+        let index = run.context.ports.index;
         let mut selection = self.selection.take().unwrap_or_else(|| Selection::new(goal.space_filter()));
-        if work.setup.kind != RunKind::Dry {
-            selection.notices_ended_by = Some(work.uptime());
+        if run.setup.kind != RunKind::Dry {
+            selection.notices_ended_by = Some(run.uptime());
         }
 
         let step = selection.read_next_page(decider, index)?;
-        selection.drop_old_deferrals(decider.rule, work.results.transaction);
+        selection.drop_old_deferrals(decider.rule, run.results.transaction);
         if step == Step::Busy {
             self.selection = Some(selection);
             return Ok(Step::Busy);
         }
 
         let selected = selection.finish(&decider.rule.limits, index)?;
-        work.results.set_selected(selected.amount);
+        run.results.set_selected(selected.amount);
         goal.end_if_exhausted = Some(selected.end_if_exhausted);
         self.candidates = Some(selected.candidates.into());
         Ok(Step::Busy)
@@ -115,17 +115,17 @@ impl Files {
 }
 
 /// Takes up to `count` candidates, and no more than the goal needs.
-fn take_batch(
+fn take_candidates(
     candidates: &mut VecDeque<Candidate>,
     count: usize,
-    work: &Work<'_, '_>,
+    run: &PurgeContext<'_, '_>,
     goal: &Goal,
 ) -> Result<Vec<Candidate>> {
     let next: Vec<_> = candidates.iter().take(count).copied().collect();
-    let rows = work.context.ports.index.rows(&fids_of(&next))?;
+    let rows = run.context.ports.index.rows(&fids_of(&next))?;
 
     let mut after_batch = goal.clone();
-    let mut batch = Vec::new();
+    let mut taken = Vec::new();
     for (candidate, row) in next.into_iter().zip(rows) {
         if let Some(file) = row.map(|row| row.entry.attributes).filter(|file| goal.needs(file)) {
             // If the batch frees less than expected, the next one starts with this file.
@@ -133,34 +133,37 @@ fn take_batch(
                 break;
             }
             after_batch.count_as_freed(&file);
-            batch.push(candidate);
+            taken.push(candidate);
         }
         candidates.pop_front();
     }
-    Ok(batch)
+    Ok(taken)
 }
 
 /// Reads the times and all names of the candidates from Lustre, and returns the due ones by their MDT. The
 /// others are recorded as skipped or failed.
-fn check(batch: &[Candidate], work: &mut Work<'_, '_>) -> Result<BTreeMap<MdtIndex, Vec<DueFile>>> {
-    let fids = fids_of(batch);
-    let notices = work.notices(&fids)?;
-    let lookups = work.examine(&fids)?;
+fn check(
+    candidates: &[Candidate],
+    run: &mut PurgeContext<'_, '_>,
+) -> Result<BTreeMap<MdtIndex, Vec<DueFile>>> {
+    let fids = fids_of(candidates);
+    let notices = run.notices(&fids)?;
+    let lookups = run.examine(&fids)?;
 
     let mut due: BTreeMap<_, Vec<_>> = BTreeMap::new();
-    for ((candidate, notice), lookup) in batch.iter().zip(notices).zip(lookups) {
-        let Some(notice) = notice.filter(|notice| notice.has_ended(work.context.decider.now, work.uptime()))
+    for ((candidate, notice), lookup) in candidates.iter().zip(notices).zip(lookups) {
+        let Some(notice) = notice.filter(|notice| notice.has_ended(run.context.decider.now, run.uptime()))
         else {
-            work.results.postpone(candidate, Obstacle::NotDue);
+            run.results.postpone(candidate, Obstacle::NotDue);
             continue;
         };
         let result = match lookup {
-            Ok(Lookup::Found(file)) => judge(&file, &notice, work).map(|purged| (file.mdt, purged)),
+            Ok(Lookup::Found(file)) => judge(&file, &notice, run).map(|purged| (file.mdt, purged)),
             Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => {
                 Err(Obstacle::Ineligible(Reason::Deleted))
             }
             Err(error) => {
-                work.results.fail(candidate, error);
+                run.results.fail(candidate, error);
                 continue;
             }
         };
@@ -172,120 +175,124 @@ fn check(batch: &[Candidate], work: &mut Work<'_, '_>) -> Result<BTreeMap<MdtInd
                 due.entry(mdt).or_default().push(DueFile { candidate, notice, file });
             }
             Err(obstacle) => {
-                work.drop_notice(&notice);
-                work.results.postpone(candidate, obstacle);
+                run.drop_notice(&notice);
+                run.results.postpone(candidate, obstacle);
             }
         }
     }
     Ok(due)
 }
 
-fn judge(file: &Examined, notice: &Notice, work: &Work<'_, '_>) -> std::result::Result<PurgedFile, Obstacle> {
-    match work.context.decider.decide_from_lustre(&file.details) {
+fn judge(
+    file: &Examined,
+    notice: &Notice,
+    run: &PurgeContext<'_, '_>,
+) -> std::result::Result<PurgedFile, Obstacle> {
+    match run.context.decider.decide_from_lustre(&file.details) {
         Verdict::Ineligible(reason) => Err(Obstacle::Ineligible(reason)),
         Verdict::NotBefore(_) => Err(Obstacle::Changed),
         Verdict::Unknown => Err(Obstacle::Unknown),
-        Verdict::Eligible if !notice.still_applies_to(&file.details.attributes, work.purge) => {
+        Verdict::Eligible if !notice.still_applies_to(&file.details.attributes, run.purge) => {
             Err(Obstacle::Changed)
         }
         Verdict::Eligible => with_names(file).ok_or(Obstacle::Unknown),
     }
 }
 
-/// Purges files of one MDT through a new lot, and records the result of each. An error of Lustre counts as a
-/// failure of all files, and can leave the lot to a later sweep.
+/// Purges files of one MDT through a new batch, and records the result of each. An error of Lustre counts as a
+/// failure of all files, and can leave the batch to a later sweep.
 fn purge_files(
     due: Vec<DueFile>,
     mdt: MdtIndex,
     checked: Mono,
-    work: &mut Work<'_, '_>,
+    run: &mut PurgeContext<'_, '_>,
     goal: &mut Goal,
 ) -> Result<()> {
     let files: Vec<_> = due.iter().map(|due| due.file.clone()).collect();
-    let mut outcomes = match purge_through_lot(&files, mdt, checked, work) {
-        Ok(outcomes) => outcomes,
+    let mut results = match purge_through_batch(&files, mdt, checked, run) {
+        Ok(results) => results,
         Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
         Err(error) => files.iter().map(|file| (file.fid, Err(error.clone()))).collect(),
     };
 
     for DueFile { candidate, notice, file } in due {
-        match outcomes.remove(&file.fid).unwrap_or(Ok(Some(Obstacle::Survived))) {
+        match results.remove(&file.fid).unwrap_or(Ok(Some(Obstacle::Survived))) {
             Ok(None) => {
-                work.drop_notice(&notice);
-                work.results.done(&candidate);
+                run.drop_notice(&notice);
+                run.results.done(&candidate);
                 goal.count_as_freed(&file.attributes);
             }
             Ok(Some(obstacle)) => {
-                work.drop_notice(&notice);
-                work.results.postpone(&candidate, obstacle);
+                run.drop_notice(&notice);
+                run.results.postpone(&candidate, obstacle);
             }
-            Err(error) => work.results.fail(&candidate, error),
+            Err(error) => run.results.fail(&candidate, error),
         }
     }
     Ok(())
 }
 
 /// For each file, why it was not purged, or `None` if it was.
-type Outcomes = BTreeMap<Fid, Result<Option<Obstacle>>>;
+type FileResults = BTreeMap<Fid, Result<Option<Obstacle>>>;
 
-fn purge_through_lot(
+fn purge_through_batch(
     files: &[PurgedFile],
     mdt: MdtIndex,
     checked: Mono,
-    work: &mut Work<'_, '_>,
-) -> Result<Outcomes> {
+    run: &mut PurgeContext<'_, '_>,
+) -> Result<FileResults> {
     // The record comes first, so that a crash cannot leave a file whose names are forgotten.
-    let lot = new_lot(files, mdt, work);
-    work.confirm_still_active()?;
-    work.ports.quarantine.create_protected(&lot, mdt, &lot::encode_record(files))?;
+    let batch = new_batch(files, mdt, run);
+    run.confirm_still_active()?;
+    run.ports.quarantine.create_protected(&batch, mdt, &batch::encode_record(files))?;
 
-    let mut outcomes = Outcomes::new();
-    let linked = link_into(&lot, files, &mut outcomes, work);
-    let unchanged = files_with_same_names(&lot, &linked, &mut outcomes, work);
-    let removals: Removals = unchanged.iter().copied().zip(work.remove(&unchanged, checked)?).collect();
+    let mut results = FileResults::new();
+    let linked = link_into(&batch, files, &mut results, run);
+    let unchanged = files_with_same_names(&batch, &linked, &mut results, run);
+    let removals: Removals = unchanged.iter().copied().zip(run.remove(&unchanged, checked)?).collect();
 
-    for (file, fate) in files.iter().zip(lots::finish(&lot, files, Some(&removals), work)?) {
-        let outcome = match (fate, removals.get(&file.fid)) {
-            (Fate::Purged, _) => Ok(None),
-            (Fate::Failed(error), _) => Err(error),
+    for (file, outcome) in files.iter().zip(batches::finish(&batch, files, Some(&removals), run)?) {
+        let result = match (outcome, removals.get(&file.fid)) {
+            (FileOutcome::Purged, _) => Ok(None),
+            (FileOutcome::Failed(error), _) => Err(error),
             (_, Some(Removal::Failed(error))) => Err(error.clone()),
             (_, Some(Removal::Open)) => Ok(Some(Obstacle::Open)),
             (_, Some(Removal::TooLate)) => Ok(Some(Obstacle::TooLate)),
             _ => Ok(Some(Obstacle::Survived)),
         };
-        outcomes.entry(file.fid).or_insert(outcome);
+        results.entry(file.fid).or_insert(result);
     }
-    Ok(outcomes)
+    Ok(results)
 }
 
-fn new_lot(files: &[PurgedFile], mdt: MdtIndex, work: &Work<'_, '_>) -> Lot {
+fn new_batch(files: &[PurgedFile], mdt: MdtIndex, run: &PurgeContext<'_, '_>) -> QuarantineBatch {
     let mut amount = Amount::default();
     for file in files {
         amount.add_file(file.attributes.size);
     }
-    Lot {
-        state: LotState::Unfinished,
-        epoch: work.state.epoch,
-        start: work.uptime(),
-        period: work.purge.quarantine,
-        serial: work.context.ports.clock.now().wall.0.unsigned_abs().wrapping_add(mdt.0.into()),
+    QuarantineBatch {
+        state: BatchState::Unfinished,
+        epoch: run.state.epoch,
+        start: run.uptime(),
+        period: run.purge.quarantine,
+        serial: run.context.ports.clock.now().wall.0.unsigned_abs().wrapping_add(mdt.0.into()),
         files: amount.files,
         bytes: amount.bytes,
-        rule: work.rule().to_owned(),
+        rule: run.rule().to_owned(),
     }
 }
 
-/// Returns the files that have got a name in the lot, and adds the others to `outcomes`.
+/// Returns the files that have got a name in the batch, and adds the others to `results`.
 fn link_into<'f>(
-    lot: &Lot,
+    batch: &QuarantineBatch,
     files: &'f [PurgedFile],
-    outcomes: &mut Outcomes,
-    work: &Work<'_, '_>,
+    results: &mut FileResults,
+    run: &PurgeContext<'_, '_>,
 ) -> Vec<&'f PurgedFile> {
     let fids: Vec<_> = files.iter().map(|file| file.fid).collect();
     let mut linked = Vec::new();
-    for (file, linking) in files.iter().zip(work.ports.quarantine.link(lot, &fids)) {
-        let outcome = match linking {
+    for (file, linking) in files.iter().zip(run.ports.quarantine.link(batch, &fids)) {
+        let result = match linking {
             Ok(Linking::Linked) => {
                 linked.push(file);
                 continue;
@@ -294,28 +301,28 @@ fn link_into<'f>(
             Ok(Linking::Protected) => Ok(Some(Obstacle::Protected)),
             Err(error) => Err(error),
         };
-        outcomes.insert(file.fid, outcome);
+        results.insert(file.fid, result);
     }
     linked
 }
 
-/// Returns the files whose names before the one in the lot are exactly those of the check. A name that a user
-/// creates from now on comes after the one in the lot, where the removal stops.
+/// Returns the files whose names before the one in the batch are exactly those of the check. A name that a user
+/// creates from now on comes after the one in the batch, where the removal stops.
 fn files_with_same_names(
-    lot: &Lot,
+    batch: &QuarantineBatch,
     files: &[&PurgedFile],
-    outcomes: &mut Outcomes,
-    work: &Work<'_, '_>,
+    results: &mut FileResults,
+    run: &PurgeContext<'_, '_>,
 ) -> Vec<Fid> {
     let counts: Vec<_> = files.iter().map(|file| (file.fid, file.names.len() + 1)).collect();
     let mut unchanged = Vec::new();
-    for (file, places) in files.iter().zip(work.ports.files.first_places(&counts)) {
+    for (file, places) in files.iter().zip(run.ports.files.first_places(&counts)) {
         let checked = file.names.iter().map(|name| Place::Visible(name.path.clone()));
-        let expected: Vec<_> = checked.chain([Place::InLot(lot.clone())]).collect();
+        let expected: Vec<_> = checked.chain([Place::InQuarantine(batch.clone())]).collect();
         match places {
             Ok(Some(places)) if places == expected => unchanged.push(file.fid),
             Ok(_) => {}
-            Err(error) => drop(outcomes.insert(file.fid, Err(error))),
+            Err(error) => drop(results.insert(file.fid, Err(error))),
         }
     }
     unchanged

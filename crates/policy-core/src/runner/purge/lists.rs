@@ -1,6 +1,6 @@
 //! The stage that publishes the lists. A notice period starts only after its list is durable.
 
-use super::Work;
+use super::PurgeContext;
 use crate::documents;
 use crate::file::Amount;
 use crate::paths::Paths;
@@ -35,18 +35,18 @@ struct List {
 impl Publishing {
     /// A list that cannot be written stays as it is, and is tried again in the next run. Its new files get no
     /// notice period until then.
-    pub(super) fn step(&mut self, work: &mut Work<'_, '_>) -> Result<Step> {
+    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
         let result = match self.list.take() {
-            Some(list) if list.is_published => self.start_notice_periods(list, work),
-            Some(list) => self.write_page(list, work),
+            Some(list) if list.is_published => self.start_notice_periods(list, run),
+            Some(list) => self.write_page(list, run),
             None => {
-                let mut owners = work.books.changed_owners.iter().copied();
+                let mut owners = run.bookkeeping.changed_owners.iter().copied();
                 let Some(owner) = owners.find(|owner| Some(*owner) > self.last_owner) else {
-                    work.state.list_error = self.error.take();
+                    run.state.list_error = self.error.take();
                     return Ok(Step::Idle);
                 };
                 self.last_owner = Some(owner);
-                self.start_list(owner, work)
+                self.start_list(owner, run)
             }
         };
 
@@ -58,23 +58,23 @@ impl Publishing {
         Ok(Step::Busy)
     }
 
-    fn start_list(&mut self, owner: u32, work: &mut Work<'_, '_>) -> Result<()> {
-        let decider = work.context.decider;
+    fn start_list(&mut self, owner: u32, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+        let decider = run.context.decider;
         let list = List {
-            draft: work.ports.lists.start_draft(decider.rule, owner)?,
+            draft: run.ports.lists.start_draft(decider.rule, owner)?,
             is_published: false,
             after: Fid::default(),
-            due: decider.now.plus(work.purge.notice),
+            due: decider.now.plus(run.purge.notice),
             new: Amount::default(),
             total: Amount::default(),
         };
-        self.write_page(list, work)
+        self.write_page(list, run)
     }
 
-    fn write_page(&mut self, mut list: List, work: &mut Work<'_, '_>) -> Result<()> {
-        let Some(notices) = list.next_notices(work)? else { return self.publish(list, work) };
+    fn write_page(&mut self, mut list: List, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+        let Some(notices) = list.next_notices(run)? else { return self.publish(list, run) };
 
-        let index = work.context.ports.index;
+        let index = run.context.ports.index;
         let fids: Vec<_> = notices.iter().map(|notice| notice.fid).collect();
         let mut files = Vec::new();
         for (notice, row) in notices.iter().zip(index.rows(&fids)?) {
@@ -91,48 +91,48 @@ impl Publishing {
             files.push((notice.listed_as_due(due), path));
         }
 
-        work.ports.lists.append(&list.draft, &files)?;
+        run.ports.lists.append(&list.draft, &files)?;
         self.list = Some(list);
         Ok(())
     }
 
-    fn publish(&mut self, list: List, work: &mut Work<'_, '_>) -> Result<()> {
+    fn publish(&mut self, list: List, run: &mut PurgeContext<'_, '_>) -> Result<()> {
         // An engine that takes over later discards this draft, so this list cannot replace a newer one.
-        work.confirm_still_active()?;
-        work.ports.lists.publish(&list.draft)?;
+        run.confirm_still_active()?;
+        run.ports.lists.publish(&list.draft)?;
 
         let owner = list.draft.owner;
         if list.new.files == 0 {
-            work.books.changed_owners.remove(&owner);
+            run.bookkeeping.changed_owners.remove(&owner);
             return Ok(());
         }
 
-        work.books.announcements += 1;
-        work.books.announced_owners.insert(owner);
+        run.bookkeeping.announcements += 1;
+        run.bookkeeping.announced_owners.insert(owner);
         let announcement = Announcement {
-            number: work.books.announcements,
+            number: run.bookkeeping.announcements,
             owner,
             new: list.new,
             due: list.due,
             listed: list.total,
         };
-        let key = Announcement::key(work.rule(), owner);
-        documents::put(work.results.transaction, &key, &announcement)?;
+        let key = Announcement::key(run.rule(), owner);
+        documents::put(run.results.transaction, &key, &announcement)?;
 
         self.list = Some(List { is_published: true, after: Fid::default(), ..list });
         Ok(())
     }
 
-    fn start_notice_periods(&mut self, mut list: List, work: &mut Work<'_, '_>) -> Result<()> {
-        let Some(notices) = list.next_notices(work)? else {
-            work.books.changed_owners.remove(&list.draft.owner);
+    fn start_notice_periods(&mut self, mut list: List, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+        let Some(notices) = list.next_notices(run)? else {
+            run.bookkeeping.changed_owners.remove(&list.draft.owner);
             return Ok(());
         };
 
-        let publication = Some(Publication { due: list.due, end: work.end_of(work.purge.notice) });
+        let publication = Some(Publication { due: list.due, end: run.end_of(run.purge.notice) });
         for notice in notices.into_iter().filter(|notice| notice.publication.is_none()) {
-            work.state.listed.add_file(notice.size);
-            work.results.transaction.put_notices.push(Notice { publication, ..notice });
+            run.state.listed.add_file(notice.size);
+            run.results.transaction.put_notices.push(Notice { publication, ..notice });
         }
         self.list = Some(list);
         Ok(())
@@ -141,12 +141,12 @@ impl Publishing {
 
 impl List {
     /// Returns the next page of the owner's notices, or `None` after the last one.
-    fn next_notices(&mut self, work: &Work<'_, '_>) -> Result<Option<Vec<Notice>>> {
-        let mut notices = work.context.ports.index.notices_after(Some(self.draft.owner), self.after)?;
+    fn next_notices(&mut self, run: &PurgeContext<'_, '_>) -> Result<Option<Vec<Notice>>> {
+        let mut notices = run.context.ports.index.notices_after(Some(self.draft.owner), self.after)?;
         let Some(last) = notices.last() else { return Ok(None) };
         self.after = last.fid;
 
-        notices.retain(|notice| notice.rule == work.rule());
+        notices.retain(|notice| notice.rule == run.rule());
         Ok(Some(notices))
     }
 }

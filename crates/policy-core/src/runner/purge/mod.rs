@@ -1,10 +1,10 @@
-//! Runs a purge rule, as a series of stages. [`crate::purge`] explains the notices and the lots.
+//! Runs a purge rule, as a series of stages. [`crate::purge`] explains the notices and the batches.
 
+mod batches;
 mod directories;
 mod files;
 mod goal;
 mod lists;
-mod lots;
 mod notices;
 mod sweep;
 
@@ -24,8 +24,8 @@ use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
 use crate::documents::{self, RunEnd};
 use crate::ports::{Error, Examined, Lookup, Needs, PurgePorts, Removal, Result};
-use crate::purge::lot::{Name, PurgedFile};
-use crate::purge::{Books, Notice, Purge, PurgeState};
+use crate::purge::batch::{Name, PurgedFile};
+use crate::purge::{Notice, Purge, PurgeBookkeeping, PurgeState};
 use crate::time::Uptime;
 use crate::{Fid, Step};
 
@@ -67,7 +67,7 @@ pub(super) struct Setup {
 pub(super) struct PurgeRun {
     setup: Setup,
     stages: VecDeque<Stage>,
-    books: Books,
+    bookkeeping: PurgeBookkeeping,
     goal: Goal,
 }
 
@@ -82,13 +82,13 @@ enum Stage {
 }
 
 /// The inputs and outputs of one step.
-struct Work<'a, 'r> {
+struct PurgeContext<'a, 'r> {
     context: &'a Context<'a>,
     ports: PurgePorts<'a>,
     purge: &'a Purge,
     setup: Setup,
     state: &'a mut PurgeState,
-    books: &'a mut Books,
+    bookkeeping: &'a mut PurgeBookkeeping,
     results: &'a mut StepResults<'r>,
 }
 
@@ -101,7 +101,8 @@ impl PurgeRun {
         space_to_free: Option<SpaceToFree>,
     ) -> Result<Self> {
         let (purge, ports) = settings_and_ports(context)?;
-        let books: Books = documents::load(context.ports.index, &Books::key(&context.decider.rule.name))?;
+        let bookkeeping: PurgeBookkeeping =
+            documents::load(context.ports.index, &PurgeBookkeeping::key(&context.decider.rule.name))?;
         let goal = match setup.kind {
             RunKind::Sweep => Goal::default(),
             _ => Goal::measure(purge, ports.files, state, space_to_free)?,
@@ -126,7 +127,7 @@ impl PurgeRun {
                 Stage::Publishing(Publishing::default()),
             ],
         };
-        Ok(Self { setup, stages: stages.into(), books, goal })
+        Ok(Self { setup, stages: stages.into(), bookkeeping, goal })
     }
 
     pub(super) fn kind(&self) -> RunKind {
@@ -149,22 +150,33 @@ impl PurgeRun {
             return Ok(std::mem::take(&mut self.goal).end_of_run(purge, self.setup.kind, now));
         };
 
-        let stored_books = self.books.clone();
-        let work =
-            &mut Work { context, ports, purge, setup: self.setup, state, books: &mut self.books, results };
+        let stored_bookkeeping = self.bookkeeping.clone();
+        let run = &mut PurgeContext {
+            context,
+            ports,
+            purge,
+            setup: self.setup,
+            state,
+            bookkeeping: &mut self.bookkeeping,
+            results,
+        };
         let step = match stage {
-            Stage::Sweep(sweep) => sweep.step(work),
-            Stage::Review(review) => review.step(work),
-            Stage::Addition(addition) => addition.step(work),
-            Stage::Publishing(publishing) => publishing.step(work),
-            Stage::Files(files) => files.step(work, &mut self.goal),
+            Stage::Sweep(sweep) => sweep.step(run),
+            Stage::Review(review) => review.step(run),
+            Stage::Addition(addition) => addition.step(run),
+            Stage::Publishing(publishing) => publishing.step(run),
+            Stage::Files(files) => files.step(run, &mut self.goal),
             Stage::Directories(_) if !self.goal.allows_purge() => Ok(Step::Idle),
-            Stage::Directories(directories) => directories.step(work),
+            Stage::Directories(directories) => directories.step(run),
         };
 
-        // Even a step that fails can have changed notices, and the books must be committed with them.
-        if self.books != stored_books {
-            documents::put(results.transaction, &Books::key(&context.decider.rule.name), &self.books)?;
+        // Even a step that fails can have changed notices, and the bookkeeping must be committed with them.
+        if self.bookkeeping != stored_bookkeeping {
+            documents::put(
+                results.transaction,
+                &PurgeBookkeeping::key(&context.decider.rule.name),
+                &self.bookkeeping,
+            )?;
         }
         if step? == Step::Idle {
             self.stages.pop_front();
@@ -178,7 +190,7 @@ fn settings_and_ports<'a>(context: &Context<'a>) -> Result<(&'a Purge, PurgePort
     both.ok_or_else(|| Error::Lustre("this program cannot run purge rules".to_owned()))
 }
 
-impl Work<'_, '_> {
+impl PurgeContext<'_, '_> {
     fn rule(&self) -> &str {
         &self.context.decider.rule.name
     }
@@ -235,7 +247,7 @@ impl Work<'_, '_> {
     /// Takes a file off its owner's list. If the file is found again, its notice period starts anew.
     fn drop_notice(&mut self, notice: &Notice) {
         self.results.transaction.drop_notices.push((notice.rule.clone(), notice.fid));
-        self.books.changed_owners.insert(notice.owner);
+        self.bookkeeping.changed_owners.insert(notice.owner);
         if notice.publication.is_some() {
             let listed = &mut self.state.listed;
             listed.files = listed.files.saturating_sub(1);

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
-use super::{RunKind, Work};
+use super::{PurgeContext, RunKind};
 use crate::decision::Verdict;
 use crate::file::{Amount, Row};
 use crate::paths::Paths;
@@ -25,56 +25,56 @@ pub(super) struct Review {
 }
 
 impl Review {
-    pub(super) fn step(&mut self, work: &mut Work<'_, '_>) -> Result<Step> {
+    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
         // This comes before any change of a notice. Until then, a late list of a replaced engine is right.
         if self.owners_with_lists.is_none() {
-            work.confirm_still_active()?;
-            let owners = work.ports.lists.discard_drafts(work.rule())?;
-            if std::mem::take(&mut work.state.lists_outdated) {
-                work.books.changed_owners.extend(&owners);
-                work.books.last_addition = None;
+            run.confirm_still_active()?;
+            let owners = run.ports.lists.discard_drafts(run.rule())?;
+            if std::mem::take(&mut run.state.lists_outdated) {
+                run.bookkeeping.changed_owners.extend(&owners);
+                run.bookkeeping.last_addition = None;
             }
             self.owners_with_lists = Some(owners);
         }
 
-        let index = work.context.ports.index;
+        let index = run.context.ports.index;
         let mut notices = index.notices_after(None, self.after)?;
         let Some(last_fid) = notices.last().map(|notice| notice.fid) else {
-            work.state.listed = self.listed;
+            run.state.listed = self.listed;
             return Ok(Step::Idle);
         };
-        notices.retain(|notice| notice.rule == work.rule());
+        notices.retain(|notice| notice.rule == run.rule());
 
         let fids: Vec<_> = notices.iter().map(|notice| notice.fid).collect();
         for (notice, row) in notices.iter().zip(index.rows(&fids)?) {
-            if !self.is_valid(notice, row, work)? {
-                work.drop_notice(notice);
+            if !self.is_valid(notice, row, run)? {
+                run.drop_notice(notice);
             } else if notice.publication.is_some() {
                 self.listed.add_file(notice.size);
             } else {
-                work.books.changed_owners.insert(notice.owner);
+                run.bookkeeping.changed_owners.insert(notice.owner);
             }
         }
         self.after = last_fid;
         Ok(Step::Busy)
     }
 
-    fn is_valid(&mut self, notice: &Notice, row: Option<Row>, work: &Work<'_, '_>) -> Result<bool> {
-        let decider = &work.context.decider;
+    fn is_valid(&mut self, notice: &Notice, row: Option<Row>, run: &PurgeContext<'_, '_>) -> Result<bool> {
+        let decider = &run.context.decider;
         let Some(Row { entry, .. }) = row else { return Ok(false) };
 
         if let Some(publication) = notice.publication {
             let has_list =
                 self.owners_with_lists.as_ref().is_some_and(|owners| owners.contains(&notice.owner));
             // A later date was published while the clock was wrong, and could be years away.
-            let latest_due = decider.now.plus(work.purge.notice).plus(MAX_CLOCK_STEP);
+            let latest_due = decider.now.plus(run.purge.notice).plus(MAX_CLOCK_STEP);
             if !has_list || publication.due > latest_due {
                 return Ok(false);
             }
         }
 
-        let verdict = decider.decide_from_index(&entry, &mut self.paths, work.context.ports.index)?;
-        Ok(verdict >= Verdict::Unknown && notice.still_applies_to(&entry.attributes, work.purge))
+        let verdict = decider.decide_from_index(&entry, &mut self.paths, run.context.ports.index)?;
+        Ok(verdict >= Verdict::Unknown && notice.still_applies_to(&entry.attributes, run.purge))
     }
 }
 
@@ -85,41 +85,32 @@ pub(super) struct Addition {
     after: Fid,
     page: Vec<Row>,
     paths: Paths,
-    has_added: bool,
 }
 
 impl Addition {
     pub(super) fn new(run_started: Uptime) -> Self {
-        Self {
-            run_started,
-            after: Fid::default(),
-            page: Vec::new(),
-            paths: Paths::default(),
-            has_added: false,
-        }
+        Self { run_started, after: Fid::default(), page: Vec::new(), paths: Paths::default() }
     }
 
-    pub(super) fn step(&mut self, work: &mut Work<'_, '_>) -> Result<Step> {
-        if work.purge.age.is_none() || self.is_too_early(work) {
+    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
+        if run.purge.age.is_none() || self.is_too_early(run) {
             return Ok(Step::Idle);
         }
 
-        work.context.ports.index.rows_after(self.after, &mut self.page)?;
+        run.context.ports.index.rows_after(self.after, &mut self.page)?;
         let Some(last_fid) = self.page.last().map(|row| row.entry.fid) else {
-            if self.has_added {
-                work.books.last_addition = Some(self.run_started);
-            }
+            run.bookkeeping.last_addition = Some(self.run_started);
             return Ok(Step::Idle);
         };
 
         // Reads leave no changelog record, so the index also nominates files that are in daily use.
-        let fids = self.nominated_files_without_notice(work)?;
-        for (fid, lookup) in fids.iter().zip(work.examine(&fids)?) {
+        let fids = self.nominated_files_without_notice(run)?;
+        for (fid, lookup) in fids.iter().zip(run.examine(&fids)?) {
             match lookup {
-                Ok(Lookup::Found(file)) => self.add_if_old(&file, work),
-                Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => work.results.read_again(*fid),
+                Ok(Lookup::Found(file)) => self.add_if_old(&file, run),
+                Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => run.results.read_again(*fid),
                 // The files on one broken OST must not stop the run as too many errors.
-                Err(error) => work.results.skip(&Candidate::new(work.context.decider.now, *fid, 0), error),
+                Err(error) => run.results.skip(&Candidate::new(run.context.decider.now, *fid, 0), error),
             }
         }
         self.after = last_fid;
@@ -128,49 +119,48 @@ impl Addition {
 
     /// Each addition notifies the owners, so a rule that runs often adds files only once a day, or once per
     /// notice period if that is shorter. The margin keeps a daily rule from missing every other day.
-    fn is_too_early(&self, work: &Work<'_, '_>) -> bool {
-        let interval: Duration = work.purge.notice.min(DAY) * 9 / 10;
-        work.setup.kind != RunKind::Requested
-            && work.books.last_addition.is_some_and(|last| self.run_started.since(last) < interval)
+    fn is_too_early(&self, run: &PurgeContext<'_, '_>) -> bool {
+        let interval: Duration = run.purge.notice.min(DAY) * 9 / 10;
+        run.setup.kind != RunKind::Requested
+            && run.bookkeeping.last_addition.is_some_and(|last| self.run_started.since(last) < interval)
     }
 
-    fn nominated_files_without_notice(&mut self, work: &Work<'_, '_>) -> Result<Vec<Fid>> {
+    fn nominated_files_without_notice(&mut self, run: &PurgeContext<'_, '_>) -> Result<Vec<Fid>> {
         let mut fids = Vec::new();
         for Row { entry, .. } in &self.page {
             let verdict =
-                work.context.decider.decide_from_index(entry, &mut self.paths, work.context.ports.index)?;
+                run.context.decider.decide_from_index(entry, &mut self.paths, run.context.ports.index)?;
             if verdict >= Verdict::Unknown {
                 fids.push(entry.fid);
             }
         }
 
-        let notices = work.notices(&fids)?;
+        let notices = run.notices(&fids)?;
         Ok(fids.into_iter().zip(notices).filter(|(_, notice)| notice.is_none()).map(|(fid, _)| fid).collect())
     }
 
-    fn add_if_old(&mut self, file: &Examined, work: &mut Work<'_, '_>) {
+    fn add_if_old(&self, file: &Examined, run: &mut PurgeContext<'_, '_>) {
         let fid = file.details.fid;
         let attributes = &file.details.attributes;
         if self.is_row_outdated(file) {
-            work.results.read_again(fid);
+            run.results.read_again(fid);
         }
         if file.details.paths.is_none()
-            || work.context.decider.decide_from_lustre(&file.details) != Verdict::Eligible
+            || run.context.decider.decide_from_lustre(&file.details) != Verdict::Eligible
         {
             return;
         }
 
         let notice = Notice {
             fid,
-            rule: work.rule().to_owned(),
+            rule: run.rule().to_owned(),
             owner: attributes.uid,
             size: attributes.size,
-            last_use: work.purge.last_use(attributes),
+            last_use: run.purge.last_use(attributes),
             publication: None,
         };
-        work.books.changed_owners.insert(notice.owner);
-        work.results.transaction.put_notices.push(notice);
-        self.has_added = true;
+        run.bookkeeping.changed_owners.insert(notice.owner);
+        run.results.transaction.put_notices.push(notice);
     }
 
     fn is_row_outdated(&self, file: &Examined) -> bool {

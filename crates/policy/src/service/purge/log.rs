@@ -8,7 +8,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use coordinatool_policy_core::ports::{Clock, Error, PurgeEvent, PurgeLog, Result};
-use coordinatool_policy_core::purge::lot::PurgedFile;
+use coordinatool_policy_core::purge::batch::PurgedFile;
 use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 

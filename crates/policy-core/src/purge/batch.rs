@@ -1,4 +1,4 @@
-//! The name and the record of a lot. Both are stored in Lustre, so that the quarantine outlives the index.
+//! The name and the record of a batch. Both are stored in Lustre, so that the quarantine outlives the index.
 //!
 //! The record is a line with the format's version, and one line per file: the FID, the type, the mode, the
 //! owner, the group, the size, the atime, the mtime and the ctime, and for each name the FID of its directory
@@ -18,15 +18,15 @@ const FILE_PREFIX: &str = ".coordinatool-purged.";
 /// A directory with a further name of each file of one batch. The directory's name holds all these fields, so
 /// a rename changes them atomically.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub struct Lot {
-    pub state: LotState,
+pub struct QuarantineBatch {
+    pub state: BatchState,
     /// The [`super::PurgeState::epoch`] to which `start` refers.
     pub epoch: u64,
     /// The start of the quarantine.
     pub start: Uptime,
     /// The length of the quarantine.
     pub period: Duration,
-    /// Identifies the lot through its renames.
+    /// Identifies the batch through its renames.
     pub serial: u64,
     pub files: u64,
     pub bytes: u64,
@@ -34,7 +34,7 @@ pub struct Lot {
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
-pub enum LotState {
+pub enum BatchState {
     /// The files may still have their names, and an engine may be about to remove them.
     Unfinished,
     Quarantined,
@@ -42,22 +42,22 @@ pub enum LotState {
     Expired,
 }
 
-const STATES: Keywords<LotState> = Keywords {
+const STATES: Keywords<BatchState> = Keywords {
     noun: "state",
     words: &[
-        ("unfinished", LotState::Unfinished),
-        ("quarantined", LotState::Quarantined),
-        ("expired", LotState::Expired),
+        ("unfinished", BatchState::Unfinished),
+        ("quarantined", BatchState::Quarantined),
+        ("expired", BatchState::Expired),
     ],
 };
 
-impl Lot {
+impl QuarantineBatch {
     /// Parses the result of `to_string`.
     pub fn parse(name: &str) -> Option<Self> {
         let mut fields = name.splitn(8, '-');
         let state = STATES.parse(fields.next()?).ok()?;
         let mut number = || fields.next()?.parse::<u64>().ok();
-        let lot = Self {
+        let batch = Self {
             state,
             epoch: number()?,
             start: Uptime(number()?),
@@ -67,7 +67,7 @@ impl Lot {
             bytes: number()?,
             rule: fields.next()?.to_owned(),
         };
-        if lot.to_string() == name { Some(lot) } else { None }
+        if batch.to_string() == name { Some(batch) } else { None }
     }
 
     pub fn amount(&self) -> Amount {
@@ -75,7 +75,7 @@ impl Lot {
     }
 }
 
-impl fmt::Display for Lot {
+impl fmt::Display for QuarantineBatch {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { state, epoch, start, period, serial, files, bytes, rule } = self;
         let state = STATES.word(*state);
@@ -83,7 +83,7 @@ impl fmt::Display for Lot {
     }
 }
 
-/// Returns the name that a file has in a lot.
+/// Returns the name that a file has in a batch.
 pub fn file_name(fid: Fid) -> String {
     format!("{FILE_PREFIX}{}", fid.file_name())
 }
@@ -190,17 +190,17 @@ mod tests {
     use super::*;
     use crate::file::FileType;
 
-    const SAMPLE: &str = include_str!("../../../../tests/data/formats/purge-lot-1.txt");
+    const SAMPLE: &str = include_str!("../../../../tests/data/formats/purge-batch-1.txt");
 
     #[test]
     fn the_sample_of_format_1_is_read() {
         let (name, record) = SAMPLE.split_once('\n').unwrap();
-        let lot = Lot::parse(name).unwrap();
+        let batch = QuarantineBatch::parse(name).unwrap();
         assert_eq!(
-            (lot.state, lot.start, lot.period.as_secs()),
-            (LotState::Quarantined, Uptime(600), 86_400)
+            (batch.state, batch.start, batch.period.as_secs()),
+            (BatchState::Quarantined, Uptime(600), 86_400)
         );
-        assert_eq!((lot.amount(), lot.rule.as_str()), (Amount { files: 2, bytes: 4100 }, "old-files"));
+        assert_eq!((batch.amount(), batch.rule.as_str()), (Amount { files: 2, bytes: 4100 }, "old-files"));
 
         let files = decode_record(record).unwrap();
         assert_eq!(
