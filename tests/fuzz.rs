@@ -173,6 +173,7 @@ targets! {
     policy_condition
     policy_file
     policy_hints
+    purge_batch
     robinhood_config
     cltab
     pacemaker

@@ -77,6 +77,7 @@ pub const TARGETS: &[Target] = &[
     ("redis_stamp", store::redis_stamp),
     ("s3_text", s3::text),
     ("index_values", policy_index::values),
+    ("purge_batch", policy_index::purge_batch),
     ("deleted_journal", policy_index::journal),
     ("catalog", catalog::catalog),
     ("postgres_url", policy_index::url),

@@ -5,6 +5,7 @@ use std::fmt::Debug;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::Row;
+use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};
 use coordinatool_policy_index::encoding::{Stored, decode_changes, decode_former_name, encode_changes};
 use coordinatool_policy_index::journal::format::{Reader, decode_record};
 use coordinatool_policy_index::postgresql::Url;
@@ -33,6 +34,18 @@ fn round_trip<T: Stored + Default + PartialEq + Debug>(data: &[u8]) {
 pub fn journal(data: &[u8]) {
     if let Ok((_, mut reader)) = Reader::open(data) {
         while let Ok(Some(_)) = reader.next_record() {}
+    }
+}
+
+/// The first line is the name of a batch in a quarantine, and the rest is its record.
+pub fn purge_batch(data: &[u8]) {
+    let text = String::from_utf8_lossy(data);
+    let (name, record) = text.split_once('\n').unwrap_or((&text, ""));
+    if let Some(parsed) = QuarantineBatch::parse(name) {
+        assert_eq!(parsed.to_string(), name);
+    }
+    if let Some(files) = batch::decode_record(record) {
+        assert_eq!(batch::decode_record(&batch::encode_record(&files)), Some(files));
     }
 }
 

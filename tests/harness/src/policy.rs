@@ -97,7 +97,16 @@ impl<'bed> Engine<'bed> {
 
     /// Starts the process, and waits until its API responds.
     pub fn spawn(&mut self) {
-        let command = self.command("coordinatool-policy");
+        self.spawn_command(self.command("coordinatool-policy"));
+    }
+
+    pub fn spawn_without_hsm_configuration(&mut self) {
+        let mut command = self.command("coordinatool-policy");
+        command.env("COORDINATOOL_CONF", self.bed.directory().join("missing.conf"));
+        self.spawn_command(command);
+    }
+
+    fn spawn_command(&mut self, command: Command) {
         self.process = Some(Process::spawn(&self.name, command, &self.bed.log_path(&self.name)));
         self.bed.wait("the policy engine responds", || {
             assert!(self.process().is_running(), "the policy engine has exited");

@@ -7,7 +7,8 @@ use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{Change, Deferral, Error, Index, Queue, Transaction};
-use coordinatool_policy_core::time::{RecordTime, Timestamp};
+use coordinatool_policy_core::purge::{Notice, Publication};
+use coordinatool_policy_core::time::{RecordTime, Timestamp, Uptime};
 use coordinatool_policy_index::Database;
 
 use crate::support::{
@@ -31,6 +32,8 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     a_command_adds_the_row_of_an_undeleted_file,
     queues_keep_their_order,
     deferrals_belong_to_one_rule,
+    a_file_has_one_notice,
+    the_sample_of_a_notice_is_read,
     a_failed_commit_changes_nothing,
     only_one_engine_is_active,
     commands_neither_create_nor_commit,
@@ -199,6 +202,43 @@ fn deferrals_belong_to_one_rule(site: &Site<'_>) {
     assert_eq!(of("a"), [deferral(3, 1), deferral(4, 3)]);
     assert_eq!(of("b"), [deferral(2, 1), deferral(4, 1)]);
     assert_eq!(of("c"), []);
+}
+
+fn notice(rule: &str, number: u32, owner: u32) -> Notice {
+    Notice { fid: fid(number), rule: rule.to_owned(), owner, size: 4096, ..Notice::default() }
+}
+
+fn a_file_has_one_notice(site: &Site<'_>) {
+    let index = activate(&site.location);
+    commit(&index, |change| {
+        change.put_notices = vec![notice("a", 1, 7), notice("a", 2, 8), notice("a", 3, 7), notice("c", 4, 7)];
+    });
+    let publication = Some(Publication { due: Timestamp(99), end: Uptime(5) });
+    let published = Notice { publication, ..notice("b", 3, 7) };
+    commit(&index, |change| {
+        change.clear_notices = vec!["c".into()];
+        change.drop_notices = vec![("a".into(), fid(1)), ("b".into(), fid(2))];
+        change.put_notices = vec![notice("b", 3, 9), published.clone()];
+    });
+
+    assert_eq!(index.notices(&[fid(3), fid(1)]).unwrap(), [Some(published.clone()), None]);
+    assert_eq!(index.notices_after(None, fid(1)).unwrap(), [notice("a", 2, 8), published.clone()]);
+    assert_eq!(index.notices_after(Some(7), fid(1)).unwrap(), [published]);
+    assert_eq!(index.notices_after(None, fid(3)).unwrap(), []);
+}
+
+fn the_sample_of_a_notice_is_read(site: &Site<'_>) {
+    let index = activate(&site.location);
+    commit(&index, |change| change.put_notices = vec![notice("a", 1, 7)]);
+    let hex = include_str!("../../../../tests/data/formats/purge-notice-1.txt").trim();
+    (site.sql)(&match site.location {
+        IndexLocation::Sqlite(_) => format!("UPDATE notices SET data = x'{hex}'"),
+        IndexLocation::Postgres { .. } => format!("UPDATE notices SET data = decode('{hex}', 'hex')"),
+    });
+
+    let publication = Some(Publication { due: Timestamp(1_800_000_000), end: Uptime(604_801) });
+    let expected = Notice { last_use: Timestamp(1_700_000_000), publication, ..notice("a", 1, 7) };
+    assert_eq!(index.notices(&[fid(1)]).unwrap(), [Some(expected)]);
 }
 
 fn a_failed_commit_changes_nothing(site: &Site<'_>) {

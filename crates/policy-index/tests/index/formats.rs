@@ -78,6 +78,7 @@ fn a_command_reads_an_older_index_but_does_not_change_it() {
     let directory = unpack();
     let index = Database::open(&sqlite(directory.path())).unwrap();
     assert_eq!(all_deleted(&index), deleted_files(Uptime(600)));
+    assert_eq!(index.notices_after(None, fid(0)).unwrap(), []);
     assert_index_error(index.add_undeleted(&row(1, 7)));
 }
 

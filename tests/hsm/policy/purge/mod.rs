@@ -1,0 +1,212 @@
+//! Purge rules. Only the tests that say so have an HSM daemon.
+
+mod lists;
+mod quarantine;
+
+use std::fs::{self, File, FileTimes};
+use std::path::{Path, PathBuf};
+use std::time::{Duration, SystemTime};
+
+use harness::Testbed;
+use harness::policy::Engine;
+use serde_json::Value;
+
+use super::tiers;
+
+const RULE: &str = "scratch";
+
+/// A test cannot set a ctime, so the rule ignores it. The rule runs only on request.
+fn policy(keys: &str) -> String {
+    let notice = if keys.contains("notice:") { "" } else { "notice: 1s," };
+    format!(
+        "rules:\n  - {{name: {RULE}, action: purge, age: 30d, ignore_ctime: true, every: 1d, {notice} \
+         limits: {{max_share: 100%}}, {keys}}}"
+    )
+}
+
+/// Creates files that were last used 40 days ago. Each has its name as its content.
+fn create_old(bed: &Testbed, names: &[&str]) {
+    for name in names {
+        let path = bed.mount(0).join(name);
+        fs::create_dir_all(path.parent().unwrap()).unwrap();
+        fs::write(&path, name).unwrap();
+        make_old(&path);
+    }
+}
+
+fn make_old(path: &Path) {
+    let time = SystemTime::now() - Duration::from_secs(40 * 86_400);
+    File::open(path).unwrap().set_times(FileTimes::new().set_accessed(time).set_modified(time)).unwrap();
+}
+
+/// Returns the given names that exist.
+fn existing<'n>(bed: &Testbed, names: &[&'n str]) -> Vec<&'n str> {
+    names.iter().copied().filter(|name| bed.mount(0).join(name).symlink_metadata().is_ok()).collect()
+}
+
+fn list_path(bed: &Testbed, owner: u32) -> PathBuf {
+    bed.mount(0).join(format!(".coordinatool-purge/{RULE}/{owner}"))
+}
+
+/// Returns the sorted paths in an owner's list, relative to the root.
+fn listed_for(bed: &Testbed, owner: u32) -> Vec<String> {
+    let text = fs::read_to_string(list_path(bed, owner)).unwrap_or_default();
+    let prefix = format!("{}/", bed.mount(0).display());
+    let lines = text.lines().filter(|line| !line.starts_with('#'));
+    let mut paths: Vec<_> = lines.map(|line| line.split('\t').nth(3).unwrap().replace(&prefix, "")).collect();
+    paths.sort();
+    paths
+}
+
+fn listed(bed: &Testbed) -> Vec<String> {
+    listed_for(bed, rustix::process::geteuid().as_raw())
+}
+
+/// Starts an engine, and has it publish the first lists.
+fn start_and_publish<'b>(bed: &'b Testbed, policy: &str) -> Engine<'b> {
+    let engine = Engine::start(bed, policy);
+    engine.enable(RULE);
+    engine.run(RULE);
+    engine
+}
+
+/// Runs the rule until the first file is gone, and returns the report of that run.
+fn run_until_gone(bed: &Testbed, engine: &Engine<'_>, name: &str) -> Value {
+    bed.wait_for(&format!("{name} is purged"), || {
+        let report = engine.run(RULE);
+        existing(bed, &[name]).is_empty().then_some(report)
+    })
+}
+
+/// Returns the sorted events in the log of purged files, such as `deleted a/b`.
+fn logged(bed: &Testbed, engine: &Engine<'_>) -> Vec<String> {
+    let prefix = format!("{}/", bed.mount(0).display());
+    let mut events = Vec::new();
+    for entry in fs::read_dir(engine.state_dir()).unwrap().map(Result::unwrap) {
+        if !entry.file_name().to_string_lossy().starts_with("purge-") {
+            continue;
+        }
+        for line in fs::read_to_string(entry.path()).unwrap().lines() {
+            let line: Value = serde_json::from_str(line).unwrap();
+            let path = line["path"].as_str().unwrap().replace(&prefix, "");
+            events.push(format!("{} {path}", line["event"].as_str().unwrap()));
+        }
+    }
+    events.sort();
+    events
+}
+
+fn batches(bed: &Testbed) -> usize {
+    fs::read_dir(bed.mount(0).join(".coordinatool-policy/quarantine")).map_or(0, Iterator::count)
+}
+
+#[test]
+fn old_files_are_listed_after_the_approval_and_deleted_after_their_notice() {
+    let bed = Testbed::start("purge");
+    bed.lustre().make_directory("remote", 1);
+    create_old(&bed, &["a/old", "remote/old", "keep/old", "a/exempt"]);
+    fs::write(bed.mount(0).join("a/new"), "new").unwrap();
+    let exemption = "exemptions: [{when: name == \"exempt\", until: 2999-01-01}]";
+    let engine = Engine::start(&bed, &format!("exclude: path under \"keep\"\n{}", policy(exemption)));
+
+    let report = engine.run(RULE);
+    assert_eq!((&report["end"], &report["selected"]["files"]), (&"dry_run".into(), &2.into()), "{report}");
+    assert!(existing(&bed, &[".coordinatool-purge"]).is_empty());
+
+    engine.enable(RULE);
+    engine.run(RULE);
+    assert_eq!(listed(&bed), ["a/old", "remote/old"]);
+    assert_eq!(engine.rule(RULE)["purge"]["listed"]["files"], 2);
+
+    run_until_gone(&bed, &engine, "a/old");
+    let names = ["a/old", "remote/old", "keep/old", "a/exempt", "a/new"];
+    assert_eq!(existing(&bed, &names), ["keep/old", "a/exempt", "a/new"]);
+    assert_eq!(logged(&bed, &engine), ["deleted a/old", "deleted remote/old"]);
+    assert!(listed(&bed).is_empty());
+    assert_eq!(batches(&bed), 0);
+}
+
+#[test]
+fn a_listed_file_survives_if_it_is_used_open_or_moved_to_safety() {
+    let bed = Testbed::start("purge-used");
+    let names = ["idle", "read", "open", "touched", "moved", "linked", "keep/other"];
+    create_old(&bed, &names);
+    let engine = Engine::start(&bed, &format!("exclude: path under \"keep\"\n{}", policy("notice: 3s")));
+    let path = |name: &str| bed.mount(0).join(name);
+    let _open = File::open(path("open")).unwrap();
+    engine.enable(RULE);
+    engine.run(RULE);
+    assert_eq!(listed(&bed), ["idle", "linked", "moved", "open", "read", "touched"]);
+
+    fs::read(path("read")).unwrap();
+    File::open(path("touched")).unwrap().set_modified(SystemTime::now()).unwrap();
+    fs::rename(path("moved"), path("keep/moved")).unwrap();
+    fs::hard_link(path("linked"), path("keep/linked")).unwrap();
+
+    run_until_gone(&bed, &engine, "idle");
+    let survivors = ["read", "open", "touched", "keep/moved", "linked", "keep/linked"];
+    assert_eq!(existing(&bed, &survivors), survivors);
+    assert_eq!(logged(&bed, &engine), ["deleted idle"]);
+    assert_eq!(batches(&bed), 0);
+}
+
+#[test]
+fn a_site_without_hsm_needs_no_daemon_configuration_or_changelog() {
+    let bed = Testbed::start("purge-no-hsm");
+    create_old(&bed, &["old"]);
+    let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{}", policy("")));
+    let mut check = engine.command("coordinatool-policy");
+    fs::remove_file(bed.configuration()).unwrap();
+    let output = check.arg("check").output().unwrap();
+    assert!(output.status.success(), "{output:?}");
+
+    engine.spawn_without_hsm_configuration();
+    engine.wait_scanned();
+    engine.enable(RULE);
+    run_until_gone(&bed, &engine, "old");
+    assert_eq!(engine.status()["alerts"], Value::Array(Vec::new()));
+}
+
+#[test]
+fn old_empty_directories_go_with_their_old_parents_but_not_the_top_levels() {
+    let bed = Testbed::start("purge-directories");
+    let names = ["top", "top/tree", "top/tree/leaf", "top/full", "top/keep", "top/open"];
+    for name in names {
+        fs::create_dir(bed.mount(0).join(name)).unwrap();
+    }
+    fs::write(bed.mount(0).join("top/full/new"), "new").unwrap();
+    let _open = File::open(bed.mount(0).join("top/open")).unwrap();
+    let rule = policy("empty_directories: 2s, keep_levels: 1");
+    let engine = start_and_publish(&bed, &format!("exclude: path under \"top/keep\"\n{rule}"));
+
+    run_until_gone(&bed, &engine, "top/tree");
+    assert_eq!(existing(&bed, &names), ["top", "top/full", "top/keep", "top/open"]);
+    assert_eq!(engine.rule(RULE)["purge"]["removed_directories"], 2);
+}
+
+#[test]
+fn a_watermark_purges_only_the_oldest_listed_files_that_it_needs() {
+    let bed = tiers::start("purge-watermark");
+    let files = tiers::create(&bed, "flash", &[40, 90, 50, 80, 60, 1, 2]);
+    let engine = start_and_publish(&bed, &policy("watermark: {high: 85%, low: 75%, per_ost: true}"));
+    assert_eq!(listed(&bed).len(), 5);
+    assert_eq!(engine.run(RULE)["end"], "below_watermark");
+
+    tiers::create(&bed, "flash", &[3, 4]);
+    run_until_gone(&bed, &engine, "flash/90");
+    assert_eq!(logged(&bed, &engine), ["deleted flash/80", "deleted flash/90"]);
+    assert_eq!(files.iter().filter(|file| file.exists()).count(), 5);
+}
+
+#[test]
+fn a_watermark_of_inodes_starts_a_purge() {
+    let bed = Testbed::start("purge-inodes");
+    create_old(&bed, &["a", "b"]);
+    let watermark = |high: u64| policy(&format!("inode_watermark: {{high: {high}, low: 1}}"));
+    let mut engine = start_and_publish(&bed, &watermark(1 << 50));
+    assert_eq!(engine.run(RULE)["end"], "below_watermark");
+
+    engine.reload(&watermark(2));
+    engine.enable(RULE);
+    assert_eq!(run_until_gone(&bed, &engine, "a")["end"], "out_of_candidates");
+}

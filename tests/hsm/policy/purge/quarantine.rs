@@ -1,0 +1,114 @@
+//! The quarantine, and undelete from it.
+
+use std::fs;
+use std::os::unix::fs::MetadataExt;
+
+use harness::Testbed;
+use harness::policy::Engine;
+
+use super::super::{start_hsm, tiers};
+use super::{
+    RULE, batches, create_old, existing, logged, make_old, policy, run_until_gone, start_and_publish,
+};
+
+/// Repeats `ctool undelete` until the engine has recorded the deletion.
+fn undelete(bed: &Testbed, engine: &Engine<'_>, name: &str) {
+    let path = bed.mount(0).join(name);
+    bed.wait(&format!("{name} is undeleted"), || {
+        engine.ctool(&["undelete", path.to_str().unwrap()]).status.success() && path.exists()
+    });
+}
+
+#[test]
+fn undelete_brings_the_same_file_back_with_its_hard_links() {
+    let bed = Testbed::start("quarantine");
+    bed.lustre().make_directory("remote", 1);
+    create_old(&bed, &["a/one", "remote/two", "a/stays"]);
+    let path = |name: &str| bed.mount(0).join(name);
+    fs::hard_link(path("a/one"), path("a/link")).unwrap();
+    let inode = fs::metadata(path("a/one")).unwrap().ino();
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+
+    run_until_gone(&bed, &engine, "a/one");
+    assert!(existing(&bed, &["a/one", "a/link", "remote/two", "a/stays"]).is_empty());
+    assert_eq!(engine.rule(RULE)["purge"]["quarantined"]["files"], 3);
+
+    for name in ["a/one", "a/link", "remote/two"] {
+        undelete(&bed, &engine, name);
+    }
+    let link = fs::metadata(path("a/link")).unwrap();
+    assert_eq!((link.ino(), link.nlink()), (inode, 2));
+    assert_eq!(fs::read_to_string(path("remote/two")).unwrap(), "remote/two");
+}
+
+#[test]
+fn the_end_of_the_quarantine_deletes_only_the_files_that_are_still_there() {
+    let bed = Testbed::start("quarantine-end");
+    create_old(&bed, &["lost", "saved"]);
+    let engine = start_and_publish(&bed, &policy("quarantine: 2s"));
+    run_until_gone(&bed, &engine, "lost");
+    undelete(&bed, &engine, "saved");
+    fs::read(bed.mount(0).join("saved")).unwrap();
+
+    bed.wait("the quarantine is empty", || {
+        engine.run(RULE);
+        batches(&bed) == 0
+    });
+    assert_eq!(logged(&bed, &engine), ["deleted lost", "quarantined lost", "quarantined saved"]);
+    assert_eq!(existing(&bed, &["lost", "saved"]), ["saved"]);
+    assert!(!engine.ctool(&["undelete", bed.mount(0).join("lost").to_str().unwrap()]).status.success());
+}
+
+#[test]
+fn the_quarantine_outlives_the_index_and_its_rule() {
+    let bed = Testbed::start("quarantine-lost-index");
+    create_old(&bed, &["a/one", "a/two"]);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    run_until_gone(&bed, &engine, "a/one");
+
+    engine.stop();
+    fs::remove_dir_all(engine.state_dir()).unwrap();
+    engine.spawn();
+    engine.wait_scanned();
+    engine.enable(RULE);
+    engine.run(RULE);
+    undelete(&bed, &engine, "a/one");
+    assert_eq!(fs::read_to_string(bed.mount(0).join("a/one")).unwrap(), "a/one");
+
+    engine.reload("rules: []");
+    bed.wait("the quarantine is reported", || engine.has_alert("quarantine_not_emptied"));
+}
+
+#[test]
+fn a_scan_only_engine_can_undelete_too() {
+    let bed = Testbed::start("quarantine-scan-only");
+    create_old(&bed, &["a/one"]);
+    let engine = start_and_publish(&bed, &format!("changelog_user: none\n{}", policy("quarantine: 7d")));
+    run_until_gone(&bed, &engine, "a/one");
+    undelete(&bed, &engine, "a/one");
+}
+
+#[test]
+fn with_hsm_the_copy_of_a_quarantined_file_is_not_removed() {
+    let bed = Testbed::start("quarantine-hsm");
+    let _hsm = start_hsm(&bed);
+    create_old(&bed, &["purged", "deleted"]);
+    let files = ["purged", "deleted"].map(|name| bed.mount(0).join(name));
+    tiers::archive(&bed, &files);
+    make_old(&files[0]);
+    let keys = "quarantine: 7d, when: name == \"purged\"";
+    let remove = "  - {name: expire, action: remove, grace: 1s, every: 1d, limits: {max_share: 100%}}";
+    let engine = start_and_publish(&bed, &format!("{}\n{remove}", policy(keys)));
+    engine.enable("expire");
+
+    run_until_gone(&bed, &engine, "purged");
+    fs::remove_file(&files[1]).unwrap();
+    let report = bed.wait_for("a copy is removed", || {
+        let report = engine.run("expire");
+        (report["done"]["files"] != 0).then_some(report)
+    });
+    assert_eq!(report["done"]["files"], 1);
+
+    undelete(&bed, &engine, "purged");
+    assert_ne!(bed.lustre().hsm_states(&files[..1])[0].flags & harness::ARCHIVED, 0);
+}
