@@ -11,6 +11,7 @@
 //! | `undelete-batches.lock` | Shared by users for one batch of files each. An administrator waits for it. |
 //! | `undelete-gate.lock` | Locked by an administrator, so that no further batch of a user starts. |
 //! | `recover.lock` | Locked by a running recovery. |
+//! | `quarantine` | The [batches](crate::quarantine) of purge rules. |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
 //! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an

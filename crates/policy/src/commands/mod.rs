@@ -14,7 +14,7 @@ mod explain;
 mod find;
 mod freshness;
 mod import;
-mod output;
+pub(crate) mod output;
 mod preview;
 mod purge_list;
 mod recover;

@@ -7,7 +7,7 @@ use std::path::PathBuf;
 
 use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::{Table, columns};
-pub(super) use coordinatool_cli_common::text::json;
+pub(crate) use coordinatool_cli_common::text::json;
 use coordinatool_cli_common::text::{count, moment, shown, size};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::Mode;
@@ -21,7 +21,7 @@ const NANOSECONDS_PER_SECOND: i64 = 1_000_000_000;
 
 /// A path that is safe to print. In JSON it is the field `path`, and also `path_bytes` if it is not UTF-8.
 #[derive(Debug, Clone)]
-pub(super) struct FilePath(pub PathBuf);
+pub(crate) struct FilePath(pub PathBuf);
 
 impl FilePath {
     pub(super) fn as_bytes(&self) -> &[u8] {

@@ -3,6 +3,7 @@
 mod connections;
 mod hsm;
 mod kernel;
+mod purge;
 mod search;
 mod slurm;
 mod undelete;
