@@ -2,7 +2,9 @@
 
 use Aggregation::{Max, Mean, Sum};
 
-use crate::units::Unit::{self, Bytes, BytesPerSecond, Count, Microseconds, PerSecond, Seconds, Share};
+use crate::units::Unit::{
+    self, Bytes, BytesPerSecond, Count, FillLevel, Microseconds, PerSecond, Seconds, Share,
+};
 
 /// The type of object that a metric describes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Hash)]
@@ -55,15 +57,15 @@ static OST: [Metric; 7] = [
     metric("requests", "I/O requests", PerSecond, Sum),
     metric("latency", "I/O latency", Microseconds, Mean),
     fill_level("used", "OST space used", Bytes, Sum),
-    fill_level("space", "OST space used (%)", Share, Mean),
-    fill_level("objects", "OST inodes used (%)", Share, Mean),
+    fill_level("space", "OST space used (%)", FillLevel, Mean),
+    fill_level("objects", "OST inodes used (%)", FillLevel, Mean),
 ];
 static MDT: [Metric; 16] = [
     metric("operations", "Metadata operations", PerSecond, Sum),
     metric("mdt_latency", "Metadata latency", Microseconds, Mean),
     fill_level("files", "Files", Count, Sum),
-    fill_level("mdt_space", "MDT space used (%)", Share, Mean),
-    fill_level("inodes", "MDT inodes used (%)", Share, Mean),
+    fill_level("mdt_space", "MDT space used (%)", FillLevel, Mean),
+    fill_level("inodes", "MDT inodes used (%)", FillLevel, Mean),
     metric("clients", "Clients", Count, Max),
     operation("open"),
     operation("close"),

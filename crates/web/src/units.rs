@@ -1,5 +1,10 @@
 //! Formats numbers with their units for display.
 
+use crate::site::target::round_like_df;
+
+/// Keeps the error of an `f32` from turning exactly 7 % into 8 %.
+const F32_TOLERANCE: f64 = f32::EPSILON as f64;
+
 /// The unit of a metric.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Unit {
@@ -10,6 +15,8 @@ pub(crate) enum Unit {
     PerSecond,
     /// A fraction from 0 to 1, shown as a percentage.
     Share,
+    /// Like `Share`, for used space or inodes. It is rounded up as by `lfs df`.
+    FillLevel,
     Microseconds,
     /// A plain number.
     Count,
@@ -20,7 +27,7 @@ impl Unit {
     /// numbers.
     pub(crate) fn round_up(self, value: f32) -> f32 {
         let base: f32 = match self {
-            Self::Share => return 1.0,
+            Self::Share | Self::FillLevel => return 1.0,
             Self::Bytes | Self::BytesPerSecond => 1024.0,
             Self::Seconds if value > 3600.0 => return (value / 7200.0).ceil() * 7200.0,
             Self::Seconds => 60.0,
@@ -45,6 +52,7 @@ impl Unit {
             Self::BytesPerSecond => format!("{}/s", bytes(value)),
             Self::PerSecond => format!("{}/s", scaled(value, 1000.0, &["", " k", " M", " G"])),
             Self::Share => format!("{:.0} %", value * 100.0),
+            Self::FillLevel => Self::Share.show(round_like_df(value * (1.0 - F32_TOLERANCE)) as f32),
             Self::Microseconds if value < 1000.0 => format!("{value:.0} µs"),
             Self::Microseconds if value < 1_000_000.0 => format!("{} ms", digits(value / 1000.0)),
             Self::Microseconds => format!("{} s", digits(value / 1_000_000.0)),
@@ -96,6 +104,9 @@ mod tests {
             (Unit::BytesPerSecond, 2.0e10, "18.6 GiB/s"),
             (Unit::PerSecond, 12_345.0, "12.3 k/s"),
             (Unit::Share, 0.876, "88 %"),
+            (Unit::FillLevel, 0.871, "88 %"),
+            (Unit::FillLevel, 0.07, "7 %"),
+            (Unit::FillLevel, 0.0, "0 %"),
             (Unit::Microseconds, 999.0, "999 µs"),
             (Unit::Microseconds, 12_500.0, "12.5 ms"),
             (Unit::Count, 1999.0, "2.00 k"),
