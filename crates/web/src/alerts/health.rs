@@ -43,12 +43,15 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 }
 
 fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
-    site.health.targets.iter().filter_map(|(name, health)| {
+    let mut slow_servers = SlowServers { site, by_file_system: BTreeMap::new() };
+    site.health.targets.iter().filter_map(move |(name, health)| {
         let (since, impairment) = health.impairment()?;
         let target = site.targets.get(name)?;
         let alert = match impairment {
             Impairment::Stalled(stall) => stalled(target, stall),
-            Impairment::Slow(measure, comparison) => slow_target(site, target, health, measure, comparison),
+            Impairment::Slow(measure, comparison) => {
+                slow_target(&mut slow_servers, target, health, measure, comparison)
+            }
         };
         Some(alert.with_since(since))
     })
@@ -177,9 +180,9 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
 
 /// Returns the alert for a target that was already found to be slow. The advice depends on whether the
 /// target's load explains its latency.
-fn slow_target(
-    site: &Site,
-    target: &Target,
+fn slow_target<'a>(
+    slow_servers: &mut SlowServers<'a>,
+    target: &'a Target,
     health: &TargetHealth,
     measure: Measure,
     comparison: Comparison,
@@ -193,7 +196,7 @@ fn slow_target(
 
     // Lustre times a read until the client has the data, and a request also waits for locks and for the CPU.
     if measure != Measure::Disk && are_disks_as_usual(health) {
-        let next_step = match another_slow_server(site, target) {
+        let next_step = match slow_servers.other_than_that_of(target) {
             Some(other) => format!(
                 "Its disks are as fast as usual, and targets on {other} are slow too. So check the network \
                  and the clients first, and then the top jobs."
@@ -229,15 +232,28 @@ fn slow_target(
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
 }
 
-/// Returns another server of the target's file system with a target that is slow, or slower than usual.
-fn another_slow_server<'a>(site: &'a Site, target: &Target) -> Option<&'a str> {
-    let mut others = site
-        .targets
-        .values()
-        .filter(|other| other.file_system == target.file_system && other.server != target.server);
-    let other = others
-        .find(|other| site.health.impairment(other.name()).is_some() || site.slowdown(other).is_some())?;
-    Some(&other.server)
+/// The servers with a target that is slow, or slower than usual. A file system is searched at most once,
+/// because a fault of the network can make thousands of its targets slow.
+struct SlowServers<'a> {
+    site: &'a Site,
+    by_file_system: BTreeMap<&'a str, BTreeSet<&'a str>>,
+}
+
+impl<'a> SlowServers<'a> {
+    /// Returns another such server of the target's file system.
+    fn other_than_that_of(&mut self, target: &'a Target) -> Option<&'a str> {
+        let site = self.site;
+        let servers = self.by_file_system.entry(&target.file_system).or_insert_with(|| {
+            let targets = site.targets.values().filter(|other| other.file_system == target.file_system);
+            targets
+                .filter(|other| {
+                    site.health.impairment(other.name()).is_some() || site.slowdown(other).is_some()
+                })
+                .map(|other| other.server.as_str())
+                .collect()
+        });
+        servers.iter().copied().find(|server| *server != target.server)
+    }
 }
 
 fn are_disks_as_usual(health: &TargetHealth) -> bool {

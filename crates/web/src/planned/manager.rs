@@ -10,7 +10,7 @@ use coordinatool_ha_model::status::GroupStatus;
 use super::{CATCH_UP_SECONDS, Downtime, MAX_INTERRUPTION_SECONDS, recovery_end, server_names};
 use crate::site::Site;
 use crate::site::manager::{hosts, mounts};
-use crate::site::outage::locations_at;
+use crate::site::outage::GroupLocations;
 use crate::site::target::{MountState, Target, split_name};
 use crate::time::{HOUR, seconds};
 
@@ -169,11 +169,10 @@ impl<'a> Cluster<'a> {
         match event.kind() {
             EventKind::Failed => self.groups(|group| has_resource(group, &event.object)),
             EventKind::Lost | EventKind::Fencing => {
-                let locations = locations_at(self.events, event.at);
+                let locations = GroupLocations::at(self.events, event.at);
                 self.groups(|group| {
-                    let location = locations.get(group.id.as_str()).copied().unwrap_or(Some(&group.home));
                     // A group that runs nowhere may be starting on that host.
-                    location.map_or_else(
+                    locations.host_of(group).map_or_else(
                         || hosts(group).any(|host| host == event.object),
                         |host| host.as_str() == event.object,
                     )

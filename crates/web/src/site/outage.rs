@@ -148,13 +148,10 @@ impl Site {
             fencing = Fencing::Unknown;
         }
 
-        let locations = locations_at(events, began);
+        let locations = GroupLocations::at(events, began);
         let mut targets = Vec::new();
         for group in status.groups.iter().filter(|group| !group.stopped_by_operator) {
-            // The manager keeps a limited number of events. A group without any has not moved for a long
-            // time.
-            let location = locations.get(group.id.as_str()).copied().unwrap_or(Some(&group.home));
-            if location == Some(&host.id) {
+            if locations.host_of(group) == Some(&host.id) {
                 targets.extend(self.placements(group, name));
             }
         }
@@ -207,20 +204,30 @@ fn is_down(host: &HostStatus) -> bool {
     is_booting || matches!(host.state, HostState::Lost | HostState::Fencing | HostState::Off)
 }
 
-/// Returns the host of each group at the time `at` (in nanoseconds), or `None` for a group that was stopped.
-/// Groups without events are missing.
-pub(crate) fn locations_at(events: &[DetailedEvent], at: i64) -> HashMap<&str, Option<&HostId>> {
-    let mut locations = HashMap::new();
-    for event in events.iter().take_while(|event| event.at <= at) {
-        // An event without a host is only an operator's request.
-        let Some(host) = &event.host else { continue };
-        match event.kind() {
-            EventKind::Running => locations.insert(event.object.as_str(), Some(host)),
-            EventKind::Stop => locations.insert(event.object.as_str(), None),
-            _ => continue,
-        };
+/// The hosts of a cluster's groups at one time, according to the manager's events.
+pub(crate) struct GroupLocations<'a>(HashMap<&'a str, Option<&'a HostId>>);
+
+impl<'a> GroupLocations<'a> {
+    /// `at` is in nanoseconds.
+    pub(crate) fn at(events: &'a [DetailedEvent], at: i64) -> Self {
+        let mut locations = HashMap::new();
+        for event in events.iter().take_while(|event| event.at <= at) {
+            // An event without a host is only an operator's request.
+            let Some(host) = &event.host else { continue };
+            match event.kind() {
+                EventKind::Running => locations.insert(event.object.as_str(), Some(host)),
+                EventKind::Stop => locations.insert(event.object.as_str(), None),
+                _ => continue,
+            };
+        }
+        Self(locations)
     }
-    locations
+
+    /// Returns `None` for a group that was stopped.
+    pub(crate) fn host_of<'g>(&'g self, group: &'g GroupStatus) -> Option<&'g HostId> {
+        // The manager keeps a limited number of events. A group without any has not moved for a long time.
+        self.0.get(group.id.as_str()).copied().unwrap_or(Some(&group.home))
+    }
 }
 
 /// Returns when a host went down (in nanoseconds) and how far fencing has got, from the manager's events
