@@ -11,6 +11,7 @@ mod engine;
 mod machine;
 mod measure;
 mod peers;
+mod reports;
 mod synthetic;
 mod tree;
 mod workloads;
@@ -34,6 +35,8 @@ enum Part {
     Robinhood,
     /// Select the candidates of several rules
     Select,
+    /// Survey the index, and load the report and a year of history
+    Reports,
     /// Write a full catalog, and read it. If this is the only part, the archived files have references
     Catalog,
     /// Refresh changed files, with and without the index in the page cache
@@ -92,7 +95,7 @@ fn main() {
     if [Part::Find, Part::Scan, Part::Robinhood].into_iter().any(|part| options.includes(part)) {
         with_directory_tree(&options);
     }
-    if [Part::Select, Part::Catalog, Part::Refresh, Part::Changelog, Part::Crowd]
+    if [Part::Select, Part::Reports, Part::Catalog, Part::Refresh, Part::Changelog, Part::Crowd]
         .into_iter()
         .any(|part| options.includes(part))
     {
@@ -123,6 +126,7 @@ fn with_synthetic_files(options: &Options) {
     let rows = engine.scan("scan of synthetic Lustre files", &files);
     let mut random = harness::Random::new(1);
     options.repeat(Part::Select, || workloads::select(&engine, rows));
+    options.repeat(Part::Reports, || reports::survey_and_load(&engine, rows));
     options.repeat(Part::Catalog, || catalog::write_and_read(&engine, rows));
     options.repeat(Part::Refresh, || workloads::refresh(&engine, &files, &mut random));
     options.repeat(Part::Changelog, || workloads::drain(&engine, &files));

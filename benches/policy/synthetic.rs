@@ -3,6 +3,7 @@
 use std::sync::atomic::{AtomicI64, Ordering};
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details, Entry, FileType, Hsm};
 use coordinatool_policy_core::layout::{Layout, Mirror, Ost, OstIndex};
 use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
@@ -80,13 +81,16 @@ fn file_attributes(number: u32, version: i64) -> Attributes {
     let stripes = if random.chance(20) { 4 } else { 1 };
     let osts = (first_ost..first_ost + stripes).map(OstIndex).collect();
     let archived = Hsm { flags: HS_EXISTS | HS_ARCHIVED, archive: ArchiveId(1) };
+    let uid = 20_000 + random.below(1000) as u32;
+    let size = random.below(16 << 30) >> random.below(24);
     Attributes {
         permissions: 0o644,
-        uid: 20_000 + random.below(1000) as u32,
+        uid,
         gid: 20_000,
         project: Some(1000),
         links: 1,
-        size: random.below(16 << 30) >> random.below(24),
+        size,
+        allocation: Allocation::Final(size.next_multiple_of(4096)),
         atime: time,
         mtime: time,
         ctime: Timestamp(time.0 + version),

@@ -1,6 +1,8 @@
 //! The measurements on an index of synthetic files.
 
+use std::sync::Mutex;
 use std::thread;
+use std::time::Duration;
 
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::config::{self, NoAccounts};
@@ -8,7 +10,9 @@ use coordinatool_policy_core::decision::Decider;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Change, Index, Queue, Transaction};
 use coordinatool_policy_core::reader::Reader;
+use coordinatool_policy_core::runner::candidate_queue::CandidateQueue;
 use coordinatool_policy_core::runner::selection::Selection;
+use coordinatool_policy_index::PassQueue;
 use harness::Random;
 
 use crate::changelog::{BATCH_RECORDS, Generated};
@@ -20,6 +24,8 @@ const REFRESHED_FILES: u32 = 100_000;
 const DRAINED_BATCHES: u64 = 30;
 const CROWD_MDTS: u32 = 8;
 const CROWD_RULES: usize = 100;
+/// As in the engine.
+const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const RULES: [(&str, &str); 3] = [
     ("select: archive", "action: archive, quiet: 1h"),
@@ -79,9 +85,19 @@ pub fn drain(engine: &Engine, files: &Synthetic) {
 
 pub fn crowd(engine: &Engine, files: &Synthetic, rows: u64) {
     measure("100 rules, 8 changelogs and the indexer", "rows", || {
+        let passes = PassQueue::default();
+        // Each rule keeps its candidates to the end, as if its run took long.
+        let runs = Mutex::new(Vec::new());
         thread::scope(|scope| {
             for (_, rule) in RULES.iter().cycle().take(CROWD_RULES) {
-                scope.spawn(|| select_candidates(engine, rule));
+                scope.spawn(|| {
+                    let ticket = passes.join();
+                    while !ticket.has_turn() {
+                        thread::sleep(TURN_POLL_INTERVAL);
+                    }
+                    let candidates = select_candidates(engine, rule);
+                    runs.lock().unwrap().push(candidates);
+                });
             }
             let readers: Vec<_> =
                 (0..CROWD_MDTS).map(|mdt| scope.spawn(move || read_changelog(engine, files, mdt))).collect();
@@ -91,7 +107,7 @@ pub fn crowd(engine: &Engine, files: &Synthetic, rows: u64) {
     });
 }
 
-fn select_candidates(engine: &Engine, rule: &str) {
+fn select_candidates(engine: &Engine, rule: &str) -> CandidateQueue {
     let text = format!("mount: /mnt/lustre\nchangelog_user: cl1\nrules: [{{name: bench, {rule}}}]");
     let policy = config::parse(&text, &NoAccounts).unwrap().config.policy;
     let decider = Decider { policy: &policy, rule: &policy.rules[0], now: NOW };
@@ -99,6 +115,7 @@ fn select_candidates(engine: &Engine, rule: &str) {
     while selection.read_next_page(&decider, &engine.index).unwrap() == Step::Busy {}
     let selected = selection.finish(&decider.rule.limits, &engine.index).unwrap();
     assert!(selected.nominated.eligible.files > 0 && selected.nominated.uncertain.files == 0);
+    CandidateQueue::new(&selected.candidates)
 }
 
 /// Returns the number of records.

@@ -41,6 +41,6 @@ fn a_generated_client_reads_the_policy_engine() {
     let engine = Engine::start(&bed, "rules:\n  - {name: archive, action: archive, quiet: 0s, every: 1s}");
     engine.wait_scanned();
 
-    let paths = ["/api/v1/policy/status", "/api/v1/policy/usage"];
+    let paths = ["/api/v1/policy/status", "/api/v1/policy/usage", "/api/v1/policy/profiles"];
     check_generated_client(&paths, |path| engine.get(path).json());
 }

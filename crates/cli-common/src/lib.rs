@@ -10,6 +10,7 @@ pub mod bucket_test;
 pub mod console;
 pub mod copy;
 pub mod daemons;
+pub mod du;
 pub mod parallel;
 pub mod policy;
 pub mod progress;

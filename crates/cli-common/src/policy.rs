@@ -3,9 +3,10 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use clap::{Args, Subcommand, ValueEnum, value_parser};
+use clap::{Args, Subcommand, value_parser};
 
 use crate::console::examples;
+use crate::du::DuReportOptions;
 use crate::remote::RemoteOptions;
 use crate::text::duration;
 
@@ -37,11 +38,14 @@ pub enum DataCommand {
 
     /// Sum up file sizes from the policy engine's index
     ///
-    /// The command counts regular files by their length, and each hard-linked file once. The exit code is 1
-    /// if the result is incomplete.
+    /// The command counts the length and the blocks of regular files, and each hard-linked file once. With
+    /// a large index, it answers from the engine's last survey where it can, and prints the survey's age. The
+    /// exit code is 1 if the result is incomplete.
     #[command(after_help = examples(&[
         ("Show the largest subdirectories", "ctool du /mnt/lustre/proj"),
         ("Show who owns old data", "ctool du --by user 'last_access > 365d'"),
+        ("List the 20 largest files", "ctool du --largest 20"),
+        ("Export a year of daily usage", "ctool du --history --by project --csv"),
     ]))]
     Du(DuOptions),
 
@@ -177,7 +181,7 @@ pub struct PreviewOptions {
     /// Preview only this rule
     #[arg(long, value_name = "RULE")]
     pub rule: Option<String>,
-    /// List the files of each rule's next run, in the order in which it takes them
+    /// List the files of each rule's next run in order, after testing their xattrs and hard links in Lustre
     #[arg(short, long)]
     pub list: bool,
     #[command(flatten)]
@@ -268,20 +272,10 @@ pub struct FindOptions {
 
 #[derive(Debug, Args)]
 pub struct DuOptions {
-    /// Print one row for each of these
-    #[arg(long, value_name = "KEY", default_value = "directory")]
-    pub by: Grouping,
+    #[command(flatten)]
+    pub report: DuReportOptions,
     #[command(flatten)]
     pub search: SearchOptions,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum)]
-pub enum Grouping {
-    Directory,
-    User,
-    Group,
-    Project,
-    State,
 }
 
 #[derive(Debug, Args)]

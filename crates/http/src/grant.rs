@@ -133,8 +133,8 @@ fn required_permission(path: &[&str]) -> Permission {
         | ["ha", "commands", _, "pause" | "resume"]
         | ["ha", "file-systems", _, "skip_drain"]
         | ["ha", "start" | "stop" | "clear" | "maintenance"]
-        | ["policy", "pause" | "resume" | "scan"]
-        | ["policy", "rules", _, "run" | "pause" | "resume" | "disable"]
+        | ["policy", "pause" | "resume" | "scan" | "largest"]
+        | ["policy", "rules", _, "run" | "pause" | "resume" | "disable" | "preview"]
         | ["hsm", "movers", _, "drain" | "undrain" | "limit" | "release"]
         | ["hsm", "archives", _, "resume"]
         | ["hsm", "dead-letters", "retry"]
@@ -192,6 +192,12 @@ mod tests {
             (Operate, "/api/v1/hsm/reconcile/run", "anna", "", true),
             (Read, "/api/v1/hsm/paths", "anna", "", false),
             (Operate, "/api/v1/hsm/paths", "anna", "", true),
+            (Read, "/api/v1/policy/largest", "anna", "", false),
+            (Operate, "/api/v1/policy/largest", "anna", "", true),
+            (Read, "/api/v1/policy/rules/r/preview", "anna", "", false),
+            (Operate, "/api/v1/policy/rules/r/preview", "anna", "", true),
+            (Operate, "/api/v1/policy/undelete", "anna", "lustre", false),
+            (Administer, "/api/v1/policy/undelete", "anna", "lustre", true),
             (Read, "/api/v1/hsm/switchover", "anna", "", false),
             (Operate, "/api/v1/hsm/switchover", "anna", "", true),
             (Operate, "/api/v1/hsm/reconcile", "anna", "lustre", false),

@@ -171,6 +171,7 @@ impl Decider<'_> {
             Action::Archive { quiet, .. }
             | Action::Mirror { quiet, .. }
             | Action::Resync { quiet }
+            | Action::Evacuate { quiet, .. }
             | Action::Migrate { quiet, .. } => quiet,
         };
         // Programs such as `tar` set an old mtime, but cannot set the ctime.
@@ -181,7 +182,10 @@ impl Decider<'_> {
         self.policy.rules.iter().any(|rule| {
             matches!(
                 rule.action,
-                Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { watermark: None, .. }
+                Action::Mirror { watermark: None, .. }
+                    | Action::Resync { .. }
+                    | Action::Migrate { watermark: None, .. }
+                    | Action::Evacuate { .. }
             ) && obstacle(&rule.action, file.attributes).is_none()
                 && Decider { rule, ..*self }.selects(file) == Verdict::Eligible
         })
@@ -199,6 +203,8 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
         Action::Remove { .. } => Some(Reason::NotDeleted),
         _ if file.file_type != FileType::File => Some(Reason::NotAFile),
         _ if file.hsm.has(HS_RELEASED) => Some(Reason::Released),
+        // An empty file has objects on its OSTs too, and would be lost with them.
+        Action::Evacuate { .. } => layout_obstacle(action, file),
         _ if file.size == 0 => Some(Reason::Empty),
         Action::Archive { .. } if is_archived => Some(Reason::HasCopy),
         Action::Archive { .. } if file.hsm.has(HS_NOARCHIVE) => Some(Reason::NoArchive),
@@ -206,11 +212,17 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
         Action::Release { .. } if !is_archived => Some(Reason::LacksCopy),
         Action::Release { .. } if file.hsm.has(HS_NORELEASE) => Some(Reason::NoRelease),
         Action::Release { .. } => None,
-        Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => match &file.layout {
-            None => Some(Reason::UnknownLayout),
-            Some(layout) if placement::next_operation(action, layout).is_none() => Some(Reason::Placed),
-            Some(_) => None,
-        },
+        Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => {
+            layout_obstacle(action, file)
+        }
+    }
+}
+
+fn layout_obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
+    match &file.layout {
+        None => Some(Reason::UnknownLayout),
+        Some(layout) if placement::next_operation(action, layout).is_none() => Some(Reason::Placed),
+        Some(_) => None,
     }
 }
 

@@ -5,6 +5,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Fid;
+use crate::allocation::Allocation;
 use crate::keywords::Keywords;
 use crate::layout::Layout;
 use crate::time::Timestamp;
@@ -123,6 +124,8 @@ pub struct Attributes {
     /// The number of hard links.
     pub links: u32,
     pub size: u64,
+    /// Read it with [`Self::allocated_bytes`]. The records of deleted files and the catalogs lack it.
+    pub allocation: Allocation,
     pub atime: Timestamp,
     pub mtime: Timestamp,
     pub ctime: Timestamp,
@@ -250,5 +253,10 @@ impl Amount {
     pub fn add_file(&mut self, size: u64) {
         self.files += 1;
         self.bytes = self.bytes.saturating_add(size);
+    }
+
+    pub fn add(&mut self, other: Self) {
+        self.files += other.files;
+        self.bytes = self.bytes.saturating_add(other.bytes);
     }
 }

@@ -33,6 +33,10 @@ impl Mirror {
     pub fn is_in_pool(&self, pool: &str) -> bool {
         self.pools == [pool]
     }
+
+    pub fn has_data_on(&self, osts: &[OstIndex]) -> bool {
+        self.osts.iter().any(|ost| osts.contains(ost))
+    }
 }
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

@@ -13,12 +13,14 @@
 #![warn(unreachable_pub)]
 
 pub mod alerts;
+pub mod allocation;
 pub mod catalog;
 pub mod condition;
 pub mod config;
 pub mod decision;
 pub mod deleted;
 pub mod documents;
+mod evacuation;
 pub mod file;
 pub mod hints;
 pub mod indexer;
@@ -33,9 +35,11 @@ pub mod probe;
 pub mod protections;
 pub mod reader;
 pub mod recover;
+pub mod replies;
 pub mod robinhood;
 mod run_end_fields;
 pub mod runner;
+pub mod spreadsheet;
 pub mod status;
 pub mod survey;
 pub mod time;

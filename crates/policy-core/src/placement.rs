@@ -1,18 +1,26 @@
 //! Compares a file's layout with the one that a mirror, resync or migrate rule asks for.
 
-use crate::layout::{Layout, MirrorId, Ost};
+use crate::layout::{Layout, Mirror, MirrorId, Ost};
 use crate::policy::Action;
 use crate::ports::Operation;
 
 /// Returns the next operation that brings the layout closer to the rule, or `None` if it needs none.
+///
+/// The result depends only on the layout. The runner adapts it to the state of the OSTs.
 pub fn next_operation(action: &Action, layout: &Layout) -> Option<Operation> {
     let needs_resync =
         layout.mirrors.len() > 1 && layout.mirrors.iter().any(|mirror| mirror.stale && !mirror.nosync);
     match (action, layout.mirrors.as_slice()) {
+        (Action::Mirror { pools, watermark: Some(_), .. }, _) => {
+            surplus_mirrors(pools, layout).next().map(|mirror| Operation::DropMirror(mirror.id))
+        }
         (Action::Resync { .. } | Action::Mirror { .. }, _) if needs_resync => Some(Operation::Resync),
         // `lfs migrate` would replace all mirrors by one, and would move small files off the MDT.
         (Action::Migrate { pool, .. }, [only]) if !only.osts.is_empty() && !only.is_in_pool(pool) => {
             Some(Operation::Migrate { pool: pool.clone() })
+        }
+        (Action::Evacuate { osts, .. }, [only]) if only.has_data_on(osts) => {
+            Some(Operation::Evacuate { destinations: Vec::new() })
         }
         (Action::Mirror { pools, drop_others, .. }, [_, ..]) => adjust_mirrors(pools, *drop_others, layout),
         _ => None,
@@ -41,6 +49,29 @@ fn adjust_mirrors(pools: &[Option<String>], drop_others: bool, layout: &Layout) 
     unassigned.get(wanted_anywhere).map(|extra| Operation::DropMirror(extra.id))
 }
 
+/// Returns the mirrors of which any one can go, because the others are fresh and cover `pools`.
+pub(crate) fn surplus_mirrors<'a>(
+    pools: &[Option<String>],
+    layout: &'a Layout,
+) -> impl Iterator<Item = &'a Mirror> {
+    layout.mirrors.iter().filter(move |surplus| {
+        let others = layout.mirrors.iter().filter(|other| other.id != surplus.id);
+        !surplus.nosync && cover(others.filter(|other| !other.stale && !other.nosync).collect(), pools)
+    })
+}
+
+/// Returns whether each element of `pools` can have one of the mirrors to itself.
+fn cover(mut mirrors: Vec<&Mirror>, pools: &[Option<String>]) -> bool {
+    if mirrors.len() < pools.len() {
+        return false;
+    }
+    for pool in pools.iter().flatten() {
+        let Some(found) = mirrors.iter().position(|mirror| mirror.is_in_pool(pool)) else { return false };
+        mirrors.remove(found);
+    }
+    true
+}
+
 /// Returns whether another mirror is complete, fresh and on healthy OSTs. `osts` is sorted by index.
 pub fn can_drop(layout: &Layout, id: MirrorId, osts: &[Ost]) -> bool {
     let is_healthy =
@@ -54,8 +85,8 @@ mod tests {
     use std::time::Duration;
 
     use super::*;
-    use crate::layout::Mirror;
     use crate::layout::OstIndex;
+    use crate::policy::Watermark;
 
     /// Builds a layout from words such as `flash` and `disk,stale`. The Nth mirror has the id N and is on OST
     /// N.
@@ -74,7 +105,11 @@ mod tests {
     fn layouts_need_these_operations() {
         let quiet = Duration::ZERO;
         let disk = || Some("disk".to_owned());
-        let mirror = |pools, drop_others| Action::Mirror { quiet, pools, drop_others };
+        let mirror = |pools, drop_others| Action::Mirror { quiet, pools, drop_others, watermark: None };
+        let watermark = Some(Watermark { pool: None, per_ost: true, high_percent: 2.0, low_percent: 1.0 });
+        let when_full =
+            |pools| Action::Mirror { quiet, pools, drop_others: true, watermark: watermark.clone() };
+        let evacuate = || Action::Evacuate { quiet, osts: vec![OstIndex(1)] };
         let migrate = || Action::Migrate { quiet, pool: "disk".to_owned(), watermark: None };
         let cases = [
             (mirror(vec![None, disk()], false), "flash", Some(Operation::AddMirror { pool: disk() })),
@@ -89,6 +124,14 @@ mod tests {
             (migrate(), "flash", Some(Operation::Migrate { pool: "disk".to_owned() })),
             (migrate(), "disk", None),
             (migrate(), "flash flash", None),
+            (when_full(vec![disk()]), "disk flash,stale", Some(Operation::DropMirror(MirrorId(2)))),
+            (when_full(vec![disk()]), "flash", None),
+            (when_full(vec![disk()]), "flash flash", None),
+            (when_full(vec![disk()]), "flash,nosync disk", None),
+            (when_full(vec![disk()]), "flash disk,stale", None),
+            (when_full(vec![disk(), None]), "flash disk", None),
+            (evacuate(), "disk", Some(Operation::Evacuate { destinations: Vec::new() })),
+            (evacuate(), "disk disk", None),
         ];
         for (action, mirrors, expected) in cases {
             assert_eq!(next_operation(&action, &layout(mirrors)), expected, "{action:?} on {mirrors}");

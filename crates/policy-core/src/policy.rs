@@ -5,6 +5,7 @@ use std::time::Duration;
 use crate::condition::Condition;
 use crate::file::ArchiveId;
 use crate::hints::Hints;
+use crate::layout::OstIndex;
 
 #[derive(Debug, Clone, PartialEq)]
 pub struct Policy {
@@ -57,10 +58,13 @@ pub enum Action {
         grace: Duration,
     },
     /// Keeps one fresh mirror per element of `pools`. `None` accepts any pool.
+    ///
+    /// With a watermark, the rule adds and resyncs nothing. It only drops further mirrors from full OSTs.
     Mirror {
         quiet: Duration,
         pools: Vec<Option<String>>,
         drop_others: bool,
+        watermark: Option<Watermark>,
     },
     Resync {
         quiet: Duration,
@@ -69,6 +73,11 @@ pub enum Action {
         quiet: Duration,
         pool: String,
         watermark: Option<Watermark>,
+    },
+    /// A migrate rule with `from_osts`. It moves files off these OSTs, and keeps them in their pools.
+    Evacuate {
+        quiet: Duration,
+        osts: Vec<OstIndex>,
     },
 }
 
@@ -105,7 +114,7 @@ impl Action {
             Self::Remove { .. } => "remove",
             Self::Mirror { .. } => "mirror",
             Self::Resync { .. } => "resync",
-            Self::Migrate { .. } => "migrate",
+            Self::Migrate { .. } | Self::Evacuate { .. } => "migrate",
         }
     }
 
@@ -122,6 +131,7 @@ impl Action {
     pub fn watermark(&self) -> Option<&Watermark> {
         match self {
             Self::Release { watermark } | Self::Migrate { watermark, .. } => watermark.as_ref(),
+            Self::Mirror { watermark, .. } => watermark.as_ref(),
             _ => None,
         }
     }
@@ -129,6 +139,9 @@ impl Action {
     /// Returns whether the two actions could contradict each other, so that only the first matching rule
     /// applies.
     fn competes_with(&self, other: &Self) -> bool {
+        if self.spares_mirrors_of(other) || other.spares_mirrors_of(self) {
+            return false;
+        }
         match (self, other) {
             (Self::Archive { .. }, Self::Archive { .. })
             | (Self::Remove { .. }, Self::Remove { .. })
@@ -136,6 +149,15 @@ impl Action {
             (Self::Migrate { pool, .. }, Self::Migrate { pool: other_pool, .. }) => pool != other_pool,
             _ => false,
         }
+    }
+
+    /// Returns whether this action drops mirrors by watermark, but keeps all those that `other` adds.
+    fn spares_mirrors_of(&self, other: &Self) -> bool {
+        let Self::Mirror { pools: kept, watermark: Some(_), .. } = self else { return false };
+        let Self::Mirror { pools: added, drop_others: false, .. } = other else { return false };
+        let count = |pools: &[Option<String>], pool| pools.iter().filter(|other| *other == pool).count();
+        added.len() <= kept.len()
+            && added.iter().all(|pool| pool.is_none() || count(added, pool) <= count(kept, pool))
     }
 }
 
@@ -171,6 +193,9 @@ impl Policy {
             Action::Mirror { pools, drop_others, .. } => {
                 lines.extend(pools.iter().map(|pool| format!("pool {}", pool.as_deref().unwrap_or("*"))));
                 lines.push(format!("drop_others {drop_others}"));
+            }
+            Action::Evacuate { osts, .. } => {
+                lines.extend(osts.iter().map(|ost| format!("from_ost {}", ost.0)))
             }
             _ => {}
         }

@@ -5,8 +5,11 @@
 //!
 //! Version 2 appends fields to rows and to the records of deleted files. A value that ends before them is of
 //! version 1. The last of these fields is the file's reference, which takes no space if there is none.
+//!
+//! Version 3 of the index appends the allocated bytes to a row if they are known. The journal has no rows.
 
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{
@@ -187,9 +190,13 @@ impl Stored for Row {
         self.scan.0.write(output);
         self.lacks_copy_since.write(output);
 
-        // Many files have no xattrs, and their rows end here.
+        // A row omits the fields at its end that have their defaults.
         let attributes = &self.entry.attributes;
-        if has_xattrs(attributes) {
+        if attributes.allocation != Allocation::Unknown {
+            attributes.saved_xattrs.write(output);
+            attributes.reference.write(output);
+            attributes.allocation.write(output);
+        } else if has_xattrs(attributes) {
             attributes.saved_xattrs.write(output);
             write_reference(attributes, output);
         }
@@ -203,14 +210,47 @@ impl Stored for Row {
         self.lacks_copy_since.read(input)?;
 
         let attributes = &mut self.entry.attributes;
+        attributes.reference = None;
+        attributes.allocation = Allocation::Unknown;
         if input.is_empty() {
             attributes.saved_xattrs = SavedXattrs::default();
-            attributes.reference = None;
             return Ok(());
         }
+
+        // The last field of a row never has its default.
         attributes.saved_xattrs.read(input)?;
-        attributes.reference = next_reference(input)?;
-        if has_xattrs(attributes) { Ok(()) } else { Err(Damaged) }
+        if input.is_empty() {
+            return if has_xattrs(attributes) { Ok(()) } else { Err(Damaged) };
+        }
+        attributes.reference.read(input)?;
+        if input.is_empty() && attributes.reference.is_some() {
+            return Ok(());
+        }
+        attributes.allocation.read(input)
+    }
+}
+
+/// An unknown allocation takes no space, and so must be the last field.
+impl Stored for Allocation {
+    #[inline]
+    fn write(&self, output: &mut Vec<u8>) {
+        let (tag, bytes) = match *self {
+            Self::Unknown => return,
+            Self::Provisional(bytes) => (1, bytes),
+            Self::Final(bytes) => (2, bytes),
+        };
+        output.push(tag);
+        bytes.write(output);
+    }
+
+    #[inline]
+    fn read(&mut self, input: &mut &[u8]) -> Result {
+        *self = match next_byte(input)? {
+            1 => Self::Provisional(next(input)?),
+            2 => Self::Final(next(input)?),
+            _ => return Err(Damaged),
+        };
+        Ok(())
     }
 }
 

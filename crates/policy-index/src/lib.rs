@@ -12,6 +12,7 @@ mod backend;
 mod database;
 pub mod encoding;
 pub mod journal;
+mod pass_queue;
 mod pool;
 #[cfg(feature = "postgresql")]
 pub mod postgresql;
@@ -22,3 +23,4 @@ mod write;
 
 pub use self::database::Database;
 pub use self::journal::Journal;
+pub use self::pass_queue::{PassQueue, PassTicket};

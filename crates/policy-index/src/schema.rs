@@ -4,7 +4,7 @@ use coordinatool_policy_core::ports::Queue;
 
 use crate::backend::{Connection, Dialects, Error, Result, Value};
 
-const VERSION: i64 = 2;
+const VERSION: i64 = 3;
 
 /// The tables of version 1.
 const CREATE: Dialects = Dialects {
@@ -45,6 +45,9 @@ const UPGRADE_TO_2: Dialects = Dialects {
         CREATE TABLE former_names (fid bytea, until bytea, data bytea NOT NULL, PRIMARY KEY (fid, until));
         UPDATE policy_index SET version = 2;",
 };
+
+/// Version 3 has the same tables, but earlier versions cannot decode its rows.
+const UPGRADE_TO_3: &str = "UPDATE policy_index SET version = 3";
 
 const LIST_TABLES: Dialects = Dialects {
     sqlite: "SELECT name FROM sqlite_schema WHERE type = 'table'",
@@ -110,6 +113,9 @@ pub(crate) fn create_or_upgrade(connection: &mut dyn Connection) -> Result {
 
     if version(connection)? == 1 {
         connection.script(connection.choose(UPGRADE_TO_2))?;
+    }
+    if version(connection)? == 2 {
+        connection.script(UPGRADE_TO_3)?;
     }
     Ok(())
 }

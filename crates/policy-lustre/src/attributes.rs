@@ -4,8 +4,10 @@ use std::ffi::CStr;
 use std::io;
 
 use coordinatool_lustre::{attributes, transfer};
+use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Hsm};
 use coordinatool_policy_core::time::Timestamp;
+use coordinatool_system::clock::Clock;
 use rustix::fs::{AtFlags, SeekFrom, Stat, Timespec, Timestamps, fstat, seek, statat};
 use rustix::io::Errno;
 
@@ -19,7 +21,8 @@ pub(crate) const PROJECT_XATTR: &CStr = c"trusted.projid";
 
 impl Lustre {
     /// Returns the attributes for the index: those of the MDT's reply `info`, completed by further calls.
-    /// Queries the OSTs only if the MDT has no size, so the size can be the MDT's estimate.
+    /// The size can be the MDT's estimate. The OSTs are queried only if the MDT has no size, or far fewer
+    /// blocks than the size needs.
     pub(crate) fn full_attributes(
         &self,
         dir_entry: &DirectoryEntry<'_>,
@@ -28,6 +31,10 @@ impl Lustre {
         // An unknown size is zero. `statat` gets the size and the times from the OSTs.
         if !info.is_exact && info.attributes.size == 0 {
             apply_stat(&mut info, &statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW)?);
+        }
+
+        if info.attributes.file_type == FileType::File && !info.is_released() {
+            info.attributes.allocation = allocation(dir_entry, &info);
         }
 
         // This can open the file, because the client's cached state can be outdated.
@@ -87,10 +94,35 @@ impl Lustre {
     }
 }
 
+/// Returns the space of a regular file on the OSTs.
+fn allocation(dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> Allocation {
+    let from_osts = |bytes| Allocation::from_osts(bytes, &info.attributes, Clock::new().now().into());
+    if let Some(bytes) = info.allocated_bytes {
+        return from_osts(bytes);
+    }
+    if info.is_exact {
+        return Allocation::Final(info.allocated_bytes_on_mdt);
+    }
+    if let Some(allocation) = Allocation::from_lazy_blocks(info.allocated_bytes_on_mdt, info.attributes.size)
+    {
+        return allocation;
+    }
+
+    // No rule depends on the blocks, so a file on a lost OST must not become unreadable for their sake.
+    let stat = statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW);
+    stat.ok()
+        .and_then(|stat| allocated_bytes(&stat))
+        .map_or(Allocation::Final(info.allocated_bytes_on_mdt), from_osts)
+}
+
+fn allocated_bytes(stat: &Stat) -> Option<u64> {
+    u64::try_from(stat.st_blocks).ok().map(|blocks| blocks.saturating_mul(512))
+}
+
 fn apply_stat(info: &mut FileInfo, stat: &Stat) {
     info.set_size(stat.st_size.cast_unsigned());
     info.is_exact = true;
-    info.allocated_bytes = u64::try_from(stat.st_blocks).ok().map(|blocks| blocks.saturating_mul(512));
+    info.allocated_bytes = allocated_bytes(stat);
     // A read on another client does not invalidate the atime that this client has cached.
     info.attributes.atime = info.attributes.atime.max(Timestamp(stat.st_atime));
     info.attributes.mtime = Timestamp(stat.st_mtime);

@@ -9,6 +9,7 @@ use coordinatool_lustre::mount::by_fid;
 use coordinatool_lustre::{attributes, lfs, targets};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType};
+use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::ports::{Operation, Outcome};
 use lustreapi_sys::abi::HS_EXISTS;
 use rustix::fs::{AtFlags, Timestamps, UTIME_OMIT, fstat, stat, utimensat};
@@ -118,7 +119,7 @@ fn makes_copy_unrestorable(operation: &Operation, file: &FileInfo) -> bool {
         .iter()
         .filter(|component| component.extent.start == 0 && component.striping.is_none());
     match operation {
-        Operation::Migrate { .. } => on_mdt.next().is_some(),
+        Operation::Migrate { .. } | Operation::Evacuate { .. } => on_mdt.next().is_some(),
         Operation::DropMirror(id) => on_mdt.any(|component| component.mirror == *id),
         _ => false,
     }
@@ -147,10 +148,16 @@ fn lfs_arguments(operation: &Operation, file: &FileInfo, pool: Option<&Pool<'_>>
         Operation::Migrate { .. } if mirrors.len() == 1 => {
             ("migrate --non-block", layout_options(&file.components, pool))
         }
+        Operation::Evacuate { destinations } if mirrors.len() == 1 => {
+            ("migrate --non-block", evacuation_options(&file.components, destinations)?)
+        }
         Operation::DropMirror(id) if mirrors.iter().any(|other| other.id != *id && !other.stale) => {
             ("mirror split", vec!["--mirror-id".into(), id.0.to_string(), "-d".into()])
         }
-        Operation::Migrate { .. } | Operation::DropMirror(_) | Operation::Release => return None,
+        Operation::Migrate { .. }
+        | Operation::Evacuate { .. }
+        | Operation::DropMirror(_)
+        | Operation::Release => return None,
     };
     Some(command.split(' ').map(str::to_owned).chain(options).collect())
 }
@@ -177,6 +184,37 @@ fn layout_options(components: &[Component], pool: Option<&Pool<'_>>) -> Vec<Stri
         options.extend(pool_option());
     }
     options
+}
+
+/// Returns the options that repeat the striping and the pools of a file with one mirror, on `destinations`.
+/// A component gets fewer stripes if its pool has too few of them. Returns `None` if the pool has none.
+fn evacuation_options(components: &[Component], destinations: &[Ost]) -> Option<Vec<String>> {
+    let parts: Vec<_> = components
+        .iter()
+        .filter(|component| !component.extent.is_empty())
+        .filter_map(|component| Some((component, component.striping?)))
+        .collect();
+
+    let mut options = Vec::new();
+    for (number, (component, striping)) in (1..).zip(&parts) {
+        if parts.len() > 1 {
+            let end = if number == parts.len() { "-1".into() } else { component.extent.end.to_string() };
+            options.extend(["-E".into(), end]);
+        }
+        options.extend(["-S".into(), striping.bytes.to_string()]);
+        options.extend(component.pool.iter().flat_map(|pool| ["-p".into(), pool.clone()]));
+
+        // A component without objects must not be tied to OSTs, because they can be gone at its first write.
+        if component.osts.is_empty() {
+            options.extend(["-c".into(), striping.count.max(-1).to_string()]);
+            continue;
+        }
+        let is_in_pool = |ost: &&Ost| component.pool.as_ref().is_none_or(|pool| ost.pools.contains(pool));
+        let chosen = destinations.iter().filter(is_in_pool).take(component.osts.len());
+        let list = chosen.map(|ost| ost.index.0.to_string()).reduce(|list, next| format!("{list},{next}"))?;
+        options.extend(["-o".into(), list]);
+    }
+    Some(options)
 }
 
 fn outcome(arguments: &[String], output: &Output) -> io::Result<Outcome> {
@@ -214,7 +252,7 @@ fn times_to_restore(before: &Attributes, after: &Attributes) -> Option<Timestamp
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_policy_core::layout::MirrorId;
+    use coordinatool_policy_core::layout::{MirrorId, OstIndex};
     use coordinatool_policy_core::time::Timestamp;
 
     use super::*;
@@ -270,6 +308,33 @@ mod tests {
                 lfs_arguments(operation, &with_layout(name), Some(&Pool { name: "slow", ost_count: 1 }));
             assert_eq!(command.map(|words| words.join(" ")).as_deref(), expected, "{name}");
         }
+    }
+
+    #[test]
+    fn an_evacuation_keeps_each_component_in_its_pool() {
+        let component = |extent, pool: &str, stripes: u32| Component {
+            extent,
+            striping: Some(layout::Striping { count: 4, bytes: 65536 }),
+            pool: Some(pool.to_owned()),
+            osts: (0..stripes).map(OstIndex).collect(),
+            ..Component::default()
+        };
+        let components = [
+            component(0..100, "flash", 1),
+            component(100..200, "disk", 3),
+            component(200..u64::MAX, "disk", 0),
+        ];
+        let destinations = [(7, "disk"), (8, "flash"), (5, "disk"), (9, "flash")].map(|(index, pool)| Ost {
+            index: OstIndex(index),
+            pools: vec![pool.to_owned()],
+            ..Ost::default()
+        });
+
+        assert_eq!(
+            evacuation_options(&components, &destinations).unwrap().join(" "),
+            "-E 100 -S 65536 -p flash -o 8 -E 200 -S 65536 -p disk -o 7,5 -E -1 -S 65536 -p disk -c 4"
+        );
+        assert_eq!(evacuation_options(&components, &destinations[..1]), None);
     }
 
     #[test]

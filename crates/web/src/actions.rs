@@ -5,8 +5,8 @@
 use std::io;
 
 use ActionScope::{
-    Archive, Cluster, Command, Component, Daemon, Failed, FileSystem, Group, Host, Mover, Parameter, Policy,
-    Request, Resource, Rule, Target,
+    Archive, Cluster, Command, Component, Daemon, Deleted, Failed, FileSystem, Group, Host, Mover, Parameter,
+    Policy, Request, Resource, Rule, Target,
 };
 use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::ids::HostId;
@@ -18,10 +18,10 @@ use serde_json::{Value, json};
 use crate::auth::Role::{self, Administrator, Operator};
 use crate::collect::Apis;
 use crate::disk_choice::DiskChoice;
-use crate::rule_preview;
 use crate::site::daemon::HsmFile;
 use crate::site::{Site, manager};
 use crate::url::Url;
+use crate::{rule_preview, undelete};
 
 /// The type of object that an action applies to. The lowercase variant name is the `on` parameter of the URL.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -51,6 +51,8 @@ pub(crate) enum ActionScope {
     Policy,
     /// A rule of a policy engine.
     Rule,
+    /// The deleted files at or below a path.
+    Deleted,
 }
 
 impl ActionScope {
@@ -59,7 +61,7 @@ impl ActionScope {
     }
 
     pub(crate) fn is_ha(self) -> bool {
-        !matches!(self, Mover | Archive | Failed | Request | Daemon | Policy | Rule)
+        !matches!(self, Mover | Archive | Failed | Request | Daemon | Policy | Rule | Deleted)
     }
 }
 
@@ -197,10 +199,13 @@ static VERBS: &[Verb] = &[
     verb(&[Rule], "resume", "Resume", Operator,
         "The paused rule runs again."),
     verb(&[Rule], "enable", "Enable", Administrator,
-        "Ends dry-run mode: from its next run, the rule deletes data from the OSTs or copies from the \
-         archive. Check its files with `ctool policy preview` first."),
+        "Ends dry-run mode: from its next run, the rule deletes files, data from the OSTs, or copies from \
+         the archive. Check its files with Preview first."),
     verb(&[Rule], "disable", "Disable", Operator,
         "Returns a rule that deletes copies of data to dry-run mode."),
+    verb(&[Deleted], "undelete", "Undelete", Administrator,
+        "Brings back the newest deleted version of this path and of each path below it. No existing file is \
+         replaced."),
 ];
 
 /// Returns the verbs that `role` may use on objects of `scope`.
@@ -309,6 +314,7 @@ fn fixed_choices(verb: &Verb) -> Vec<Choice> {
         "check" => &[("", "Check only"), ("repair", "Repair")],
         "power" => &[("status", "Query status"), ("on", "On"), ("off", "Off")],
         "lock" => &[("locked", "Lock"), ("unlocked", "Unlock")],
+        "undelete" => undelete::PERIODS,
         "limit" => return ["1", "2", "4", "8", "16", "32", "64", "none"].map(Choice::plain).into(),
         _ => &[],
     };
@@ -344,7 +350,7 @@ fn chosen_value(url: &Url, choices: &[Choice]) -> String {
 /// Returns the name of the cluster or file system that the service at `address` is responsible for.
 fn name_of_system_at<'a>(site: &'a Site, address: &str, scope: ActionScope) -> Option<&'a str> {
     Some(match scope {
-        Policy | Rule => &site.engines.get(address)?.status.as_ref()?.engine.fsname,
+        Policy | Rule | Deleted => &site.engines.get(address)?.status.as_ref()?.engine.fsname,
         _ if scope.is_ha() => &site.managers.get(address)?.status.as_ref()?.cluster,
         _ => &site.daemons.get(address)?.status.as_ref()?.fsname,
     })
@@ -476,6 +482,7 @@ impl Action {
             Command => format!("command {}", self.name),
             Policy => format!("policy of {}", self.system_name),
             Rule => format!("rule {} of {}", self.name, self.system_name),
+            Deleted => format!("{} in {}", self.name, self.system_name),
             _ => self.name.clone(),
         }
     }
@@ -500,7 +507,7 @@ impl Action {
             ActionScope::Site => configure("/configure/servers", ""),
             Command => Url::of_command(&self.address, &self.name),
             Mover | Archive | Failed | Request | Daemon => Url::of("/hsm", &self.system_name),
-            Policy | Rule => Url::of("/data", &self.system_name),
+            Policy | Rule | Deleted => Url::of("/data", &self.system_name),
         }
     }
 
@@ -529,7 +536,7 @@ impl Action {
             Archive => format!("hsm/archives/{name}"),
             Failed => "hsm/dead-letters".to_owned(),
             Request | Daemon => "hsm".to_owned(),
-            Policy => "policy".to_owned(),
+            Policy | Deleted => "policy".to_owned(),
             Rule => format!("policy/rules/{name}"),
         };
 
@@ -558,6 +565,8 @@ impl Action {
 
         match (self.scope, self.verb.name) {
             // These scopes have no object in the path, so the body names it.
+            (Deleted, _) if value == undelete::ANY_TIME => json!({"path": self.name}),
+            (Deleted, _) => json!({"path": self.name, "since_seconds": number}),
             (Resource, _) => json!({"target": self.name}),
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
@@ -593,7 +602,7 @@ impl Action {
     }
 
     /// Describes what the action would do, without changing anything. The list is empty for most actions on
-    /// daemons and policy engines, because only HA managers offer a dry run.
+    /// daemons and policy engines, because only HA managers and the undelete offer a dry run.
     pub(crate) async fn consequences(
         &self,
         apis: &Apis,
@@ -602,6 +611,8 @@ impl Action {
     ) -> io::Result<Vec<String>> {
         if let Some(rule) = self.rule_to_enable() {
             Ok(rule_preview::effects(rule))
+        } else if self.scope == Deleted {
+            Ok(undelete::dry_run_effects(&serde_json::from_value(self.dry_run(apis, user, reason).await?)?))
         } else if self.scope.is_ha() {
             self.dry_run_at_manager(apis, user, reason).await
         } else {
@@ -609,13 +620,15 @@ impl Action {
         }
     }
 
-    async fn dry_run_at_manager(&self, apis: &Apis, user: &str, reason: &str) -> io::Result<Vec<String>> {
+    async fn dry_run(&self, apis: &Apis, user: &str, reason: &str) -> io::Result<Value> {
         let mut body = self.api_body(reason);
         body["dry_run"] = true.into();
         let confirmation = self.confirmation_name().unwrap_or("");
-        let response =
-            apis.connection(&self.address)?.post(&self.api_path(), &body, user, confirmation).await?;
+        apis.connection(&self.address)?.post(&self.api_path(), &body, user, confirmation).await
+    }
 
+    async fn dry_run_at_manager(&self, apis: &Apis, user: &str, reason: &str) -> io::Result<Vec<String>> {
+        let response = self.dry_run(apis, user, reason).await?;
         let mut lines = Vec::new();
         for field in ["warnings", "difference", "consequences"] {
             let Some(list) = response[field].as_array() else { continue };

@@ -74,6 +74,12 @@ impl Grid {
         Self { ring, from, step, points: (range.start + length - from).div_ceil(step) as usize }
     }
 
+    /// Creates a grid with one point per day in UTC, for values from another source than the history. The
+    /// days are counted from 1970.
+    pub(crate) fn of_days(days: Range<u64>) -> Self {
+        Self { ring: RINGS[2], from: days.start * DAY, step: DAY, points: (days.end - days.start) as usize }
+    }
+
     pub(crate) fn time(&self, point: usize) -> u64 {
         self.from + self.step * point as u64
     }

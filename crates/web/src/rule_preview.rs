@@ -1,6 +1,8 @@
 //! Describes what a policy rule would do once it is enabled.
 
 use coordinatool_policy_core::documents::RunEnd;
+use coordinatool_policy_core::file::Amount;
+use coordinatool_policy_core::replies::RulePreview;
 use coordinatool_policy_core::status::RuleStatus;
 
 use crate::time::format_time;
@@ -25,6 +27,26 @@ fn without_empty_clauses(definition: &str) -> String {
     clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line)).collect::<Vec<_>>().join("; ")
 }
 
+/// Returns a text such as `2 files with 7 MiB`.
+pub(crate) fn files_and_bytes(amount: Amount) -> String {
+    let noun = if amount.files == 1 { "file" } else { "files" };
+    format!("{} {noun} with {}", amount.files, bytes(amount.bytes as f64))
+}
+
+/// Describes the files that the engine has just counted.
+pub(crate) fn counted_amounts(preview: &RulePreview) -> Vec<String> {
+    let mut lines = vec![format!(
+        "The rule matches {}. Its next run would take up to {}.",
+        files_and_bytes(preview.matching),
+        files_and_bytes(preview.next_run)
+    )];
+    lines.extend(preview.notes.iter().map(|note| format!("Note: {note}.")));
+    if !preview.complete {
+        lines.push("The index may lack files or changes, so the rule can take more.".to_owned());
+    }
+    lines
+}
+
 /// Returns a sentence with the number and size of the files that the rule's last run has selected, if that
 /// was a dry run. Otherwise the sentence explains why there is no amount.
 pub(crate) fn amount(rule: &RuleStatus) -> String {
@@ -41,12 +63,10 @@ pub(crate) fn amount(rule: &RuleStatus) -> String {
         }
     };
 
-    let files = run.selected.files;
     let mut text = format!(
-        "The dry run of {} would have taken {files} {} with {}.",
+        "The dry run of {} would have taken {}.",
         format_time(run.started.0.try_into().unwrap_or(0)),
-        if files == 1 { "file" } else { "files" },
-        bytes(run.selected.bytes as f64),
+        files_and_bytes(run.selected),
     );
 
     // A changed rule keeps the result of its previous definition until its next run has ended.
@@ -59,7 +79,6 @@ pub(crate) fn amount(rule: &RuleStatus) -> String {
 #[cfg(test)]
 mod tests {
     use coordinatool_policy_core::documents::{Mode, RuleState, RunReport};
-    use coordinatool_policy_core::file::Amount;
 
     use super::*;
 

@@ -7,6 +7,7 @@ mod catalogs;
 mod commands;
 mod failover;
 mod placement;
+mod pools;
 mod recovery;
 mod tiers;
 mod watermarks;

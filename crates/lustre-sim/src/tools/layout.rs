@@ -18,7 +18,7 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "setstripe", usage: "setstripe [-p POOL] [-i OST] {DIRECTORY | NEW_FILE}", run: set },
     Command { name: "mkdir", usage: "mkdir -i MDT [-c 1] DIRECTORY", run: make_directory },
     Command { name: "getstripe", usage: "getstripe [-p | -i | -N] FILE", run: show },
-    Command { name: "migrate", usage: "migrate [--non-block] [-p POOL] [-i OST] FILE", run: migrate },
+    Command { name: "migrate", usage: "migrate [--non-block] [-p POOL] [-i OST | -o OSTS] FILE", run: migrate },
     Command {
         name: "mirror",
         usage: "mirror {extend -N [-p POOL] [-i OST] | resync | split --mirror-id ID -d} FILE",
@@ -33,6 +33,9 @@ struct StripeOptions {
     pool: Option<String>,
     #[arg(short = 'i', long)]
     stripe_index: Option<u32>,
+    /// Only the first OST is used, because each mirror has one stripe.
+    #[arg(short, long = "ost", value_delimiter = ',')]
+    osts: Vec<u32>,
     /// Components, stripe counts and stripe sizes are ignored, because each mirror has one stripe.
     #[arg(short = 'E', long = "component-end", allow_negative_numbers = true)]
     _component_end: Option<String>,
@@ -49,7 +52,7 @@ impl StripeOptions {
     fn placement(&self) -> Placement {
         Placement {
             pool: self.pool.as_deref().map(|name| short_pool_name(name).to_owned()),
-            ost: self.stripe_index,
+            ost: self.stripe_index.or(self.osts.first().copied()),
         }
     }
 }

@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::Fid;
+use crate::allocation::Allocation;
 use crate::file::{Attributes, Entry, FileType, Link};
 
 /// `NAME_MAX` of Linux.
@@ -52,7 +53,12 @@ impl From<Entry> for CatalogEntry {
     fn from(entry: Entry) -> Self {
         let Entry { fid, parent, name, attributes } = entry;
         let names = if parent.is_zero() { Vec::new() } else { vec![Link { parent, name }] };
-        Self { fid, names, attributes: Attributes { restored: None, ..attributes }, ..Self::default() }
+        Self {
+            fid,
+            names,
+            attributes: Attributes { restored: None, allocation: Allocation::Unknown, ..attributes },
+            ..Self::default()
+        }
     }
 }
 

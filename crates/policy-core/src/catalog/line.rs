@@ -9,6 +9,7 @@ use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
 use super::{CatalogEntry, Damage, DirectoryLayout, Item, SpecialFile};
 use crate::Fid;
+use crate::allocation::Allocation;
 use crate::file::{ArchiveId, Attributes, CopyReference, FileType, Hsm, Link, SavedXattrs};
 use crate::layout::{Layout, Mirror, MirrorId, OstIndex};
 use crate::time::Timestamp;
@@ -187,6 +188,7 @@ impl TryFrom<Line> for Item {
             mtime: Timestamp(line.mtime),
             ctime: Timestamp(line.ctime),
             restored: None,
+            allocation: Allocation::Unknown,
             hsm: Hsm { flags: line.hsm_flags, archive: ArchiveId(line.archive) },
             layout: line.mirrors.map(|all| Layout { mirrors: all.into_iter().map(Into::into).collect() }),
             link_target: line.target.0,

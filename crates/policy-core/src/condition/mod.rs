@@ -14,6 +14,7 @@ use std::path::Path;
 pub use self::error::{Expected, ParseError, PatternError};
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
+pub(crate) use self::parser::ost_index;
 use self::predicate::FileTime;
 pub use self::predicate::Predicate;
 use crate::deleted::Accuracy;

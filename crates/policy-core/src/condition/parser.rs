@@ -260,7 +260,7 @@ fn predicate(
 }
 
 /// Lustre writes an index such as `OST0010` in hexadecimal, so leading zeros make a number ambiguous.
-fn ost_index(value: &str) -> Result<u32> {
+pub(crate) fn ost_index(value: &str) -> Result<u32> {
     if value.len() > 1 && value.starts_with('0') {
         return Err(ParseError::PaddedOstIndex(value.to_owned()));
     }

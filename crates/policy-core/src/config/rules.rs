@@ -7,18 +7,18 @@ use coordinatool_base::config::value::parse_switch;
 
 use super::error::InvalidValue;
 use super::reader::Field;
-use crate::condition::{Condition, Context};
+use crate::condition::{Condition, Context, ost_index};
 use crate::file::ArchiveId;
 use crate::hints::Hints;
 use crate::keywords::Keywords;
-use crate::layout::parse_pool_name;
+use crate::layout::{OstIndex, parse_pool_name};
 use crate::policy::{Action, Limits, Policy, Rule, Watermark};
 use crate::units::{HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
 
 /// Each rule has a thread, and reads the whole index in each run.
 pub(crate) const MAX_RULES: usize = 100;
 pub(super) const MAX_NAME_BYTES: usize = 64;
-/// A run keeps its candidates in memory, at 40 bytes each.
+/// A run keeps its candidates in memory: 40 bytes each while it selects them, and about 13 afterwards.
 pub(crate) const MAX_FILES: usize = 2_000_000;
 pub(crate) const DEFAULT_MAX_FILES: usize = 100_000;
 const MAX_PARALLEL_REQUESTS: usize = 100_000;
@@ -30,8 +30,18 @@ const MAX_MIRRORS: usize = 16;
 const DEFAULT_PLACEMENT_QUIET: Duration = MINUTE.saturating_mul(10);
 
 pub(super) const COMMON_KEYS: &[&str] = &["name", "action", "when", "unless", "every", "limits"];
-pub(super) const ACTION_KEYS: &[&str] =
-    &["quiet", "archive_id", "hints", "watermark", "grace", "pools", "mirrors", "drop_others", "pool"];
+pub(super) const ACTION_KEYS: &[&str] = &[
+    "quiet",
+    "archive_id",
+    "hints",
+    "watermark",
+    "grace",
+    "pools",
+    "mirrors",
+    "drop_others",
+    "pool",
+    "from_osts",
+];
 pub(super) const WATERMARK_KEYS: &[&str] = &["high", "low", "pool", "per_ost"];
 pub(super) const LIMIT_KEYS: &[&str] =
     &["max_files", "max_bytes", "max_share", "min_errors", "max_error_rate", "parallel"];
@@ -90,9 +100,9 @@ impl Kind {
             Self::Archive => &["quiet", "archive_id", "hints"],
             Self::Release => &["watermark"],
             Self::Remove => &["grace"],
-            Self::Mirror => &["quiet", "pools", "mirrors", "drop_others"],
+            Self::Mirror => &["quiet", "pools", "mirrors", "drop_others", "watermark"],
             Self::Resync => &["quiet"],
-            Self::Migrate => &["quiet", "pool", "watermark"],
+            Self::Migrate => &["quiet", "pool", "watermark", "from_osts"],
         }
     }
 }
@@ -141,7 +151,8 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
             ));
         }
     }
-    if matches!(kind, Kind::Release | Kind::Migrate) && !rule.has("when") && !rule.has("watermark") {
+    let is_narrowed = rule.has("when") || rule.has("watermark") || rule.has("from_osts");
+    if matches!(kind, Kind::Release | Kind::Migrate) && !is_narrowed {
         rule.error(format!(
             "this rule would {action} every file; add `when` or `watermark`, or `when: true` if that is \
              intended"
@@ -150,8 +161,8 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
 }
 
 /// Reads the keys that belong to the rule's kind of action. Each invalid value is recorded as an error of the
-/// file. The result is `None` only if `grace` or `pool` is missing or invalid, so `Some` does not mean that
-/// the rule is valid.
+/// file. The result is `None` only if `grace`, `pool` or `from_osts` is missing or invalid, so `Some` does
+/// not mean that the rule is valid.
 fn read_action(rule: Field<'_>, kind: Kind) -> Option<Action> {
     // `quiet` is the time for which a file must have been unchanged.
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
@@ -169,12 +180,9 @@ fn read_action(rule: Field<'_>, kind: Kind) -> Option<Action> {
             let grace = rule.required("grace", "the time for which files can be undeleted, such as 30d")?;
             Action::Remove { grace: grace.parse(parse_duration)? }
         }
-        Kind::Mirror => Action::Mirror {
-            quiet,
-            pools: mirror_pools(rule),
-            drop_others: rule.optional("drop_others", parse_switch).unwrap_or(false),
-        },
+        Kind::Mirror => mirror_action(rule, quiet, watermark),
         Kind::Resync => Action::Resync { quiet },
+        Kind::Migrate if rule.has("from_osts") => Action::Evacuate { quiet, osts: osts_to_empty(rule)? },
         Kind::Migrate => Action::Migrate { quiet, pool: migration_pool(rule)?, watermark },
     })
 }
@@ -190,6 +198,37 @@ fn migration_pool(rule: Field<'_>) -> Option<String> {
         source.error("the watermark's pool is the one that the files leave, not their destination");
     }
     Some(pool)
+}
+
+fn osts_to_empty(rule: Field<'_>) -> Option<Vec<OstIndex>> {
+    for conflicting in ["pool", "watermark"].into_iter().filter_map(|key| rule.get(key)) {
+        conflicting.error(
+            "`from_osts` keeps each file in its pool, and takes neither `pool` nor `watermark`; to move the \
+             files of an OST to another pool, replace `from_osts` by a condition such as `when: ost == 3`",
+        );
+    }
+
+    let osts = rule.get("from_osts")?.parse_each(ost_index)?;
+    Some(osts.into_iter().map(OstIndex).collect())
+}
+
+fn mirror_action(rule: Field<'_>, quiet: Duration, watermark: Option<Watermark>) -> Action {
+    let pools = mirror_pools(rule);
+    let drop_others = rule.optional("drop_others", parse_switch).unwrap_or(false);
+    if let Some(field) = rule.get("watermark") {
+        if !drop_others {
+            field.error("a mirror rule with a watermark only drops mirrors; add `drop_others: true`");
+        }
+        if let Some(pool) = watermark.as_ref().and_then(|watermark| watermark.pool.as_ref())
+            && pools.iter().flatten().any(|kept| kept == pool)
+        {
+            field.error(format!(
+                "`watermark.pool` and `pools` both name \"{pool}\"; set `watermark.pool` to the pool to \
+                 empty, and `pools` to the mirrors to keep"
+            ));
+        }
+    }
+    Action::Mirror { quiet, pools, drop_others, watermark }
 }
 
 fn mirror_pools(rule: Field<'_>) -> Vec<Option<String>> {

@@ -70,7 +70,12 @@ fn explicit_values_replace_the_defaults() {
     let rule = &config.policy.rules[0];
     assert_eq!(
         rule.action,
-        Action::Mirror { quiet: HOUR, pools: vec![Some("flash".into()), None], drop_others: true }
+        Action::Mirror {
+            quiet: HOUR,
+            pools: vec![Some("flash".into()), None],
+            drop_others: true,
+            watermark: None
+        }
     );
     let limits = Limits {
         max_files: 1,
@@ -138,6 +143,10 @@ fn invalid_rules_are_rejected() {
         ("mirror, pools: [a, b], mirrors: 1", "from 2 to 16"),
         ("migrate, pool: a, watermark: {high: 2%, low: 1%}", "`pool` is missing"),
         ("migrate, pool: a, watermark: {high: 2%, low: 1%, pool: a}", "not their destination"),
+        ("migrate, from_osts: [3], pool: a", "keeps each file in its pool"),
+        ("migrate, from_osts: [0010]", "without leading zeros"),
+        ("mirror, pools: [a], watermark: {high: 2%, low: 1%}", "drop_others: true"),
+        ("mirror, pools: [a], drop_others: true, watermark: {high: 2%, low: 1%, pool: a}", "both name"),
         ("resync}, {name: a, action: resync", "also named"),
         ("resync}, {name: a/b, action: resync", "letters"),
     ] {

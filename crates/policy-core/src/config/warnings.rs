@@ -91,6 +91,10 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
             messages
                 .push("only archived files can be released, but the policy has no archive rule".to_owned());
         }
+        Action::Migrate { ref pool, .. } if tests_ost(&rule.when) => messages.push(format!(
+            "it skips the files that are already in the pool {pool}; to empty an OST within its pool, use \
+             `from_osts` in place of `pool`"
+        )),
         Action::Remove { grace } => messages.extend(remove_rule_warnings(config, rule, grace)),
         _ => {}
     }
@@ -135,6 +139,10 @@ fn remove_rule_warnings(config: &Config, rule: &Rule, grace: Duration) -> Vec<St
         messages.push(format!("deleted files can be undeleted for only {}", span(grace)));
     }
     messages
+}
+
+fn tests_ost(condition: &Condition) -> bool {
+    condition.leaves().into_iter().any(|leaf| matches!(leaf, Predicate::Ost(..)))
 }
 
 fn tests_path_or_name(condition: &Condition) -> bool {

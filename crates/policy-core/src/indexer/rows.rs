@@ -45,7 +45,7 @@ impl NewRows {
 
     fn note_changes(&mut self, entry: &Entry, previous: Option<&Entry>) {
         // A row has only one name, so it does not show whether the others have changed.
-        if previous != Some(entry) || entry.attributes.has_several_names() {
+        if previous.is_none_or(|old| differs_in_catalog(old, entry)) || entry.attributes.has_several_names() {
             self.changed.push(entry.fid);
         }
 
@@ -71,4 +71,14 @@ impl NewRows {
         transaction.put_rows.append(&mut self.rows);
         transaction.enqueue(Queue::Directories, &self.unlisted_directories);
     }
+}
+
+/// A catalog has everything of an entry but its blocks.
+fn differs_in_catalog(old: &Entry, new: &Entry) -> bool {
+    if old.attributes.allocation == new.attributes.allocation {
+        return old != new;
+    }
+    let mut with_new_blocks = old.clone();
+    with_new_blocks.attributes.allocation = new.attributes.allocation;
+    with_new_blocks != *new
 }

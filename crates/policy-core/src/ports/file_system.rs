@@ -108,10 +108,18 @@ pub struct Request {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Operation {
     Release,
-    AddMirror { pool: Option<String> },
+    AddMirror {
+        pool: Option<String>,
+    },
     DropMirror(MirrorId),
     Resync,
-    Migrate { pool: String },
+    Migrate {
+        pool: String,
+    },
+    /// Migrates each component of a file to the first of these OSTs that are in its pool.
+    Evacuate {
+        destinations: Vec<Ost>,
+    },
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

@@ -3,6 +3,7 @@
 //! A *destructive* rule deletes a copy of data: it releases files, removes their copies or drops mirrors. A
 //! *deferral* is the delay before a rule tries a skipped or failed file again.
 
+pub mod candidate_queue;
 mod freed_space_wait;
 mod recheck;
 mod release;
@@ -160,6 +161,11 @@ impl Runner {
     /// Returns whether a run is in progress and not blocked. Frequent steps then keep the movers busy.
     pub fn is_running(&self) -> bool {
         self.state.current.is_some() && self.state.blocked.is_none()
+    }
+
+    /// Returns whether the next step reads the index for candidates, which takes much memory.
+    pub fn is_selecting(&self) -> bool {
+        matches!(self.phase, Phase::Selecting(_))
     }
 
     /// Does one piece of the rule's work, and commits the changes of its state. Only an error of the index or
@@ -345,6 +351,7 @@ impl Runner {
         let Some(watermark) = context.decider.rule.action.watermark() else { return Ok(None) };
         let mut space_to_free =
             SpaceToFree::measure(watermark, &context.ports.file_system.osts()?, &self.state.full_osts)?;
+        space_to_free.spare_mirrors_kept_by(&context.decider.rule.action);
         space_to_free.skip_unfreed_groups(&mut self.state.unfreed, context.decider.now);
         self.state.full_osts = space_to_free.full_osts();
         Ok(Some(space_to_free))

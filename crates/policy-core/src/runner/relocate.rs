@@ -6,10 +6,14 @@
 use super::Context;
 use super::results::StepResults;
 use super::selection::Candidate;
+use super::space_to_free::SpaceToFree;
 use crate::Fid;
 use crate::decision::Reason;
+use crate::evacuation::destinations;
 use crate::file::Details;
+use crate::layout::Layout;
 use crate::placement::{can_drop, next_operation};
+use crate::policy::Action;
 use crate::ports::{Lookup, Operation, Outcome, Result};
 
 /// Performs one operation per file, and returns the changed files as they were before. A file that needs
@@ -17,9 +21,10 @@ use crate::ports::{Lookup, Operation, Outcome, Result};
 pub(super) fn relocate(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,
+    space_to_free: Option<&SpaceToFree>,
     results: &mut StepResults<'_>,
 ) -> Result<Vec<Details>> {
-    let Plan { files, operations } = plan_operations(context, files, results)?;
+    let Plan { files, operations } = plan_operations(context, files, space_to_free, results)?;
     let outcomes = context.perform(&operations)?;
 
     // Some versions of `lfs` exit with 0 after a failure, so the layouts are read again.
@@ -56,28 +61,42 @@ struct Plan {
 }
 
 /// Chooses the next operation for each file. Dropping a mirror is postponed unless another mirror is in sync
-/// and on healthy OSTs.
+/// and on healthy OSTs. A file that must leave an OST fails if its pool has no other healthy one.
 ///
 /// The caller has already skipped the files that need no operation or have an unknown layout, so these need
 /// no entry in `results`.
 fn plan_operations(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,
+    space_to_free: Option<&SpaceToFree>,
     results: &mut StepResults<'_>,
 ) -> Result<Plan> {
-    // The health of the OSTs matters only for dropping a mirror, which only a destructive rule does.
+    // The health of the OSTs matters only for dropping a mirror, which only a destructive rule does, and for
+    // choosing the destinations of an evacuation.
     let action = &context.decider.rule.action;
-    let mut osts = if action.is_destructive() { context.ports.file_system.osts()? } else { Vec::new() };
+    let needs_osts = action.is_destructive() || matches!(action, Action::Evacuate { .. });
+    let mut osts = if needs_osts { context.ports.file_system.osts()? } else { Vec::new() };
     // `can_drop` uses a binary search.
     osts.sort_unstable_by_key(|ost| ost.index);
 
     let mut plan = Plan::default();
     for (candidate, file) in files {
         let Some(layout) = &file.attributes.layout else { continue };
-        match next_operation(action, layout) {
+        let mut operation = choose_operation(action, layout, space_to_free);
+        if let (Action::Evacuate { osts: leaving, .. }, Some(Operation::Evacuate { destinations: chosen })) =
+            (action, &mut operation)
+        {
+            let seed = (file.fid.seq, file.fid.oid, candidate.attempts);
+            *chosen = destinations(&layout.mirrors[0], leaving, &osts, seed);
+        }
+
+        match operation {
             // The mirror may hold the only readable version of the data.
             Some(Operation::DropMirror(id)) if !can_drop(layout, id, &osts) => {
                 results.postpone(&candidate, "no other mirror is fresh and on healthy OSTs");
+            }
+            Some(Operation::Evacuate { destinations }) if destinations.is_empty() => {
+                results.fail(&candidate, "the file's pool has no other healthy OST with free space");
             }
             Some(operation) => {
                 plan.operations.push((file.fid, operation));
@@ -87,4 +106,18 @@ fn plan_operations(
         }
     }
     Ok(plan)
+}
+
+/// Of several surplus mirrors, a watermark rule must drop one that is on a full OST.
+fn choose_operation(
+    action: &Action,
+    layout: &Layout,
+    space_to_free: Option<&SpaceToFree>,
+) -> Option<Operation> {
+    match (action, space_to_free) {
+        (Action::Mirror { .. }, Some(space_to_free)) => {
+            space_to_free.mirror_to_drop(layout).map(|mirror| Operation::DropMirror(mirror.id))
+        }
+        _ => next_operation(action, layout),
+    }
 }

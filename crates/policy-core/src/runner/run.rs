@@ -1,10 +1,10 @@
 //! Works through the candidates of one run.
 
-use std::collections::VecDeque;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
+use super::candidate_queue::CandidateQueue;
 use super::freed_space_wait::FreedSpaceWait;
 use super::requests::Requests;
 use super::results::StepResults;
@@ -20,7 +20,7 @@ const MEASURE_INTERVAL: Duration = Duration::from_secs(10);
 
 #[derive(Debug)]
 pub(super) struct Run {
-    candidates: VecDeque<Candidate>,
+    candidates: CandidateQueue,
     /// How the run ends if it processes all candidates.
     end_if_exhausted: RunEnd,
     space_to_free: Option<SpaceToFree>,
@@ -40,7 +40,7 @@ struct Batch {
 impl Run {
     pub(super) fn new(selected: Selected) -> Self {
         Self {
-            candidates: selected.candidates.into(),
+            candidates: CandidateQueue::new(&selected.candidates),
             end_if_exhausted: selected.end_if_exhausted,
             space_to_free: selected.space_to_free,
             next_measurement: Mono::default(),
@@ -116,7 +116,7 @@ impl Run {
             Ok(capacity) => self.next_candidates(capacity),
         };
         self.requests.submit(context, &batch, &load, results)?;
-        self.candidates.drain(..batch.len());
+        self.candidates.remove_first(batch.len());
         Ok(Progress::Busy)
     }
 
@@ -150,7 +150,7 @@ impl Run {
         let changed_files = if is_release {
             release::release(context, files, results)?
         } else {
-            relocate::relocate(context, files, results)?
+            relocate::relocate(context, files, self.space_to_free.as_ref(), results)?
         };
 
         // OSTs report freed space late, so the run keeps its own estimate.
@@ -161,12 +161,12 @@ impl Run {
         }
 
         // The candidates are removed last, so that the next step repeats the batch after an error above.
-        self.candidates.drain(..batch.examined_candidates);
+        self.candidates.remove_first(batch.examined_candidates);
         Ok(Progress::Busy)
     }
 
     fn next_candidates(&self, count: usize) -> Vec<Candidate> {
-        self.candidates.iter().take(count).copied().collect()
+        self.candidates.first(count)
     }
 
     /// Returns the next files to act on, and the number of candidates that the caller can then remove. A

@@ -182,6 +182,7 @@ impl Selection {
             // by the time since which the data has had no copy, or else by the last change.
             let since = match decider.rule.action {
                 Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
+                Action::Mirror { watermark: Some(_), .. } => file.last_access(),
                 _ => row.lacks_copy_since.unwrap_or(file.ctime),
             };
             found.push((Candidate::new(since, row.entry.fid, file.size), verdict));

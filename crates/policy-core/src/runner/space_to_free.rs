@@ -8,8 +8,9 @@ use std::time::Duration;
 
 use crate::documents::UnfreedSpace;
 use crate::file::{Attributes, Details};
-use crate::layout::{Ost, OstIndex};
-use crate::policy::Watermark;
+use crate::layout::{Layout, Mirror, Ost, OstIndex};
+use crate::placement::surplus_mirrors;
+use crate::policy::{Action, Watermark};
 use crate::ports::{Error, Result};
 use crate::time::Timestamp;
 
@@ -25,6 +26,8 @@ const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 pub struct SpaceToFree {
     group_of: BTreeMap<OstIndex, usize>,
     groups: Vec<OstGroup>,
+    /// The `pools` of a mirror rule. Such a rule frees only one surplus mirror of a file at a time.
+    kept_mirrors: Option<Vec<Option<String>>>,
 }
 
 /// All numbers are bytes.
@@ -115,11 +118,35 @@ impl SpaceToFree {
         self.groups.iter().all(|group| group.bytes_to_free == 0)
     }
 
-    /// Returns whether a file has data on an OST that is still too full.
+    /// Makes the estimates leave out the mirrors that the action keeps.
+    pub fn spare_mirrors_kept_by(&mut self, action: &Action) {
+        if let Action::Mirror { pools, .. } = action {
+            self.kept_mirrors = Some(pools.clone());
+        }
+    }
+
+    /// Returns whether the rule can free data of a file on an OST that is still too full.
     pub fn needs_space_of(&self, file: &Attributes) -> bool {
-        shares(file, file.size).any(|(ost, _)| {
-            self.group_of.get(&ost).is_some_and(|group| self.groups[*group].bytes_to_free > 0)
-        })
+        self.freed_mirrors(file).iter().any(|mirror| self.is_on_full_ost(mirror))
+    }
+
+    fn is_on_full_ost(&self, mirror: &Mirror) -> bool {
+        let mut groups = mirror.osts.iter().filter_map(|ost| self.group_of.get(ost));
+        groups.any(|group| self.groups[*group].bytes_to_free > 0)
+    }
+
+    /// Returns the mirror that a mirror rule drops next.
+    pub(super) fn mirror_to_drop<'a>(&self, layout: &'a Layout) -> Option<&'a Mirror> {
+        surplus_mirrors(self.kept_mirrors.as_ref()?, layout).find(|mirror| self.is_on_full_ost(mirror))
+    }
+
+    /// Returns the mirrors whose space becomes free when the rule acts on a file.
+    fn freed_mirrors<'a>(&self, file: &'a Attributes) -> &'a [Mirror] {
+        let Some(layout) = &file.layout else { return &[] };
+        match self.kept_mirrors {
+            None => &layout.mirrors,
+            Some(_) => self.mirror_to_drop(layout).map_or(&[], std::slice::from_ref),
+        }
     }
 
     /// Counts the size of an indexed file as freed.
@@ -134,7 +161,7 @@ impl SpaceToFree {
     }
 
     fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
-        for (ost, share) in shares(file, bytes) {
+        for (ost, share) in shares(self.freed_mirrors(file), bytes) {
             if let Some(group) = self.group_of.get(&ost) {
                 let group = &mut self.groups[*group];
                 group.bytes_to_free = group.bytes_to_free.saturating_sub(share);
@@ -245,10 +272,9 @@ impl Usage {
     }
 }
 
-/// Estimates the bytes on each OST of a file whose mirrors have `bytes` each.
-fn shares(file: &Attributes, bytes: u64) -> impl Iterator<Item = (OstIndex, u64)> {
-    let mirrors = file.layout.iter().flat_map(|layout| &layout.mirrors);
-    mirrors.flat_map(move |mirror| {
+/// Estimates the bytes on each OST of mirrors that have `bytes` each.
+fn shares(mirrors: &[Mirror], bytes: u64) -> impl Iterator<Item = (OstIndex, u64)> {
+    mirrors.iter().flat_map(move |mirror| {
         mirror.osts.iter().map(move |ost| (*ost, bytes.div_ceil(mirror.osts.len() as u64)))
     })
 }

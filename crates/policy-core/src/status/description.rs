@@ -32,13 +32,21 @@ fn action(action: &Action) -> String {
         }
         Action::Release { .. } => "release archived files".to_owned(),
         Action::Remove { grace } => format!("remove the copies of deleted files after {}", span(*grace)),
-        Action::Mirror { quiet, pools, drop_others } => {
+        Action::Mirror { quiet, pools, drop_others, watermark } => {
             let pools: Vec<_> = pools.iter().map(|pool| pool.as_deref().unwrap_or("any pool")).collect();
+            if watermark.is_some() {
+                let pools = pools.join(" and ");
+                return format!("drop mirrors of {} and keep fresh ones on {pools}", files(*quiet));
+            }
             let others = if *drop_others { ", and drop their other mirrors" } else { "" };
             format!("mirror {} on {}{others}", files(*quiet), pools.join(" and "))
         }
         Action::Resync { quiet } => format!("resync the stale mirrors of {}", files(*quiet)),
         Action::Migrate { quiet, pool, .. } => format!("migrate {} to the pool {pool}", files(*quiet)),
+        Action::Evacuate { quiet, osts } => {
+            let osts: Vec<_> = osts.iter().map(|ost| format!("OST{:04x}", ost.0)).collect();
+            format!("migrate {} off {} within their pools", files(*quiet), osts.join(" and "))
+        }
     }
 }
 

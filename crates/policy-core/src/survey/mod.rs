@@ -1,7 +1,11 @@
 //! Passes over the whole index from time to time, to sum up its files and to expire old records of deleted
 //! files.
 
+mod directories;
 mod expiry;
+pub mod history;
+pub mod report;
+pub mod totals;
 mod usage;
 
 use std::time::Duration;
@@ -9,9 +13,12 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use lustreapi_sys::abi::HS_NOARCHIVE;
 
+pub use self::directories::Directories;
+use self::directories::DirectorySums;
 use self::expiry::Expiry;
-use self::usage::Sums;
-pub use self::usage::{AgeClass, Headline, Oldest, Owner, Owners, Tally, Unarchived, Usage};
+use self::report::{LARGEST_FILES, ProfileSums, Report, VERSION, Versioned};
+use self::totals::{LargeFile, LargestFiles, Totals};
+pub use self::usage::{AgeClass, Headline, Oldest, Owner, Owners, SizeClass, Tally, Unarchived, Usage};
 use crate::condition::FileView;
 use crate::config::Config;
 use crate::decision::{Decider, Verdict};
@@ -19,7 +26,7 @@ use crate::documents::{self, Cursors, IndexerState, MdtIndex};
 use crate::file::{Entry, FileType, Row};
 use crate::paths::Paths;
 use crate::policy::{Action, Policy};
-use crate::ports::{Clock, Index, Result, Transaction};
+use crate::ports::{Change, Clock, Index, Queue, Result, Transaction};
 use crate::status::IndexStatus;
 use crate::time::Timestamp;
 use crate::{Fid, Step};
@@ -29,6 +36,10 @@ const REST_FACTOR: u32 = 20;
 const MIN_REST: Duration = Duration::from_secs(2);
 /// Limits the rest after a pass that had to wait for a database that hung.
 const MAX_REST: Duration = Duration::from_secs(6 * 3600);
+/// A smaller index is read in a fraction of a second, so `ctool du` need not answer from a survey.
+pub const LARGE_INDEX_FILES: u64 = 200_000;
+/// The files with provisional blocks that are queued at once. More would delay the changelog records.
+const RECOUNT_BATCH_FILES: usize = 1024;
 
 #[derive(Debug)]
 pub struct Survey {
@@ -43,7 +54,7 @@ impl Survey {
         Self { mdts, pass: None, next_pass: Mono::default() }
     }
 
-    /// Reads one page of the index. Stores the [`Usage`] at the end of a pass.
+    /// Reads one page of the index. Stores the [`Usage`], the [`Report`] and the [`history`] at the end of a pass.
     pub fn step(&mut self, config: &Config, index: &dyn Index, clock: &dyn Clock) -> Result<Step> {
         let now = clock.now();
         let mut pass = match self.pass.take() {
@@ -55,8 +66,9 @@ impl Survey {
             self.pass = Some(pass);
             return Ok(Step::Busy);
         }
-        documents::commit(index, Usage::KEY, &pass.sums.finish(), Transaction::default())?;
+
         let rest = now.mono.since(pass.started).saturating_mul(REST_FACTOR);
+        pass.store(index)?;
         self.next_pass = now.mono + rest.clamp(MIN_REST, MAX_REST);
         Ok(Step::Idle)
     }
@@ -76,7 +88,12 @@ struct Pass {
     after: Fid,
     page: Vec<Row>,
     paths: Paths,
-    sums: Sums,
+    headline: Headline,
+    profiles: ProfileSums,
+    directories: DirectorySums,
+    largest: LargestFiles,
+    /// Files whose provisional blocks the indexer should read again.
+    to_recount: Vec<Change>,
     expiry: Expiry,
 }
 
@@ -84,16 +101,18 @@ impl Pass {
     fn start(config: &Config, mdts: &[MdtIndex], index: &dyn Index, now: Now) -> Result<Self> {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         let expiry = Expiry::new(indexer.changes_applied_until, config.keep_deleted);
-        let mut sums = Sums::default();
-        sums.headline.time = now.into();
-        sums.headline.complete = IndexStatus::new(indexer, &Cursors::load(index, mdts)?, index)?.complete;
+        let complete = IndexStatus::new(indexer, &Cursors::load(index, mdts)?, index)?.complete;
         Ok(Self {
             started: now.mono,
             phase: Phase::CountLiving,
             after: Fid::default(),
             page: Vec::new(),
             paths: Paths::default(),
-            sums,
+            headline: Headline { time: now.into(), complete, ..Headline::default() },
+            profiles: ProfileSums::default(),
+            directories: DirectorySums::new(),
+            largest: LargestFiles::new(LARGEST_FILES),
+            to_recount: Vec::new(),
             expiry,
         })
     }
@@ -123,21 +142,21 @@ impl Pass {
     /// Adds the next page of living files to the sums. Returns the page's last FID.
     fn count_living(&mut self, config: &Config, index: &dyn Index) -> Result<Option<Fid>> {
         index.rows_after(self.after, &mut self.page)?;
-        let now = self.sums.headline.time;
+        self.add_page_to_report(index)?;
+        self.queue_provisional_blocks(index)?;
+
+        let now = self.headline.time;
         // Data that has lacked a copy since this time is overdue, and raises an alert.
         let overdue_since =
             config.unarchived_alert.map(|age| Timestamp(now.0.saturating_sub_unsigned(age.as_secs())));
 
         for Row { entry, lacks_copy_since, .. } in &self.page {
             let file = &entry.attributes;
-            if file.file_type == FileType::File {
-                self.sums.add_file(file);
-            }
 
             // Each of the three sums is a part of the one before: files without a copy, those that an archive
             // rule selects (`covered`), and the overdue ones.
             let Some(since) = *lacks_copy_since else { continue };
-            let headline = &mut self.sums.headline;
+            let headline = &mut self.headline;
             headline.unarchived.add_file(entry.fid, file.size, since);
             if !is_selected_by_archive_rule(&config.policy, entry, now, &mut self.paths, index)? {
                 continue;
@@ -156,12 +175,70 @@ impl Pass {
         Ok(self.page.last().map(|row| row.entry.fid))
     }
 
+    fn add_page_to_report(&mut self, index: &dyn Index) -> Result<()> {
+        for Row { entry, .. } in &self.page {
+            let file = &entry.attributes;
+            if file.file_type != FileType::File {
+                continue;
+            }
+
+            let totals = Totals::of(file);
+            self.profiles.add(file, &totals, self.headline.time);
+            self.directories.add(entry, &totals, &mut self.paths, index)?;
+            if self.largest.has_room_for(entry.fid, file.size) {
+                self.largest.add(LargeFile::new(entry.fid, file, self.paths.of(entry, index)?));
+            }
+        }
+        Ok(())
+    }
+
+    /// No changelog record reports that a client has written back a file's data, so the survey has such files
+    /// read again. If the indexer is busy, they are left to the next survey.
+    fn queue_provisional_blocks(&mut self, index: &dyn Index) -> Result<()> {
+        // In an incomplete index, each survey would queue the unreadable files once more.
+        if !self.headline.complete {
+            return Ok(());
+        }
+        for Row { entry, .. } in &self.page {
+            if entry.attributes.is_due_for_final_allocation(self.headline.time) {
+                self.to_recount.push(Change::ReadAgain(entry.fid));
+            }
+        }
+
+        let is_last_batch = self.page.is_empty() && !self.to_recount.is_empty();
+        if self.to_recount.len() < RECOUNT_BATCH_FILES && !is_last_batch {
+            return Ok(());
+        }
+        let mut transaction = Transaction::default();
+        transaction.enqueue(Queue::Changes, &std::mem::take(&mut self.to_recount));
+        if index.queue_size(Queue::Changes)?.changes < RECOUNT_BATCH_FILES as u64 {
+            index.commit(&transaction)?;
+        }
+        Ok(())
+    }
+
+    fn store(self, index: &dyn Index) -> Result<()> {
+        let profiles = self.profiles.finish(self.headline.time, self.headline.complete);
+        let mut transaction = Transaction::default();
+        documents::put(&mut transaction, Usage::KEY, &Usage::new(self.headline, &profiles))?;
+        // The numbers of an incomplete index would look like a drop in usage for a year.
+        if profiles.complete {
+            history::put(&mut transaction, &profiles)?;
+        }
+
+        // A small index is surveyed every few seconds, and nothing would read its sums by directory.
+        let is_large = profiles.total.all.files >= LARGE_INDEX_FILES;
+        let directories = if is_large { self.directories.finish() } else { Directories::default() };
+        let content = Report { profiles, largest: self.largest.into_largest_first(), directories };
+        documents::commit(index, Report::KEY, &Versioned { version: VERSION, content }, transaction)
+    }
+
     fn count_deleted(&mut self, index: &dyn Index) -> Result<Option<Fid>> {
         let page = index.deleted_after(self.after)?;
         self.expiry.observe(&page, index)?;
         for file in &page {
             if expiry::has_copy(file) {
-                self.sums.headline.deleted_with_copy.add_file(file.attributes.size);
+                self.headline.deleted_with_copy.add_file(file.attributes.size);
             }
         }
         Ok(page.last().map(|file| file.fid))

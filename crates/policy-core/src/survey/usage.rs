@@ -1,26 +1,21 @@
-//! The result of a survey, and the sums that lead to it.
+//! The summary of a survey, which the web UI polls.
 
-use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use rustc_hash::FxHashMap;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
+use super::report::{OwnerTotals, Profiles};
+use super::totals::{AGE_DAYS, SIZE_BYTES, Totals};
 use crate::Fid;
 use crate::documents;
-use crate::file::{Amount, Attributes, HsmState};
+use crate::file::{Amount, HsmState};
 use crate::ports::{Index, Result};
 use crate::time::Timestamp;
 
-/// The lower bounds of the age classes.
-const AGE_DAYS: [u32; 7] = [0, 1, 7, 30, 90, 365, 1095];
-const SECONDS_PER_DAY: u64 = 86_400;
 const TOP_OWNERS: usize = 20;
-/// Further users or projects only count toward [`Owners::others`]. The limit takes about 15 MiB.
-const MAX_OWNERS: usize = 200_000;
 
-/// The regular files in the index. Bytes are file sizes, not allocated blocks.
+/// The regular files in the index. Bytes are file sizes, except for `allocated_bytes`.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Usage {
@@ -28,7 +23,10 @@ pub struct Usage {
     pub by_state: BTreeMap<HsmState, Amount>,
     /// By the time since the last access, newest first.
     pub by_age: Vec<AgeClass>,
+    /// Smallest first.
+    pub by_size: Vec<SizeClass>,
     pub by_user: Owners,
+    pub by_group: Owners,
     pub by_project: Owners,
 }
 
@@ -68,6 +66,8 @@ pub struct Oldest {
 pub struct Tally {
     pub files: u64,
     pub bytes: u64,
+    /// The space on the OSTs. Null if the blocks of a file are unknown.
+    pub allocated_bytes: Option<u64>,
     pub released_bytes: u64,
     pub unarchived_bytes: u64,
 }
@@ -80,7 +80,15 @@ pub struct AgeClass {
     pub tally: Tally,
 }
 
-/// Users or projects.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct SizeClass {
+    /// The class ends where the next one starts.
+    pub min_bytes: u64,
+    #[serde(flatten)]
+    pub tally: Tally,
+}
+
+/// Users, groups or projects.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Owners {
     /// Largest first.
@@ -103,6 +111,20 @@ impl Usage {
     pub fn load(index: &dyn Index) -> Result<Option<Self>> {
         documents::load(index, Self::KEY)
     }
+
+    pub(super) fn new(headline: Headline, profiles: &Profiles) -> Self {
+        let ages = AGE_DAYS.into_iter().zip(profiles.by_age.iter().map(Tally::of));
+        let sizes = SIZE_BYTES.into_iter().zip(profiles.by_size.iter().map(Tally::of));
+        Self {
+            headline: Headline { total: profiles.total.all, ..headline },
+            by_state: profiles.by_state.iter().map(|(state, totals)| (*state, totals.all)).collect(),
+            by_age: ages.map(|(min_days, tally)| AgeClass { min_days, tally }).collect(),
+            by_size: sizes.map(|(min_bytes, tally)| SizeClass { min_bytes, tally }).collect(),
+            by_user: Owners::of(&profiles.by_user),
+            by_group: Owners::of(&profiles.by_group),
+            by_project: Owners::of(&profiles.by_project),
+        }
+    }
 }
 
 impl Unarchived {
@@ -115,94 +137,43 @@ impl Unarchived {
 }
 
 impl Tally {
-    fn of(file: &Attributes) -> Self {
+    fn of(totals: &Totals) -> Self {
         Self {
-            files: 1,
-            bytes: file.size,
-            released_bytes: if file.hsm.state() == HsmState::Released { file.size } else { 0 },
-            unarchived_bytes: if file.lacks_copy() { file.size } else { 0 },
-        }
-    }
-
-    /// Saturates, because any user can create sparse files of several EiB.
-    fn add(&mut self, other: Self) {
-        self.files += other.files;
-        self.bytes = self.bytes.saturating_add(other.bytes);
-        self.released_bytes = self.released_bytes.saturating_add(other.released_bytes);
-        self.unarchived_bytes = self.unarchived_bytes.saturating_add(other.unarchived_bytes);
-    }
-}
-
-#[derive(Debug, Default)]
-pub(super) struct Sums {
-    pub headline: Headline,
-    by_state: BTreeMap<HsmState, Amount>,
-    by_age: [Tally; AGE_DAYS.len()],
-    by_user: OwnerSums,
-    by_project: OwnerSums,
-}
-
-impl Sums {
-    pub(super) fn add_file(&mut self, file: &Attributes) {
-        let tally = Tally::of(file);
-        let days = self.headline.time.since(file.last_access()).as_secs() / SECONDS_PER_DAY;
-        let class = AGE_DAYS.partition_point(|min_days| u64::from(*min_days) <= days) - 1;
-        self.headline.total.add_file(file.size);
-        self.by_state.entry(file.hsm.state()).or_default().add_file(file.size);
-        self.by_age[class].add(tally);
-        self.by_user.add(Some(file.uid), tally);
-        self.by_project.add(file.project, tally);
-    }
-
-    pub(super) fn finish(self) -> Usage {
-        let classes = AGE_DAYS.into_iter().zip(self.by_age);
-        Usage {
-            headline: self.headline,
-            by_state: self.by_state,
-            by_age: classes.map(|(min_days, tally)| AgeClass { min_days, tally }).collect(),
-            by_user: self.by_user.finish(),
-            by_project: self.by_project.finish(),
+            files: totals.all.files,
+            bytes: totals.all.bytes,
+            allocated_bytes: totals.allocated_bytes(),
+            released_bytes: totals.released_bytes,
+            unarchived_bytes: totals.without_copy.bytes,
         }
     }
 }
 
-#[derive(Debug, Default)]
-struct OwnerSums {
-    by_id: FxHashMap<u32, Tally>,
-    others: Tally,
-}
-
-impl OwnerSums {
-    fn add(&mut self, id: Option<u32>, tally: Tally) {
-        match id.filter(|id| self.by_id.len() < MAX_OWNERS || self.by_id.contains_key(id)) {
-            Some(id) => self.by_id.entry(id).or_default().add(tally),
-            None => self.others.add(tally),
-        }
-    }
-
-    fn finish(mut self) -> Owners {
-        let mut top: Vec<_> = self.by_id.into_iter().map(|(id, tally)| Owner { id, tally }).collect();
-        top.sort_unstable_by_key(|owner| (Reverse(owner.tally.bytes), owner.id));
-        for owner in top.drain(TOP_OWNERS.min(top.len())..) {
-            self.others.add(owner.tally);
-        }
-        Owners { top, others: self.others }
+impl Owners {
+    fn of(all: &OwnerTotals) -> Self {
+        let (top, others) = all.split_after(TOP_OWNERS);
+        let top = top.iter().map(|owner| Owner { id: owner.id, tally: Tally::of(&owner.totals) });
+        Self { top: top.collect(), others: Tally::of(&others) }
     }
 }
 
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::file::Attributes;
+    use crate::survey::report::{MAX_OWNERS, ProfileSums};
 
     #[test]
     fn owners_are_bounded_and_still_add_up() {
-        let mut sums = Sums::default();
-        for uid in 0..MAX_OWNERS as u32 + 10 {
-            sums.add_file(&Attributes { uid, size: 1, ..Attributes::default() });
+        let mut sums = ProfileSums::default();
+        let small_files = (0..MAX_OWNERS as u32 + 10).map(|uid| (uid, 1));
+        for (uid, size) in small_files.chain([(77, u64::MAX)]) {
+            let file = Attributes { uid, size, ..Attributes::default() };
+            sums.add(&file, &Totals::of(&file), Timestamp(0));
         }
-        sums.add_file(&Attributes { uid: 77, size: u64::MAX, ..Attributes::default() });
-        assert_eq!(sums.by_user.by_id.len(), MAX_OWNERS);
-        let Usage { headline, by_user, by_project, .. } = sums.finish();
+
+        let profiles = sums.finish(Timestamp(0), true);
+        assert_eq!(profiles.by_user.owners.len(), MAX_OWNERS);
+        let Usage { headline, by_user, by_project, .. } = Usage::new(Headline::default(), &profiles);
         assert_eq!((by_user.top[0].id, by_user.top[0].tally.bytes), (77, u64::MAX));
         assert_eq!(by_user.others.files + TOP_OWNERS as u64 + 1, headline.total.files);
         assert_eq!(by_project.others.files, headline.total.files);

@@ -42,6 +42,7 @@ fn archived_file() -> Attributes {
         mtime,
         ctime: Timestamp(1_700_000_002),
         restored: None,
+        allocation: Default::default(),
         hsm: Hsm { flags: 9, archive: ArchiveId(1) },
         layout: Some(Layout { mirrors: vec![mirror] }),
         link_target: Vec::new(),

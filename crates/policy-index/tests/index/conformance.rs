@@ -31,6 +31,7 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     a_command_adds_the_row_of_an_undeleted_file,
     queues_keep_their_order,
     deferrals_belong_to_one_rule,
+    crate::reports::a_survey_is_stored_with_its_day,
     a_failed_commit_changes_nothing,
     only_one_engine_is_active,
     commands_neither_create_nor_commit,
@@ -237,7 +238,7 @@ fn commands_neither_create_nor_commit(site: &Site<'_>) {
 
 /// Changes that make an index unusable, each with a part of the resulting error.
 const UNKNOWN_DATABASES: [(&str, &str); 2] =
-    [("UPDATE policy_index SET version = 3", "version 3"), ("DROP TABLE policy_index", "another program")];
+    [("UPDATE policy_index SET version = 4", "version 4"), ("DROP TABLE policy_index", "another program")];
 
 fn try_to_activate(site: &Site<'_>) -> Result<Database, Error> {
     harness::poll(harness::wait_limit(), || Database::activate(&site.location).transpose()).unwrap()

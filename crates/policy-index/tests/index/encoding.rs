@@ -1,4 +1,5 @@
 use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{CopyReference, Row};
 use coordinatool_policy_core::time::Timestamp;
@@ -33,6 +34,20 @@ fn rows_and_records_keep_the_reference() {
         let record = Deleted { attributes: row.entry.attributes, ..logged_deletion(1, "a") };
         read_record.decode(&record.encode()).unwrap();
         assert_eq!(read_record, record);
+    }
+}
+
+#[test]
+fn rows_keep_their_blocks_with_and_without_a_reference() {
+    let mut read_row = row(1, 7);
+    for reference in [None, Some(CopyReference::default())] {
+        for allocation in [Allocation::Final(u64::MAX), Allocation::Unknown, Allocation::Provisional(0)] {
+            let mut row = row(1, 7);
+            row.entry.attributes.reference = reference;
+            row.entry.attributes.allocation = allocation;
+            read_row.decode(&row.encode()).unwrap();
+            assert_eq!(read_row, row);
+        }
     }
 }
 

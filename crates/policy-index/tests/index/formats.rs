@@ -1,11 +1,13 @@
-//! Every later version must read the samples of formats 1 and 2 (tests/data/formats/README.md).
+//! Every later version must read the samples of formats 1 to 3 (tests/data/formats/README.md).
 
 use std::process::Command;
 
+use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::{self, Controls, Cursor, IndexerState, MdtIndex, RuleState};
 use coordinatool_policy_core::ports::{Change, Index, Queue};
 use coordinatool_policy_core::survey::Usage;
+use coordinatool_policy_core::survey::report::Report;
 use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_index::Database;
 use coordinatool_policy_index::journal::Writer;
@@ -114,6 +116,31 @@ fn the_additions_of_format_2_are_read() {
     let new = activate(&sqlite(&directory.path().join("new")));
     Writer::recover(new.clone(), &directory.path().join("journal"), "testfs").unwrap();
     assert_eq!(all_deleted(&new), deleted_files_of_format_2(Uptime(0)));
+}
+
+#[test]
+fn the_additions_of_format_3_are_read() {
+    let directory = unpack_format(3);
+    crate::reports::check_filled(&activate(&sqlite(directory.path())));
+}
+
+#[cfg(feature = "postgresql")]
+#[test]
+fn format_3_is_read_from_postgresql() {
+    use coordinatool_policy_core::config::IndexLocation;
+
+    let server = harness::Postgres::start(&[]);
+    server.sql(include_str!("../../../../tests/data/formats/policy-index-3.sql"));
+    crate::reports::check_filled(&activate(&IndexLocation::Postgres { url_file: server.url_file() }));
+}
+
+#[test]
+fn the_blocks_of_format_1_are_unknown_and_it_has_no_report() {
+    let directory = unpack();
+    let index = Database::open(&sqlite(directory.path())).unwrap();
+    assert!(all_rows(&index).iter().all(|row| row.entry.attributes.allocation == Allocation::Unknown));
+    assert_eq!(Usage::load(&index).unwrap().unwrap().by_user.top[0].tally.allocated_bytes, None);
+    assert_eq!(Report::load(&index), Ok(None));
 }
 
 #[test]

@@ -9,6 +9,7 @@ mod formats;
 mod journal;
 #[cfg(feature = "postgresql")]
 mod postgresql;
+mod reports;
 mod sqlite;
 mod support;
 mod survey;

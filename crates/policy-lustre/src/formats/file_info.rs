@@ -16,10 +16,15 @@ const LMD_FLAGS: usize = 272;
 const LMD_LMMSIZE: usize = 280;
 const LMD_LMM: usize = 288;
 
+const STX_BLOCKS: usize = 48;
+const BLOCK_BYTES: u64 = 512;
+
 const OBD_MD_FLSIZE: u64 = 1 << 4;
+const OBD_MD_FLBLOCKS: u64 = 1 << 5;
 /// `mdt_getattr_internal` sets this flag exactly if the file has `trusted.hsm`.
 const OBD_MD_TSTATE: u64 = 1 << 35;
 const OBD_MD_FLLAZYSIZE: u64 = 1 << 58;
+const OBD_MD_FLLAZYBLOCKS: u64 = 1 << 59;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct FileInfo {
@@ -30,6 +35,9 @@ pub struct FileInfo {
     pub is_exact: bool,
     /// Known only after a query to the OSTs.
     pub allocated_bytes: Option<u64>,
+    /// The bytes in the blocks that the MDT has recorded, or zero. If the size is exact, `stat` reports the
+    /// same.
+    pub allocated_bytes_on_mdt: u64,
     pub has_hsm_state: bool,
     pub components: Vec<Component>,
 }
@@ -52,6 +60,9 @@ impl FileInfo {
             attributes.size = 0;
         }
 
+        let has_blocks = valid_fields & (OBD_MD_FLBLOCKS | OBD_MD_FLLAZYBLOCKS) != 0;
+        let blocks = if has_blocks { u64_at(statx, STX_BLOCKS)? } else { 0 };
+
         // The layout of a directory is only a default for new files.
         let is_file = attributes.file_type == FileType::File;
         let components = layout::parse(if is_file { layout_bytes } else { &[] });
@@ -63,6 +74,7 @@ impl FileInfo {
             attributes,
             is_exact: !is_file || has_exact_size,
             allocated_bytes: None,
+            allocated_bytes_on_mdt: blocks.saturating_mul(BLOCK_BYTES),
             // The MDT sets this flag exactly if the file has an HSM state.
             has_hsm_state: is_file && valid_fields & OBD_MD_TSTATE != 0,
             components: components.unwrap_or_default(),

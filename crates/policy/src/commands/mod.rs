@@ -31,6 +31,9 @@ use coordinatool_cli_common::policy::{AuditCommand, DataCommand, PolicyCommand};
 use coordinatool_policy_core::ports;
 use coordinatool_system::file_limit::raise_file_limit;
 
+pub(crate) use self::preview::preview_rule;
+pub(crate) use self::undelete::Shortcoming;
+
 #[derive(Parser)]
 #[command(name = "coordinatool-policy")]
 enum Command {
@@ -42,7 +45,7 @@ enum Command {
 
 /// The exit codes of `ctool`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Exit {
+pub(crate) enum Exit {
     Success = 0,
     Failure = 1,
     Usage = 2,

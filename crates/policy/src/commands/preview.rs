@@ -1,20 +1,24 @@
 //! `ctool policy preview`. It selects files with the same code as a run.
 
+mod files;
+mod for_api;
+
 use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::PreviewOptions;
 use coordinatool_cli_common::table::Table;
 use coordinatool_cli_common::text::size;
-use coordinatool_policy_core::Step;
 use coordinatool_policy_core::decision::Decider;
 use coordinatool_policy_core::documents::{Mode, RunEnd};
 use coordinatool_policy_core::file::Amount;
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::Index;
-use coordinatool_policy_core::runner::selection::{Nominated, Selected, Selection};
+use coordinatool_policy_core::runner::selection::{Candidate, Nominated, Selected, Selection};
 use coordinatool_policy_core::runner::space_to_free::SpaceToFree;
+use coordinatool_policy_core::{Fid, Step};
 use serde::Serialize;
 
+pub(crate) use self::for_api::preview_rule;
 use super::output::{FilePath, amount, mode_name, print_json, print_table};
 use super::site::Site;
 use super::watermark::WatermarkLevel;
@@ -56,7 +60,7 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
     let mut table = Table::new(&["RULE", "ACTION", "MODE", "MATCHING", "NEXT RUN, UP TO"]);
     for rule in rules {
         // An error of one rule, such as a missing pool, does not hide the others.
-        let (preview, selected) = match Preview::new(&site, rule) {
+        let (mut preview, selected) = match Preview::new(&site, rule) {
             Ok(result) => result,
             Err(error) => {
                 print_error(&format!("cannot preview the rule `{}`: {}", rule.name, error.message));
@@ -66,7 +70,7 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
         };
 
         if options.list {
-            print_candidates(&site, rule, selected, common.json)?;
+            print_candidates(&site, rule, &preview.decide_files(&site, rule, selected)?, common.json)?;
         }
         if common.json {
             print_json(&preview);
@@ -97,16 +101,11 @@ fn select(site: &Site, rule: &Rule, space_to_free: Option<SpaceToFree>) -> Resul
     Ok(selection.finish(&rule.limits, &site.index)?)
 }
 
-fn print_candidates(site: &Site, rule: &Rule, selected: Selected, json: bool) -> Result<()> {
+fn print_candidates(site: &Site, rule: &Rule, candidates: &[Candidate], json: bool) -> Result<()> {
     let mut paths = Paths::default();
-    for candidate in selected.into_expected(&site.index)? {
+    for candidate in candidates {
         let fid = candidate.fid;
-        let path = match site.index.row(fid)? {
-            Some(row) => site.path_or_fid(paths.of(&row.entry, &site.index)?, fid),
-            None => {
-                site.path_or_fid(site.index.deleted_file(fid)?.and_then(|file| file.path).as_deref(), fid)
-            }
-        };
+        let path = path_of(site, fid, &mut paths)?;
         if json {
             print_json(&ListedFile { rule: &rule.name, path, fid: fid.to_string(), size: candidate.size });
         } else {
@@ -114,6 +113,13 @@ fn print_candidates(site: &Site, rule: &Rule, selected: Selected, json: bool) ->
         }
     }
     Ok(())
+}
+
+fn path_of(site: &Site, fid: Fid, paths: &mut Paths) -> Result<FilePath> {
+    Ok(match site.index.row(fid)? {
+        Some(row) => site.path_or_fid(paths.of(&row.entry, &site.index)?, fid),
+        None => site.path_or_fid(site.index.deleted_file(fid)?.and_then(|file| file.path).as_deref(), fid),
+    })
 }
 
 impl<'a> Preview<'a> {

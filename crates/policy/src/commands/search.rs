@@ -55,6 +55,10 @@ impl Query {
         Ok(Self { start_directory: top, condition, deleted: options.deleted })
     }
 
+    pub(super) fn has_condition(&self) -> bool {
+        self.condition != Condition::Constant(true)
+    }
+
     /// Passes each matching file to `sink` once. Returns whether the result is complete.
     pub(super) fn for_each_match(&self, site: &Site, sink: &mut dyn FnMut(Match<'_>)) -> Result<bool> {
         let is_complete = freshness::warn_and_check_complete(site)?;

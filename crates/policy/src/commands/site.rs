@@ -54,7 +54,7 @@ impl Site {
         Self::with_config(load_settings(policy)?)
     }
 
-    fn with_config(config: Config) -> Result<Self> {
+    pub(super) fn with_config(config: Config) -> Result<Self> {
         let lustre = setup::open_lustre(&config)?;
         let index = setup::open_index(&config, &lustre)?;
         Ok(Self { config, lustre, index, now: Clock::new().now().into() })

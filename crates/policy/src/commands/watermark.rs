@@ -37,6 +37,7 @@ impl WatermarkLevel {
             let filled: Vec<_> = osts.into_iter().map(|ost| filled_to(ost, high_percent)).collect();
             space_to_free = SpaceToFree::measure(watermark, &filled, &all)?;
         }
+        space_to_free.spare_mirrors_kept_by(&rule.action);
         Ok(Some(Self { reached, used_percent, high_percent, low_percent, space_to_free }))
     }
 

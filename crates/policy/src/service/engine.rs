@@ -12,9 +12,11 @@ use coordinatool_policy_core::ports::{Clock, Error};
 use coordinatool_policy_core::probe::ChangelogFault;
 use coordinatool_policy_core::protections::EmptyProtection;
 use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_index::PassQueue;
 use coordinatool_policy_lustre::Lustre;
 use parking_lot::Mutex;
 
+use super::api::Previews;
 use super::health::Health;
 use super::settings::Clients;
 use super::term::Term;
@@ -52,6 +54,12 @@ pub(super) struct Engine {
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
     pub commands: IndexCalls,
+    /// A long report must not delay the status.
+    pub reports: IndexCalls,
+    pub previews: Previews,
+    pub passes: PassQueue,
+    /// A full OST must not wait for the passes of all other rules.
+    pub watermark_passes: PassQueue,
     config: Mutex<Arc<Config>>,
     clients: Mutex<Arc<Clients>>,
 }
@@ -73,6 +81,10 @@ impl Engine {
             alert_starts: Mutex::default(),
             queries: IndexCalls::new(QUERY_TIMEOUT),
             commands: IndexCalls::new(COMMAND_TIMEOUT),
+            reports: IndexCalls::new(COMMAND_TIMEOUT),
+            previews: Previews::default(),
+            passes: PassQueue::default(),
+            watermark_passes: PassQueue::default(),
             config: Mutex::new(Arc::new(config)),
             clients: Mutex::new(Arc::new(clients)),
         }

@@ -12,6 +12,7 @@ use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
 use coordinatool_policy_core::{Step, catalog, protections};
+use coordinatool_policy_index::PassTicket;
 
 use super::catalogs::{self, CatalogJob};
 use super::engine::Engine;
@@ -125,6 +126,7 @@ impl Job {
         let Self::Runner { rule, .. } = self else { return MAX_STEP_TIME };
         match rule.action {
             Action::Mirror { .. } | Action::Resync { .. } | Action::Migrate { .. } => MAX_COPY_TIME,
+            Action::Evacuate { .. } => MAX_COPY_TIME,
             Action::Archive { .. } | Action::Release { .. } | Action::Remove { .. } => MAX_STEP_TIME,
         }
     }
@@ -190,11 +192,23 @@ fn start_runner<'a>(
     mdts: &[MdtIndex],
 ) -> Result<Stepper<'a>> {
     let mut runner = Runner::new(policy, rule, mdts.to_vec(), runner_ports(engine, term, &engine.clients()))?;
+    let passes = if rule.action.watermark().is_some() { &engine.watermark_passes } else { &engine.passes };
+    let mut ticket: Option<PassTicket<'_>> = None;
 
     Ok(Box::new(move || {
+        if runner.is_selecting() && !ticket.get_or_insert_with(|| passes.join()).has_turn() {
+            return Ok(POLL_DELAY);
+        }
+
         // A reload can replace the clients between two steps.
         let clients = engine.clients();
-        match runner.step(policy, rule, runner_ports(engine, term, &clients))? {
+        let step = runner.step(policy, rule, runner_ports(engine, term, &clients))?;
+        // A rule that is blocked during its pass must not hold up the others.
+        if step == Step::Idle || !runner.is_selecting() {
+            ticket = None;
+        }
+
+        match step {
             Step::Idle if runner.is_running() => Ok(POLL_DELAY),
             step => Ok(delay_after(step)),
         }

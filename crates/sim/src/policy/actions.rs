@@ -122,10 +122,21 @@ impl Site {
                 inode.mirrors.clear();
                 inode.add_mirror(ost_in(Some(pool)));
             }
+            Operation::Evacuate { destinations } => {
+                let pools = inode.mirrors.first().map(|mirror| &mirror.pools);
+                let Some(ost) = destinations.iter().find(|ost| Some(&ost.pools) == pools) else {
+                    return Ok(Outcome::InUse);
+                };
+                self.report.evacuations += 1;
+                inode.mirrors.clear();
+                inode.add_mirror(ost.index.0.into());
+            }
         }
         inode.has_new_version = match operation {
             Operation::Release => false,
-            Operation::Migrate { .. } if self.scenario.lustre.behaviour().migration_keeps_releasable => {
+            Operation::Migrate { .. } | Operation::Evacuate { .. }
+                if self.scenario.lustre.behaviour().migration_keeps_releasable =>
+            {
                 inode.has_new_version
             }
             _ => true,

@@ -21,6 +21,14 @@ crate::coverage::checks! {
     GoodMirrorRemains: Common,
     /// No file with several mirrors is migrated.
     MigrationKeepsMirrors: Common,
+    /// A mirror rule with a watermark only drops mirrors, and keeps a fresh one in each of its pools.
+    WatermarkKeepsWantedMirror: Common,
+    /// With a watermark, only mirrors on full OSTs are dropped, and no more than the low watermark needs.
+    DroppedMirrorFreesFullOst: Common,
+    /// Only files with a single mirror on the OST to empty are evacuated.
+    EvacuatedFileIsOnOst: Common,
+    /// An evacuation moves a file to another healthy OST of its pool.
+    EvacuationHasUsableOsts: Common,
     /// A file is released only after its copy was found to be good.
     ReleaseHasGoodCopy: Common,
     /// No file is released while a remove request is pending or in doubt.

@@ -16,6 +16,7 @@ mod database;
 mod faults;
 mod file_system;
 mod namespace;
+mod pools;
 mod recovery;
 mod report;
 mod scenario;

@@ -45,8 +45,10 @@ report! {
     marked_dirty: "files marked to be archived again", true;
     added_mirrors: "mirrors added", true;
     dropped_mirrors: "mirrors dropped", true;
+    watermark_drops: "  attempts for a watermark", true;
     resyncs: "resyncs", true;
     migrations: "migrations", true;
+    evacuations: "files moved off an OST within their pool", true;
     full_runs: "runs that reached their cap", true;
     undeletes: "files undeleted with data", true;
     resumed_undeletes: "  after an interruption", true;

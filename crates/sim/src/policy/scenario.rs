@@ -8,6 +8,7 @@ use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::hints::Hints;
 use coordinatool_policy_core::policy::{Action, Limits, Policy, Rule, Watermark};
 
+use super::pools::{EVACUATED_OST, mirror_rules};
 use crate::lustre_version::LustreVersion;
 use crate::rng::Rng;
 
@@ -83,6 +84,10 @@ pub enum Placement {
     MirrorAndDrop,
     /// Move to the slow pool, and resync the users' own mirrors.
     MigrateAndResync,
+    /// One mirror on the slow pool, and no other on a full OST of the fast pool.
+    DropFromFullOsts,
+    /// Empty one OST of the fast pool.
+    Evacuate,
 }
 
 /// The administrator's intent, which the checker reads instead of the conditions. Times are in seconds.
@@ -156,7 +161,7 @@ impl Rules {
         let quiet = Duration::from_secs(self.quiet);
         let mirror = |pools: &[&str], drop_others| {
             let pools = pools.iter().map(|pool| Some((*pool).to_owned())).collect();
-            rule(Action::Mirror { quiet, pools, drop_others })
+            rule(Action::Mirror { quiet, pools, drop_others, watermark: None })
         };
         let mut rules = vec![
             rule(Action::Archive { quiet, archive: self.archive, hints: Hints::default() }),
@@ -169,6 +174,8 @@ impl Rules {
         ];
         match self.placement {
             Placement::None => {}
+            Placement::DropFromFullOsts => rules.extend(mirror_rules(quiet, rule)),
+            Placement::Evacuate => rules.push(rule(Action::Evacuate { quiet, osts: vec![EVACUATED_OST] })),
             Placement::Mirror => rules.push(mirror(&["fast", "slow"], false)),
             Placement::MirrorAndDrop => rules.push(mirror(&["slow"], true)),
             Placement::MigrateAndResync => {

@@ -83,6 +83,7 @@ impl Site {
             report: Report { scan_only: scenario.scan_only.into(), ..Report::default() },
             trace,
         };
+        site.rules.placement = super::pools::choose(seed, site.rules.placement);
         if site.catalogs.is_enabled {
             site.scenario.turns *= 3;
         }

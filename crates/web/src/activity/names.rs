@@ -1,4 +1,4 @@
-//! Resolves uids to user names and NIDs to host names. A lookup can block for a long time, so callers get
+//! Resolves the names of users, groups and NIDs. A lookup can block for a long time, so callers get
 //! only cached names, and background threads fill the cache.
 
 use std::collections::HashMap;
@@ -25,6 +25,7 @@ const RETRY_SECONDS: u64 = 300;
 pub(crate) struct Names {
     /// Each kind has its own thread, so that a DNS outage does not delay user names.
     users: Option<Resolver>,
+    groups: Option<Resolver>,
     clients: Option<Resolver>,
 }
 
@@ -32,6 +33,7 @@ impl Names {
     pub(crate) fn start(reverse_dns: bool) -> io::Result<Self> {
         Ok(Self {
             users: Some(Resolver::start(user_name)?),
+            groups: Some(Resolver::start(group_name)?),
             clients: Some(Resolver::start(move |nid| host_name(nid, reverse_dns))?),
         })
     }
@@ -44,6 +46,15 @@ impl Names {
     /// Returns text like `anna (1041)`, or only the id if it has no name.
     pub(crate) fn label(&self, actor: &Actor) -> String {
         self.get(actor).map_or_else(|| actor.id.clone(), |name| format!("{name} ({})", actor.id))
+    }
+
+    /// Like [`Self::label`], for a group.
+    pub(crate) fn group_label(&self, gid: u32) -> String {
+        let id = gid.to_string();
+        match self.groups.as_ref().and_then(|groups| groups.get(&id, now())) {
+            Some(name) => format!("{name} ({id})"),
+            None => id,
+        }
     }
 
     /// Returns the lowest id whose cached name is `name`.
@@ -115,6 +126,10 @@ impl Resolver {
 
 fn user_name(uid: &str) -> Option<String> {
     Some(nix::unistd::User::from_uid(uid.parse::<u32>().ok()?.into()).ok()??.name)
+}
+
+fn group_name(gid: &str) -> Option<String> {
+    Some(nix::unistd::Group::from_gid(gid.parse::<u32>().ok()?.into()).ok()??.name)
 }
 
 fn host_name(nid: &str, reverse_dns: bool) -> Option<String> {

@@ -105,6 +105,11 @@ impl Connection {
         response(&self.fetch(path).await?)
     }
 
+    /// Like [`Self::get`], with the timeout of [`Self::fetch_slow`].
+    pub(crate) async fn get_slow<T: DeserializeOwned>(&mut self, path: &str) -> io::Result<T> {
+        response(&self.fetch_slow(path).await?)
+    }
+
     /// Sends a POST request on behalf of `person`. `typed` is the name that the user typed as confirmation
     /// (`docs/reference/api.md`). The request is never retried.
     pub(crate) async fn post(

@@ -13,15 +13,16 @@ use super::drain::AffectedDaemons;
 use super::guard::UserRequest;
 use super::live::static_page;
 use super::{ErrorPage, HandlerResult};
-use crate::actions::Action;
+use crate::actions::{Action, ActionScope};
 use crate::auth::digest;
+use crate::data_reports::Reports;
 use crate::events::{Event, Subsystem};
 use crate::pages::action::Preview;
 use crate::pages::{self, requests};
-use crate::rule_preview;
 use crate::site::daemon::HsmFile;
 use crate::time::now;
 use crate::url::Url;
+use crate::{rule_preview, undelete};
 
 /// These pages have no live updates, so they wait until the daemon's lookup has ended or timed out.
 const MAX_WAIT_FOR_PATHS: Duration = Duration::from_secs(10);
@@ -93,8 +94,23 @@ async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Pre
     // These lines are not part of the fingerprint, because their numbers change constantly. The running HSM
     // requests are checked again before a stop.
     let hsm_effects = AffectedDaemons::of(request, action).await?.consequences(action).await;
-    let rule_amount = Vec::from_iter(action.rule_to_enable().map(rule_preview::amount));
+    let rule_amount = amounts_of_rule_to_enable(request, action).await?;
     Ok(Preview { consequences: [hsm_effects, effects, rule_amount].concat(), fingerprint })
+}
+
+/// Has the engine count the rule's files. If it is too slow or too old for that, the last dry run gives the
+/// amount.
+async fn amounts_of_rule_to_enable(request: &UserRequest, action: &Action) -> io::Result<Vec<String>> {
+    let Some(rule) = action.rule_to_enable() else { return Ok(Vec::new()) };
+    let mut reports = Reports::at(&request.app.apis, &action.address)?;
+    let cause = match reports.preview(&rule.name, &request.user.name).await {
+        Ok(Some(preview)) => return Ok(rule_preview::counted_amounts(&preview)),
+        Ok(None) => {
+            "The policy engine is still counting the rule's files. Load this page again later.".to_owned()
+        }
+        Err(error) => format!("The policy engine cannot count the rule's files now: {error}"),
+    };
+    Ok(vec![cause, rule_preview::amount(rule)])
 }
 
 async fn show(mut request: UserRequest, problem: Option<String>) -> HandlerResult {
@@ -121,6 +137,10 @@ pub(crate) async fn submit(request: UserRequest) -> HandlerResult {
         return Ok(envelope(result));
     }
     match result {
+        Ok(response) if action.scope == ActionScope::Deleted => {
+            let result = serde_json::from_value(response).map_err(io::Error::from)?;
+            static_page(request, move |_, _| Some(pages::data::undelete::result(&action, &result))).await
+        }
         Ok(response) => Ok(Redirect::to(&action.page_after(&response).to_string()).into_response()),
         Err(error) => show(request, Some(error.to_string())).await,
     }
@@ -157,7 +177,9 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
         hsm_daemons.end_holds_after(action, command_id);
     }
     // An HA manager also records the action in its own history. Daemons and policy engines have none.
-    if !action.scope.is_ha() {
+    if action.scope == ActionScope::Deleted {
+        record_undelete(request, action, &response, reason);
+    } else if !action.scope.is_ha() {
         record_event(request, action, reason);
     }
     Ok(response)
@@ -167,6 +189,15 @@ fn record_event(request: &UserRequest, action: &Action, reason: &str) {
     let text = format!("{} {reason}", action.value).trim().to_owned();
     let event = Event::new(now(), Subsystem::Hsm, &action.object(), action.verb.name, text);
     request.app.state.add_events([Event { file: action.file(), ..event.by(&request.user.name) }]);
+}
+
+/// The event has no path, because viewers read the history. The engine logs the path and the user.
+fn record_undelete(request: &UserRequest, action: &Action, response: &serde_json::Value, reason: &str) {
+    let summary = serde_json::from_value(response.clone()).map(|result| undelete::summary(&result));
+    let text = format!("{} {reason}", summary.unwrap_or_default()).trim().to_owned();
+    let subject = format!("deleted files of {}", action.system_name);
+    let event = Event::new(now(), Subsystem::Hsm, &subject, action.verb.name, text);
+    request.app.state.add_events([event.by(&request.user.name)]);
 }
 
 /// Checks that the action still has the previewed effects, because the form may have been open for hours.

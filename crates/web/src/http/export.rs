@@ -4,6 +4,7 @@ use std::io;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
+use coordinatool_policy_core::spreadsheet::without_formulas;
 
 use super::guard::UserRequest;
 use super::{ErrorPage, HandlerResult};
@@ -75,22 +76,18 @@ fn widget_row(groups: &[Group], grid: &Grid, point: usize) -> Vec<String> {
     row
 }
 
-fn time(at: u64) -> String {
+pub(super) fn time(at: u64) -> String {
     crate::time::show(at, "%Y-%m-%dT%H:%M:%S%:z")
 }
 
-/// Escapes a CSV cell so that a spreadsheet does not evaluate it as a formula, even if it splits cells at `;`
-/// (OWASP, CSV Injection).
-fn cell(text: &str) -> String {
-    let parts = text.split(';').map(|part| format!("{}{part}", if is_formula(part) { "'" } else { "" }));
-    printable(parts.collect::<Vec<_>>().join(";"))
+pub(super) fn cell(text: &str) -> String {
+    printable(without_formulas(text))
 }
 
-fn is_formula(text: &str) -> bool {
-    text.trim_start_matches(|c: char| c.is_whitespace() || c == '"').starts_with(['=', '+', '-', '@'])
-}
-
-fn csv<Row: IntoIterator<Item = String>>(head: Row, rows: impl Iterator<Item = Row>) -> HandlerResult {
+pub(super) fn csv<Row: IntoIterator<Item = String>>(
+    head: Row,
+    rows: impl Iterator<Item = Row>,
+) -> HandlerResult {
     let mut text = csv::Writer::from_writer(Vec::new());
     std::iter::once(head).chain(rows).try_for_each(|row| text.write_record(row)).map_err(io::Error::from)?;
     let text = text.into_inner().map_err(|error| error.into_error())?;

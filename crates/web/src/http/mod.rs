@@ -5,6 +5,7 @@ mod action;
 mod api;
 mod assets;
 mod certificate;
+mod data;
 mod drain;
 mod edit;
 mod export;
@@ -129,6 +130,7 @@ impl App {
 fn router(app: Arc<App>) -> Router {
     Router::new()
         .merge(status_routes())
+        .merge(data_routes())
         .merge(configure_routes())
         .merge(form_routes())
         .merge(account_routes())
@@ -178,6 +180,18 @@ fn system_routes() -> Router<Arc<App>> {
         .route("/ha", live_page(pages::ha::page))
         .route("/commands", live_page(pages::commands::all))
         .route("/command", queried_page(pages::commands::queries, pages::commands::one))
+}
+
+/// The reports that the Data page links to.
+fn data_routes() -> Router<Arc<App>> {
+    Router::new()
+        .route("/data/usage.csv", get(data::usage_csv))
+        .route("/data/history", get(data::history_page))
+        .route("/data/history.csv", get(data::history_csv))
+        .route("/data/largest", get(data::largest_page))
+        .route("/data/largest.csv", get(data::largest_csv))
+        .route("/data/preview", get(data::preview_page))
+        .route("/data/undelete", get(data::undelete_form))
 }
 
 fn configure_routes() -> Router<Arc<App>> {

@@ -67,6 +67,7 @@ fn menu_entry(path: &str) -> &str {
         "/requests" => "/hsm",
         "/server" => "/servers",
         _ if path.starts_with("/configure/") => "/configure",
+        _ if path.starts_with("/data/") => "/data",
         _ => path,
     }
 }

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinatool_policy_core::status::Status;
+use coordinatool_policy_core::status::{RuleStatus, Status};
 use coordinatool_policy_core::survey::Usage;
 
 use super::{ConnectionState, Site};
@@ -47,6 +47,10 @@ impl Site {
             .values()
             .filter(|engine| engine.fsname() == Some(fsname))
             .max_by_key(|engine| engine.rank())
+    }
+
+    pub(crate) fn rule_of(&self, fsname: &str, rule: &str) -> Option<&RuleStatus> {
+        self.engine_of(fsname)?.status.as_ref()?.rules.iter().find(|known| known.name == rule)
     }
 
     /// Returns the engines by [`Engine::group`].

@@ -116,3 +116,82 @@ fn check_roles(page: &WebUi, address: &str, engine: &Engine<'_>) {
     page.wait_for_text("/events.csv", ",scan,");
     assert_contains(&page.get("/events"), &["rule archive of testfs0"]);
 }
+
+#[test]
+fn reports_previews_and_undelete_work_with_the_keyboard_and_hide_paths_from_viewers() {
+    let mut page = WebUi::new();
+    let bed = Testbed::start("web-data-reports");
+    let tls = page.directory.join("ca");
+    let authority = Authority::create(&tls, "test").unwrap();
+    let host = bed.address().ip();
+    authority.issue(&Request::new("web", Role::Web)).unwrap();
+    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    let address = format!("{host}:5128");
+
+    let destination = format!("destination 1 {}", bed.directory().join("archive").display());
+    let _daemon = Daemon::start(&bed, &Settings::new().line(destination));
+    let _mover = MoverSettings::new(&bed, "mover", 1).native().start(&bed);
+    create_files(&bed);
+    let engine = Engine::start(&bed, &(api_settings(&address, &tls) + &rules("3MiB")));
+    engine.run("archive");
+    page.start(&format!("policy: {address}\ncertificate: ca/web.crt"));
+    page.wait_for_text("/data/usage.csv?name=testfs0&by=state", "\narchived,2,7340032,");
+    page.wait_for_text("/data/history.csv?name=testfs0&by=group", ",4,10485760,");
+    page.wait_for_text("/data", "1 MiB to 32 MiB");
+
+    let browser = Browser::start(&page, Input::Keyboard);
+    browser.log_in("admin", "/data");
+    browser.press("Usage history");
+    browser.press("Groups");
+    browser.assert_text("#chart .legend", "10 MiB");
+    browser.press("Back");
+    browser.press("Largest files");
+    browser.assert_text("#files tbody tr", "results/old");
+    browser.press("Back");
+    browser.press("Preview large");
+    browser.assert_text("#amounts", "4 MiB");
+    browser.assert_text("#files", "results/old");
+    browser.press("Enable large");
+    browser.assert_text("#consequences", "1 file with 4 MiB");
+
+    let file = bed.mount(0).join("results/recent");
+    std::fs::remove_file(&file).unwrap();
+    browser.open("/data");
+    browser.press("Undelete…");
+    browser.fill("name", "results/recent");
+    browser.press("Dry run");
+    browser.assert_text("#consequences", "1 file with 3 MiB");
+    assert!(!file.exists());
+    browser.fill("typed", "testfs0");
+    browser.press("Confirm");
+    browser.assert_text("#files", "results/recent");
+    assert_eq!(browser.accessibility_problems(), [""; 0]);
+    assert!(file.exists());
+
+    page.wait_for_text("/events.csv", ",undelete,");
+    check_paths_need_a_role(&page, &address);
+}
+
+/// These requests also show that the pages need no JavaScript.
+fn check_paths_need_a_role(page: &WebUi, address: &str) {
+    let tokens = ["viewer", "operator"].map(|role| page.user(&format!("add {role}2 --token --role {role}")));
+    let undelete = format!("/order?at={address}&on=deleted&do=undelete&name=results");
+    for (path, codes) in [
+        ("/data", [200, 200]),
+        ("/events", [200, 200]),
+        ("/data/history?name=testfs0&by=project&measure=allocated", [200, 200]),
+        ("/data/history?name=testfs0&id=anna", [400, 400]),
+        ("/data/usage.csv?name=testfs0&by=directory", [404, 404]),
+        ("/data/largest?name=testfs0", [403, 200]),
+        ("/data/largest.csv?name=testfs0", [403, 200]),
+        ("/data/preview?name=testfs0&rule=large", [403, 200]),
+        ("/data/undelete?name=testfs0", [403, 403]),
+        (&undelete, [403, 403]),
+    ] {
+        let responses = tokens.each_ref().map(|token| page.request(path, &["--oauth2-bearer", token]));
+        for (response, code) in responses.iter().zip(codes) {
+            assert!(response.starts_with(&format!("HTTP/2 {code}")), "{path}: {response}");
+        }
+        assert!(!responses[0].contains("results/"), "{path}");
+    }
+}

@@ -4,6 +4,7 @@ mod audit;
 mod check;
 mod last_state;
 mod recover;
+mod reports;
 mod rules;
 mod s3;
 mod search;

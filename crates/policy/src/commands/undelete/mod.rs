@@ -19,6 +19,7 @@ use coordinatool_policy_core::{Fid, paths};
 
 use self::directories::Directories;
 use self::files::FileRecreator;
+pub(crate) use self::report::Shortcoming;
 use self::report::{Outcome, Report};
 use super::find::{Format, Listing};
 use super::output::warn;

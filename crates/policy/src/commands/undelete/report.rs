@@ -29,9 +29,11 @@ pub(super) struct Recreated {
 }
 
 /// A way in which a recreated file differs from the deleted one.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, thiserror::Error)]
+#[derive(
+    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, serde::Deserialize, thiserror::Error,
+)]
 #[serde(rename_all = "snake_case")]
-pub(super) enum Shortcoming {
+pub(crate) enum Shortcoming {
     #[error("comes back from a copy that may differ from its last version")]
     OlderVersion,
     #[error("comes back empty; it may have received data that was never archived")]

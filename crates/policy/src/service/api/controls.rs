@@ -89,7 +89,7 @@ fn resume_all(policy: &Policy, controls: &mut Controls) -> Reply {
     })
 }
 
-fn find_rule<'a>(policy: &'a Policy, name: &str) -> Result<&'a Rule, Problem> {
+pub(super) fn find_rule<'a>(policy: &'a Policy, name: &str) -> Result<&'a Rule, Problem> {
     policy.rules.iter().find(|rule| rule.name == name).ok_or_else(|| {
         let hint = did_you_mean(name, policy.rules.iter().map(|rule| rule.name.as_str()));
         Problem::new(ErrorKind::NotFound, format!("the running policy has no rule {name:?}{hint}"))

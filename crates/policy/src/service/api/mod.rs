@@ -2,7 +2,10 @@
 
 mod controls;
 mod metrics;
+mod preview;
+mod reports;
 mod sockets;
+mod undelete;
 
 use std::sync::{Arc, Weak};
 
@@ -18,13 +21,19 @@ use coordinatool_http::envelope::{self, Problem, no_such_verb, success};
 use coordinatool_http::{body, serve};
 use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::ports::{Error, Transaction};
+use coordinatool_policy_core::replies::{RulePreview, UndeleteResult};
 use coordinatool_policy_core::status::Status;
 use coordinatool_policy_core::survey::Usage;
+use coordinatool_policy_core::survey::history::DailyUsage;
+use coordinatool_policy_core::survey::report::Profiles;
+use coordinatool_policy_core::survey::totals::LargeFile;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
 use self::controls::{Command, Reply, RuleCommand};
+pub(super) use self::preview::Previews;
 pub(super) use self::sockets::start;
+use self::undelete::UndeleteRequest;
 use super::engine::{Engine, Role};
 use super::term::Term;
 
@@ -35,8 +44,22 @@ const OPERATIONS: &[Operation] = &[
         &[],
     )
     .returns::<Status>(),
-    read("/api/v1/policy/usage", "Get the usage by HSM state, age, user and project", &[])
+    read("/api/v1/policy/usage", "Get the usage by HSM state, age and size, and of the largest owners", &[])
         .returns::<Option<Usage>>(),
+    read("/api/v1/policy/profiles", "Get the usage in detail, with all users, groups and projects", &[])
+        .returns::<Option<Profiles>>(),
+    read(
+        "/api/v1/policy/history",
+        "Get a year of daily usage of the nine largest owners, or of the one with `id`",
+        &[("by", "user group project"), ("id", "integer")],
+    )
+    .returns::<Vec<DailyUsage>>(),
+    act("/api/v1/policy/largest", "Get the 100 largest files").returns::<Option<Vec<LargeFile>>>(),
+    act("/api/v1/policy/undelete", "Bring deleted files and directories back")
+        .takes::<UndeleteRequest>()
+        .returns::<UndeleteResult>(),
+    act("/api/v1/policy/rules/{name}/preview", "Count the files of a rule; after null, repeat the request")
+        .returns::<Option<RulePreview>>(),
     act("/api/v1/policy/pause", "Pause all rules").returns::<Reply>(),
     act("/api/v1/policy/resume", "End the pause of all rules").returns::<Reply>(),
     act("/api/v1/policy/scan", "Request a scan of the file system").returns::<Reply>(),
@@ -67,6 +90,11 @@ fn router(engine: &Arc<Engine>) -> Router {
     let routes = Router::new()
         .route("/api/v1/policy/status", get(status))
         .route("/api/v1/policy/usage", get(usage))
+        .route("/api/v1/policy/profiles", get(reports::profiles))
+        .route("/api/v1/policy/history", get(reports::history))
+        .route("/api/v1/policy/largest", post(reports::largest))
+        .route("/api/v1/policy/undelete", post(undelete::undelete))
+        .route("/api/v1/policy/rules/{name}/preview", post(preview::preview))
         .route("/api/v1/policy/pause", post(|operator, body| engine_command(operator, body, Command::Pause)))
         .route(
             "/api/v1/policy/resume",
@@ -106,7 +134,7 @@ async fn rule_command(
         "resume" => RuleCommand::Resume,
         "enable" => RuleCommand::Enable(body::parse::<Approval>(&bytes)?.definition),
         "disable" => RuleCommand::Disable,
-        _ => return Err(no_such_verb(&verb, "run, pause, resume, enable and disable")),
+        _ => return Err(no_such_verb(&verb, "run, pause, resume, enable, disable and preview")),
     };
     if !matches!(command, RuleCommand::Enable(_)) {
         body::nothing(&bytes)?;

@@ -172,7 +172,12 @@ impl Site {
         let Some(intent) = watch.intent.clone() else { return };
         self.check_permission(watch, fid);
         let inode = self.check_living(watch, &intent, fid);
+        if let Action::Mirror { watermark: Some(_), .. } = intent.action {
+            self.check_watermark_drop(watch, fid, &inode, operation);
+        }
+
         match operation {
+            Operation::Evacuate { destinations } => self.check_evacuation(watch, fid, &inode, destinations),
             Operation::Release => self.check_release(watch, &intent, fid, &inode),
             Operation::DropMirror(id) => {
                 let mut others = inode.mirrors.iter().filter(|mirror| mirror.id != *id && !mirror.stale);

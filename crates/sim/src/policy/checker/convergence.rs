@@ -96,8 +96,10 @@ impl Site {
         let pools: Vec<_> = inode.mirrors.iter().map(|mirror| mirror.pools[0].as_str()).collect();
         match self.rules.placement {
             Placement::None => true,
+            Placement::Evacuate => self.is_evacuated(inode),
             _ if inode.mirrors.iter().any(|mirror| mirror.stale) => false,
             Placement::Mirror => pools.contains(&"fast") && pools.contains(&"slow"),
+            Placement::DropFromFullOsts => self.is_mirrored_off_full_osts(inode),
             Placement::MirrorAndDrop => pools == ["slow"],
             Placement::MigrateAndResync => pools != ["fast"],
         }

@@ -9,6 +9,7 @@ mod catalogs;
 mod convergence;
 mod deletions;
 mod index;
+mod pools;
 mod runs;
 mod undelete;
 
@@ -24,6 +25,7 @@ use coordinatool_policy_core::{Fid, Step};
 use self::actions::Inspection;
 use self::deletions::History;
 use self::index::Purge;
+use self::pools::DroppedMirror;
 use self::runs::{ClockHold, Prohibition, RunWatch};
 use self::undelete::Recreated;
 use super::Check;
@@ -89,6 +91,8 @@ pub struct Watch {
     /// The usage at the last query, unless a file has been released since.
     measured_bytes: Option<[u64; 4]>,
     run: RunWatch,
+    /// Those of the current run.
+    dropped_mirrors: Vec<DroppedMirror>,
     pub step: StepWatch,
 }
 

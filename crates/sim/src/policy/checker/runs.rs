@@ -58,7 +58,7 @@ pub struct RunWatch {
     failed_releases: u64,
     cookies: Vec<u64>,
     /// The OSTs' usage at the start. `None` once the end of the run has been checked.
-    first_used_bytes: Option<[u64; 4]>,
+    pub(super) first_used_bytes: Option<[u64; 4]>,
 }
 
 /// Returns the usage in percent that the watermark applies to an OST, or zero if it ignores the OST.
@@ -101,6 +101,7 @@ impl Site {
             let first_used_bytes = watch.measured_bytes;
             watch.used_bytes = first_used_bytes.unwrap_or(watch.used_bytes);
             watch.run = RunWatch { started_ms: self.now_ms, first_used_bytes, ..RunWatch::default() };
+            watch.dropped_mirrors.clear();
         }
         if watch.intent.is_none() && !watch.is_catalog_writer && page.is_empty() {
             self.report.scans += 1;

@@ -1,8 +1,11 @@
 //! The Data page of a file system: its data without a copy, its rules and their runs, and its usage.
 
 mod catalogs;
+pub(crate) mod files;
+pub(crate) mod history;
 mod index;
 mod rules;
+pub(crate) mod undelete;
 mod usage;
 
 use std::collections::BTreeSet;
@@ -13,9 +16,12 @@ use coordinatool_policy_core::survey::{Headline, Unarchived};
 use coordinatool_policy_core::time::Timestamp;
 use maud::{Markup, html};
 
+use super::cell::Cell;
 use super::parts::{badge, fact, selector_links, stale_warning};
 use super::{Page, View};
 use crate::actions::ActionScope;
+use crate::auth::Role;
+use crate::data_reports::ROLE_FOR_PATHS;
 use crate::site::policy::Engine;
 use crate::time::{format_time, span};
 use crate::units::{Unit, bytes};
@@ -40,7 +46,10 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
             (selector_links(view.url, "name", name, names.iter().map(|name| (*name, *name))))
             @if status.paused { (badge("warning", "all rules are paused")) }
             @if engine.is_active() {
-                div.end { (view.action_buttons(&engine.address, ActionScope::Policy, name, &verbs)) }
+                div.end {
+                    (report_buttons(view, name))
+                    (view.action_buttons(&engine.address, ActionScope::Policy, name, &verbs))
+                }
             }
         }
         div { (stale_warning(&engine.connection)) }
@@ -52,6 +61,23 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
         }
     };
     Some(Page::new(format!("Data of {name}"), content))
+}
+
+fn report_buttons(view: &View<'_>, name: &str) -> Markup {
+    html! {
+        a.button href=(Url::of("/data/history", name)) { "Usage history" } " "
+        @if view.role >= ROLE_FOR_PATHS {
+            a.button href=(Url::of("/data/largest", name)) { "Largest files" } " "
+        }
+        @if view.role == Role::Administrator {
+            a.button href=(Url::of("/data/undelete", name)) { "Undelete…" } " "
+        }
+    }
+}
+
+/// Leads from a report back to the Data page.
+fn back_button(view: &View<'_>) -> Markup {
+    html! { a.button href=(Url::of("/data", view.url.get("name"))) { "Back" } }
 }
 
 fn no_engine_note() -> Markup {
@@ -72,7 +98,7 @@ fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Mar
             None => p.card { "The policy engine has not counted the files yet." },
         }
         (rules::tables(view, engine))
-        @if let Some(usage) = &engine.usage { (usage::tables(view, usage)) }
+        @if let Some(usage) = &engine.usage { (usage::tables(view, &status.engine.fsname, usage)) }
         (index::summary(status, index))
     }
 }
@@ -129,6 +155,15 @@ fn oldest(headline: &Headline, part: Unarchived) -> Markup {
     }
 }
 
+/// Renders a part of all bytes as a bar.
+fn share_cell(bytes: u64, total_bytes: u64) -> Cell {
+    let share = (bytes as f32 / total_bytes.max(1) as f32).min(1.0);
+    let bar = html! {
+        progress value=(format!("{share:.3}")) aria-hidden="true" {} " " (Unit::Share.show(share))
+    };
+    Cell::unbroken(bar).sorted_by(Some(share.into()))
+}
+
 fn size(value: u64) -> String {
     bytes(value as f64)
 }
@@ -141,7 +176,7 @@ fn files(value: u64) -> String {
     format!("{} {}", count(value), if value == 1 { "file" } else { "files" })
 }
 
-fn unix_time(at: Timestamp) -> u64 {
+pub(crate) fn unix_time(at: Timestamp) -> u64 {
     at.0.try_into().unwrap_or(0)
 }
 

@@ -9,11 +9,13 @@ use maud::{Markup, html};
 
 use super::{count, files, size, time, unix_time};
 use crate::actions::ActionScope;
+use crate::data_reports::ROLE_FOR_PATHS;
 use crate::pages::View;
 use crate::pages::cell::Cell;
 use crate::pages::parts::{DASH, badge, or_dash};
 use crate::site::policy::Engine;
 use crate::units::Unit;
+use crate::url::Url;
 
 pub(crate) fn tables(view: &View<'_>, engine: &Engine) -> Markup {
     html! { @if let Some(status) = &engine.status { (rules(view, engine, status)) (runs(view, status)) } }
@@ -46,6 +48,10 @@ fn rule_cells(view: &View<'_>, engine: &Engine, status: &Status, rule: &RuleStat
         Cell::size(rule.state.total_done.bytes as f64),
         Cell::actions(html! {
             @if engine.is_active() {
+                @if view.role >= ROLE_FOR_PATHS {
+                    @let url = Url::of("/data/preview", &status.engine.fsname).with("rule", &rule.name);
+                    a.button href=(url) aria-label={ "Preview " (rule.name) } { "Preview" } " "
+                }
                 (view.action_buttons(&engine.address, ActionScope::Rule, &rule.name, verbs))
             }
         }),

@@ -1,14 +1,17 @@
-//! The tables of usage by HSM state, age, user and project.
+//! The tables of usage by HSM state, age, size, user, group and project.
 
 use coordinatool_policy_core::file::HsmState;
-use coordinatool_policy_core::survey::{AgeClass, Owners, Tally, Usage};
+use coordinatool_policy_core::survey::report::OwnerKind;
+use coordinatool_policy_core::survey::totals::{age_class_name, size_class_name};
+use coordinatool_policy_core::survey::{Owners, Tally, Usage};
 use maud::{Markup, html};
 
-use crate::pages::cell::Cell;
-
-use crate::activity::ActorKind;
+use super::share_cell;
+use crate::data_reports::owner_label;
 use crate::pages::View;
+use crate::pages::cell::Cell;
 use crate::units::Unit;
+use crate::url::Url;
 
 const STATES: [(HsmState, &str, &str); 5] = [
     (HsmState::New, "new", "only in Lustre"),
@@ -18,34 +21,52 @@ const STATES: [(HsmState, &str, &str); 5] = [
     (HsmState::Lost, "lost", "the copy is marked as lost"),
 ];
 
-pub(crate) fn tables(view: &View<'_>, usage: &Usage) -> Markup {
-    let users = owners(&usage.by_user, |uid| view.site.names.label(&ActorKind::User.actor(uid)));
-    let projects = owners(&usage.by_project, |id| id.to_string());
+const GROUPINGS: [&str; 6] = ["state", "age", "size", "user", "group", "project"];
+
+struct Row {
+    name: String,
+    /// The history of an owner.
+    link: Option<Url>,
+    tally: Tally,
+}
+
+pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Markup {
+    let ages = class_rows(age_class_name, usage.by_age.iter().map(|class| class.tally));
+    let sizes = class_rows(size_class_name, usage.by_size.iter().map(|class| class.tally));
+    let users = owner_rows(view, fsname, OwnerKind::User, &usage.by_user);
+    let groups = owner_rows(view, fsname, OwnerKind::Group, &usage.by_group);
+    let projects = owner_rows(view, fsname, OwnerKind::Project, &usage.by_project);
     html! {
         div.grid.wide {
-            (states(view, usage))
-            (tally_table(view, usage, "age", "Last access", ages(&usage.by_age)))
+            (tally_table(view, usage, "age", "Last access", ages))
+            (tally_table(view, usage, "size", "File size", sizes))
         }
         div.grid.wide {
             (tally_table(view, usage, "user", "User", users))
+            (tally_table(view, usage, "group", "Group", groups))
+        }
+        div.grid.wide {
             (tally_table(view, usage, "project", "Project", projects))
+            (states(view, usage))
+        }
+        p.row {
+            span.note { "Export the usage as CSV, with all owners:" }
+            @for by in GROUPINGS {
+                " " a.button href=(Url::of("/data/usage.csv", fsname).with("by", by)) { "By " (by) }
+            }
         }
     }
 }
 
-fn tally_table(
-    view: &View<'_>,
-    usage: &Usage,
-    grouping: &str,
-    first_column: &str,
-    rows: Vec<(String, Tally)>,
-) -> Markup {
-    let columns = [first_column, "#Files", "#Size", "Share", "#Released", "#Without a copy"];
+fn tally_table(view: &View<'_>, usage: &Usage, grouping: &str, first_column: &str, rows: Vec<Row>) -> Markup {
+    let columns = [first_column, "#Files", "#Size", "Share", "#Allocated", "#Released", "#Without a copy"];
     view.table(grouping, &format!("Usage by {grouping}"), &columns).with_short_pages().render(
         rows,
-        |(name, _)| name.clone(),
-        |(name, tally)| {
-            let mut cells = amount_cells(usage, name, tally.files, tally.bytes);
+        |row| row.name.clone(),
+        |Row { name, link, tally }| {
+            let header = html! { @if let Some(link) = link { a href=(link) { (name) } } @else { (name) } };
+            let mut cells = amount_cells(usage, header, tally.files, tally.bytes);
+            cells.push(Cell::size(tally.allocated_bytes.map(|bytes| bytes as f64)));
             cells.push(Cell::size(tally.released_bytes as f64));
             cells.push(Cell::size(tally.unarchived_bytes as f64));
             cells
@@ -60,39 +81,36 @@ fn states(view: &View<'_>, usage: &Usage) -> Markup {
         |(_, name, _)| (*name).to_owned(),
         |(state, name, meaning)| {
             let amount = usage.by_state.get(state).copied().unwrap_or_default();
-            let mut cells = amount_cells(usage, name, amount.files, amount.bytes);
+            let mut cells = amount_cells(usage, html! { (name) }, amount.files, amount.bytes);
             cells.push(Cell::unbroken(meaning));
             cells
         },
     )
 }
 
-fn ages(classes: &[AgeClass]) -> Vec<(String, Tally)> {
-    let rows = classes.iter().enumerate().map(|(position, class)| match classes.get(position + 1) {
-        Some(next) => (format!("{} to {} days", class.min_days, next.min_days), class.tally),
-        None => (format!("{} or more days", class.min_days), class.tally),
-    });
-    rows.collect()
+fn class_rows(name: fn(usize) -> String, tallies: impl Iterator<Item = Tally>) -> Vec<Row> {
+    tallies.enumerate().map(|(class, tally)| Row { name: name(class), link: None, tally }).collect()
 }
 
-fn owners(owners: &Owners, name: impl Fn(u32) -> String) -> Vec<(String, Tally)> {
-    let mut rows: Vec<_> = owners.top.iter().map(|owner| (name(owner.id), owner.tally)).collect();
+fn owner_rows(view: &View<'_>, fsname: &str, kind: OwnerKind, owners: &Owners) -> Vec<Row> {
+    let history = Url::of("/data/history", fsname).with("by", kind.name());
+    let mut rows = Vec::new();
+    for owner in &owners.top {
+        let name = owner_label(view.site, kind, owner.id);
+        rows.push(Row { name, link: Some(history.with("id", owner.id)), tally: owner.tally });
+    }
     if owners.others.files > 0 {
-        rows.push(("all others".to_owned(), owners.others));
+        rows.push(Row { name: "all others".to_owned(), link: None, tally: owners.others });
     }
     rows
 }
 
 /// Returns the cells with which the rows of all usage tables begin.
-fn amount_cells(usage: &Usage, name: &str, files: u64, bytes: u64) -> Vec<Cell> {
-    let share = bytes as f32 / usage.headline.total.bytes.max(1) as f32;
-    let bar = html! {
-        progress value=(format!("{share:.3}")) aria-hidden="true" {} " " (Unit::Share.show(share))
-    };
+fn amount_cells(usage: &Usage, name: Markup, files: u64, bytes: u64) -> Vec<Cell> {
     vec![
         Cell::header(name),
         Cell::quantity(Unit::Count, files as f32),
         Cell::size(bytes as f64),
-        Cell::unbroken(bar).sorted_by(Some(share.into())),
+        share_cell(bytes, usage.headline.total.bytes),
     ]
 }

@@ -1,0 +1,39 @@
+//! The options of `ctool du` that choose the report, as opposed to the files.
+
+use clap::{Args, ValueEnum, value_parser};
+use serde::{Deserialize, Serialize};
+
+#[derive(Debug, Clone, Args, Serialize, Deserialize)]
+pub struct DuReportOptions {
+    /// Print one row for each of these
+    #[arg(long, value_name = "KEY", default_value = "directory")]
+    pub by: Grouping,
+    /// List this many of the largest files, up to 10000
+    #[arg(long, value_name = "NUMBER", value_parser = value_parser!(u16).range(1..=10_000))]
+    #[arg(conflicts_with = "by")]
+    pub largest: Option<u16>,
+    /// Print the daily usage of the last year: in total, or by user, group or project
+    #[arg(long, conflicts_with_all = ["path", "condition", "deleted", "largest", "fresh"])]
+    pub history: bool,
+    /// Print the history of only this user, group or project
+    #[arg(long, value_name = "NAME", requires = "history")]
+    pub only: Option<String>,
+    /// Read the whole index, even if the engine's last survey has the answer
+    #[arg(long)]
+    pub fresh: bool,
+    /// Print comma-separated values, with sizes in bytes
+    #[arg(long, conflicts_with = "json")]
+    pub csv: bool,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, ValueEnum, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub enum Grouping {
+    Directory,
+    User,
+    Group,
+    Project,
+    State,
+    Age,
+    Size,
+}

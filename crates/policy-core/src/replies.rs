@@ -1,0 +1,59 @@
+//! The bodies of the engine's API that name files. Only operators and administrators receive them.
+
+use schemars::JsonSchema;
+use serde::{Deserialize, Serialize};
+
+use crate::file::Amount;
+use crate::time::Timestamp;
+
+/// The number of files that a preview or an undelete lists.
+pub const MAX_LISTED_FILES: usize = 100;
+
+/// The files that a rule would take according to the index, whether or not the rule is enabled.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct RulePreview {
+    /// The start of the count.
+    pub time: Timestamp,
+    /// If false, the index may lack files or changes.
+    pub complete: bool,
+    pub matching: Amount,
+    /// The part of the matching files that the rule's limits and watermark allow.
+    pub next_run: Amount,
+    /// The run that would start at the watermark, if that is not reached.
+    pub at_watermark: Option<Amount>,
+    /// Sentences for people, such as the present usage and the files that still have to wait.
+    pub notes: Vec<String>,
+    /// The first files of the next run, or of the one at the watermark.
+    pub files: Vec<NamedFile>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct NamedFile {
+    /// The FID if the path is unknown. A path with control characters or invalid UTF-8 is quoted and escaped.
+    pub path: String,
+    pub size: u64,
+}
+
+/// The result of an undelete, or of its dry run.
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UndeleteResult {
+    /// If false, the undelete continues in the background, and the engine logs its result.
+    pub finished: bool,
+    /// Files and symbolic links, including those that came back with a shortcoming.
+    pub undeleted: Amount,
+    pub directories: u64,
+    /// The files and directories that differ from the deleted ones.
+    pub changed: u64,
+    pub failed: u64,
+    /// Up to 100 paths. Those with a problem come first.
+    pub files: Vec<UndeletedPath>,
+    /// Problems that concern no single file, such as an incomplete index.
+    pub warnings: Vec<String>,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct UndeletedPath {
+    pub path: String,
+    /// Why the file does not come back, or how it differs.
+    pub problem: Option<String>,
+}

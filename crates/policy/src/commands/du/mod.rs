@@ -1,0 +1,77 @@
+//! `ctool du`. This file selects the files or the survey to answer from; the others sum up and render.
+
+mod history;
+mod render;
+mod sheet;
+mod summation;
+
+use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::du::Grouping;
+use coordinatool_cli_common::policy::DuOptions;
+use coordinatool_cli_common::table::columns;
+use coordinatool_policy_core::file::FileType;
+use coordinatool_policy_core::ports::FileSystem;
+use coordinatool_policy_core::survey::LARGE_INDEX_FILES;
+use coordinatool_policy_core::survey::report::{self as survey, LARGEST_FILES};
+
+use self::summation::Summation;
+use super::output::warn;
+use super::search::Query;
+use super::site::{Site, is_at_or_below};
+use super::{Exit, Result, freshness};
+
+pub(super) fn run(options: &DuOptions) -> Result<Exit> {
+    run_on(&Site::open_ignoring_rules(options.search.common.policy.as_deref())?, options)
+}
+
+/// Sums up the matching regular files. Directories and other types are not counted. If the search is
+/// incomplete, the sums are still printed, but the exit code is a failure.
+pub(super) fn run_on(site: &Site, options: &DuOptions) -> Result<Exit> {
+    let json = options.search.common.json;
+    if options.report.history {
+        return history::print_days(site, &options.report, json);
+    }
+
+    let query = Query::new(site, &options.search)?;
+    let mut summation = Summation::new(&options.report, &query.start_directory, &site.config.mount, site.now);
+    let is_complete = match survey_with_answer(site, options, &query)? {
+        Some(survey) => {
+            summation.add_survey(survey);
+            freshness::warn_and_check_complete(site)?
+        }
+        None => query.for_each_match(site, &mut |file| summation.add(&file))?,
+    };
+
+    let report = summation.finish(is_complete);
+    for warning in report.warnings() {
+        warn(&warning);
+    }
+    print(&report.render(json, columns()));
+    Ok(Exit::success_if(is_complete))
+}
+
+/// Returns the engine's last survey if it has counted exactly the selected files, and if the index is too
+/// large to read in a moment.
+fn survey_with_answer(site: &Site, options: &DuOptions, query: &Query) -> Result<Option<survey::Report>> {
+    if options.report.fresh || options.search.deleted || query.has_condition() {
+        return Ok(None);
+    }
+    let Some(survey) = survey::Report::load(&site.index)? else { return Ok(None) };
+    if !survey.profiles.complete || survey.profiles.total.all.files < LARGE_INDEX_FILES {
+        return Ok(None);
+    }
+
+    let top = &query.start_directory;
+    let has_answer = match (options.report.largest, options.report.by) {
+        (Some(count), _) => top.is_empty() && usize::from(count) <= LARGEST_FILES,
+        (None, Grouping::Directory) => {
+            // The search handles a file, a missing path, and a directory that is newer than the survey.
+            let file_type = site.lustre.entry_at(top)?.map(|entry| entry.attributes.file_type);
+            file_type == Some(FileType::Directory)
+                && survey.directories.has_subdirectories_of(top)
+                && survey.directories.totals.iter().any(|(path, _)| is_at_or_below(path, top))
+        }
+        (None, _) => top.is_empty(),
+    };
+    Ok(if has_answer { Some(survey) } else { None })
+}

@@ -1,0 +1,75 @@
+//! The routes with the results of the surveys.
+
+use std::sync::Arc;
+
+use axum::body::Bytes;
+use axum::extract::rejection::QueryRejection;
+use axum::extract::{Query, State};
+use axum::http::StatusCode;
+use coordinatool_base::api_error::ErrorKind;
+use coordinatool_http::body;
+use coordinatool_http::envelope::{Problem, success};
+use coordinatool_policy_core::ports::{self, Clock, Index};
+use coordinatool_policy_core::survey::history::DailyUsage;
+use coordinatool_policy_core::survey::report::{OwnerKind, Report};
+use coordinatool_policy_core::time::Timestamp;
+use serde::{Deserialize, Serialize};
+
+use super::{ApiResult, active_term};
+use crate::service::engine::Engine;
+
+/// A chart has colors for these owners, and for the sum of the others.
+const CHARTED_OWNERS: usize = 9;
+
+#[derive(Deserialize)]
+pub(super) struct HistoryQuery {
+    by: Option<OwnerKind>,
+    id: Option<u32>,
+}
+
+pub(super) async fn profiles(State(engine): State<Arc<Engine>>) -> ApiResult {
+    respond(&engine, |index| Ok(Report::load(index)?.map(|report| report.profiles))).await
+}
+
+/// This is a POST, so that viewers do not get the paths.
+pub(super) async fn largest(State(engine): State<Arc<Engine>>, bytes: Bytes) -> ApiResult {
+    body::nothing(&bytes)?;
+    respond(&engine, |index| Ok(Report::load(index)?.map(|report| report.largest))).await
+}
+
+pub(super) async fn history(
+    State(engine): State<Arc<Engine>>,
+    query: Result<Query<HistoryQuery>, QueryRejection>,
+) -> ApiResult {
+    let Query(query) = query.map_err(|error| Problem::new(ErrorKind::InvalidRequest, error))?;
+    let now = engine.clock.now().into();
+    respond(&engine, move |index| load_history(index, &query, now)).await
+}
+
+/// Returns the days of the last year, oldest first. Each lists the requested owner, or else those that were
+/// the largest on the last day.
+fn load_history(index: &dyn Index, query: &HistoryQuery, now: Timestamp) -> ports::Result<Vec<DailyUsage>> {
+    let kind = query.by.unwrap_or(OwnerKind::User);
+    let mut listed = Vec::from_iter(query.id);
+    let mut days = Vec::new();
+    for day in DailyUsage::kept_days(now).rev() {
+        let Some(mut usage) = DailyUsage::load(index, kind, day)? else { continue };
+        if listed.is_empty() {
+            listed.extend(usage.owners.iter().take(CHARTED_OWNERS).map(|owner| owner.id));
+        }
+        usage.keep_only(&listed);
+        usage.owners.shrink_to_fit();
+        days.push(usage);
+    }
+
+    days.reverse();
+    Ok(days)
+}
+
+async fn respond<T: Serialize + Send + 'static>(
+    engine: &Engine,
+    load: impl FnOnce(&dyn Index) -> ports::Result<T> + Send + 'static,
+) -> ApiResult {
+    let result = engine.reports.run(active_term(engine)?, |term| load(&term.index)).await;
+    Ok(success(StatusCode::OK, result.map_err(|error| Problem::new(ErrorKind::Internal, error))?))
+}

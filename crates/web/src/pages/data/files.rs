@@ -1,0 +1,108 @@
+//! The pages that list files: the largest ones, and those that a rule would take.
+
+use coordinatool_policy_core::documents::Mode;
+use coordinatool_policy_core::replies::RulePreview;
+use coordinatool_policy_core::survey::report::OwnerKind;
+use coordinatool_policy_core::survey::totals::LargeFile;
+use maud::{Markup, html};
+
+use super::{back_button, number, share_cell, time, unix_time};
+use crate::actions::ActionScope;
+use crate::data_reports::{owner_label, path_or_fid};
+use crate::pages::cell::Cell;
+use crate::pages::parts::{badge, message};
+use crate::pages::{Page, View};
+
+pub(crate) fn largest(view: &View<'_>, files: &[LargeFile]) -> Page {
+    let name = view.url.get("name");
+    let headline = view.site.engine_of(name).and_then(|engine| engine.status.as_ref()?.headline.as_ref());
+    let total_bytes = headline.map_or(0, |headline| headline.total.bytes);
+    let owner = |file: &LargeFile| owner_label(view.site, OwnerKind::User, file.uid);
+
+    let columns = ["Path", "#Size", "Share", "#Allocated", "Owner", "Last access"];
+    let table = view.table("files", "Files", &columns).render(
+        files,
+        |file| format!("{} {}", path_or_fid(file), owner(file)),
+        |file| {
+            vec![
+                path_cell(&path_or_fid(file)),
+                Cell::size(file.size as f64),
+                share_cell(file.size, total_bytes),
+                Cell::size(file.allocated_bytes.map(|bytes| bytes as f64)),
+                Cell::unbroken(owner(file)),
+                Cell::time(unix_time(file.last_access)),
+            ]
+        },
+    );
+
+    let content = html! {
+        div.row {
+            @if let Some(headline) = headline {
+                p.note { "Counted at " (time(headline.time)) }
+                @if !headline.complete { (badge("warning", "incomplete")) }
+            }
+            div.end {
+                a.button href=(view.url.at("/data/largest.csv")) { "Export as CSV" } " " (back_button(view))
+            }
+        }
+        (table)
+    };
+    Page::new(format!("Largest files of {name}"), content)
+}
+
+pub(super) fn path_cell(path: &str) -> Cell {
+    Cell::text(html! { div.path { samp { (path) } } })
+}
+
+/// `preview` is `None` while the engine is still counting.
+pub(crate) fn preview(view: &View<'_>, preview: Option<&RulePreview>) -> Option<Page> {
+    let name = view.url.get("name");
+    let engine = view.site.engine_of(name)?;
+    let rule = view.site.rule_of(name, view.url.get("rule"))?;
+
+    let content = html! {
+        div.row {
+            p { "The rule will " (rule.description) "." }
+            div.end {
+                @if rule.mode == Mode::DryRun {
+                    (view.action_buttons(&engine.address, ActionScope::Rule, &rule.name, &["enable"]))
+                }
+                (back_button(view))
+            }
+        }
+        @match preview {
+            Some(preview) => { (amounts(preview)) (first_files(view, preview)) }
+            None => p.card {
+                "The policy engine is still counting the files. " a.button href=(view.url) { "Check again" }
+            },
+        }
+    };
+    Some(Page::new(format!("Preview: rule {} of {name}", rule.name), content))
+}
+
+fn amounts(preview: &RulePreview) -> Markup {
+    html! {
+        section.card #amounts {
+            dl.numbers {
+                (number("Matching", preview.matching, Markup::default()))
+                (number("Next run, up to", preview.next_run, Markup::default()))
+                @if let Some(amount) = preview.at_watermark {
+                    (number("At the watermark, up to", amount, Markup::default()))
+                }
+                div.end { dt { "Counted at" } dd { div.note { (time(preview.time)) } } }
+            }
+            @if !preview.notes.is_empty() { ul { @for note in &preview.notes { li { (message(note)) } } } }
+            @if !preview.complete {
+                p { (badge("warning", "incomplete")) "The index may lack files or changes." }
+            }
+        }
+    }
+}
+
+fn first_files(view: &View<'_>, preview: &RulePreview) -> Markup {
+    view.table("files", "The first files of the run", &["Path", "#Size"]).render(
+        &preview.files,
+        |file| file.path.clone(),
+        |file| vec![path_cell(&file.path), Cell::size(file.size as f64)],
+    )
+}

@@ -1,0 +1,50 @@
+//! Describes the dry run and the result of an undelete.
+
+use coordinatool_policy_core::replies::UndeleteResult;
+
+use crate::rule_preview::files_and_bytes;
+
+/// The values of the action, which are seconds, and their labels.
+pub(crate) const PERIODS: &[(&str, &str)] = &[
+    ("86400", "Deleted in the last day"),
+    ("3600", "In the last hour"),
+    ("604800", "In the last week"),
+    ("2592000", "In the last 30 days"),
+    (ANY_TIME, "At any time"),
+];
+pub(crate) const ANY_TIME: &str = "any";
+
+/// Returns a sentence without a path, which viewers may read in the history.
+pub(crate) fn summary(result: &UndeleteResult) -> String {
+    if !result.finished {
+        return "The undelete continues in the background. The policy engine logs its result.".to_owned();
+    }
+
+    let noun = if result.directories == 1 { "directory" } else { "directories" };
+    let mut text = format!("{}, and {} {noun}", files_and_bytes(result.undeleted), result.directories);
+    if result.changed > 0 {
+        text += &format!("; not as before: {}", result.changed);
+    }
+    if result.failed > 0 {
+        text += &format!("; failed: {}", result.failed);
+    }
+    text + "."
+}
+
+pub(crate) fn dry_run_effects(result: &UndeleteResult) -> Vec<String> {
+    let mut lines = vec![format!("The undelete will bring back {}", summary(result))];
+    for file in &result.files {
+        lines.push(match &file.problem {
+            Some(problem) => format!("{}: {problem}", file.path),
+            None => file.path.clone(),
+        });
+    }
+    lines.extend(unlisted_note(result));
+    lines
+}
+
+pub(crate) fn unlisted_note(result: &UndeleteResult) -> Option<String> {
+    let total = result.undeleted.files + result.directories + result.failed;
+    let unlisted = total.saturating_sub(result.files.len() as u64);
+    if unlisted > 0 { Some(format!("Further paths that are not listed: {unlisted}")) } else { None }
+}
