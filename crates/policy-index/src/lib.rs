@@ -13,6 +13,7 @@ mod database;
 pub mod encoding;
 pub mod journal;
 mod notices;
+mod pass_queue;
 mod pool;
 #[cfg(feature = "postgresql")]
 pub mod postgresql;
@@ -23,3 +24,4 @@ mod write;
 
 pub use self::database::Database;
 pub use self::journal::Journal;
+pub use self::pass_queue::{PassQueue, PassTicket};

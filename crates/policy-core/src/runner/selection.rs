@@ -194,6 +194,7 @@ impl Selection {
             // by the time since which the data has had no copy, or else by the last change.
             let since = match decider.rule.action {
                 Action::Release { .. } | Action::Migrate { .. } => file.last_access(),
+                Action::Mirror { watermark: Some(_), .. } => file.last_access(),
                 Action::Purge(ref purge) => purge.last_use(file),
                 _ => row.lacks_copy_since.unwrap_or(file.ctime),
             };

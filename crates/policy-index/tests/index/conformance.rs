@@ -34,6 +34,7 @@ pub const CASES: &[fn(&Site<'_>)] = &[
     deferrals_belong_to_one_rule,
     a_file_has_one_notice,
     the_sample_of_a_notice_is_read,
+    crate::reports::a_survey_is_stored_with_its_day,
     a_failed_commit_changes_nothing,
     only_one_engine_is_active,
     commands_neither_create_nor_commit,
@@ -277,7 +278,7 @@ fn commands_neither_create_nor_commit(site: &Site<'_>) {
 
 /// Changes that make an index unusable, each with a part of the resulting error.
 const UNKNOWN_DATABASES: [(&str, &str); 2] =
-    [("UPDATE policy_index SET version = 3", "version 3"), ("DROP TABLE policy_index", "another program")];
+    [("UPDATE policy_index SET version = 4", "version 4"), ("DROP TABLE policy_index", "another program")];
 
 fn try_to_activate(site: &Site<'_>) -> Result<Database, Error> {
     harness::poll(harness::wait_limit(), || Database::activate(&site.location).transpose()).unwrap()

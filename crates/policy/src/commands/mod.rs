@@ -34,6 +34,9 @@ use coordinatool_cli_common::policy::{AuditCommand, DataCommand, PolicyCommand};
 use coordinatool_policy_core::ports;
 use coordinatool_system::file_limit::raise_file_limit;
 
+pub(crate) use self::preview::preview_rule;
+pub(crate) use self::undelete::Shortcoming;
+
 /// The command with which the engine starts this program for an ordinary user.
 pub(crate) const RUN_FOR_USER: &str = "run-for-user";
 
@@ -50,7 +53,7 @@ enum Command {
 
 /// The exit codes of `ctool`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Exit {
+pub(crate) enum Exit {
     Success = 0,
     Failure = 1,
     Usage = 2,

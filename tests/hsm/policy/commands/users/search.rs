@@ -104,7 +104,9 @@ fn no_path_or_condition_reveals_a_hidden_name() {
         node.assert_indistinguishable(ALICE, &format!("find '{condition}'"), "secret", "absent");
     }
     node.run(ALICE, "find 'xattr.trusted.link == \"*secret*\"'", 2);
-    for line in ["find", "find -l alice/link/", "du bob", "find 'links > 1'"] {
+    node.run(ALICE, "du --history --by user", 2);
+    for line in ["find", "find -l alice/link/", "du bob", "du --largest 100", "du --csv", "find 'links > 1'"]
+    {
         assert!(!node.result(ALICE, line).1.contains("secret"));
     }
 }
