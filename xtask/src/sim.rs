@@ -30,7 +30,7 @@ struct FullRun {
 /// Each Lustre version, with its percentage of the new seeds.
 const LUSTRE_SHARES: [(&str, u64); 3] = [("2.15", 50), ("2.17.0", 20), ("2.17.57", 30)];
 
-const FULL_RUNS: [FullRun; 6] = [
+const FULL_RUNS: [FullRun; 7] = [
     FullRun {
         simulator: "hsm",
         models_hsm: true,
@@ -67,6 +67,13 @@ const FULL_RUNS: [FullRun; 6] = [
         new_seeds: 20_000,
     },
     FullRun {
+        simulator: "purge",
+        models_hsm: false,
+        fixed_seeds: 3_000,
+        fingerprint: "0x0",
+        new_seeds: 20_000,
+    },
+    FullRun {
         simulator: "archive",
         models_hsm: true,
         fixed_seeds: 20_000,
@@ -79,9 +86,10 @@ pub fn run(mut args: Args) -> Result {
     let full = args.flag("--full");
     let names = args.positional()?;
     if let Some(name) = names.iter().find(|name| !FULL_RUNS.iter().any(|run| run.simulator == *name)) {
-        return Err(
-            format!("unknown simulator `{name}`; choose hsm, failover, ha, jobs, policy or archive").into()
-        );
+        return Err(format!(
+            "unknown simulator `{name}`; choose hsm, failover, ha, jobs, policy, purge or archive"
+        )
+        .into());
     }
 
     if full { run_full(&names) } else { run_tests(&names) }

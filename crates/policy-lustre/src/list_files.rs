@@ -3,16 +3,15 @@
 //! Only root can change these directories, so no user can replace a list or put a link in its place. A list
 //! belongs to its owner, and nobody else can read it.
 
-use std::collections::BTreeSet;
 use std::fs::File;
 use std::io::{self, Write};
 use std::os::fd::OwnedFd;
 use std::path::PathBuf;
 
 use coordinatool_lustre::guard::open_trusted_directory;
-use coordinatool_policy_core::ports::{Draft, Result};
+use coordinatool_policy_core::ports::{Draft, PublishedLists, Result};
 use rustix::fs::{
-    AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, mkdirat, openat, renameat, statat, unlinkat,
+    AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, mkdirat, openat, renameat, statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
 
@@ -22,6 +21,7 @@ use crate::quarantine::{list, open_below};
 
 pub(crate) const LIST_DIRECTORY: &str = ".coordinatool-purge";
 const DRAFT_PREFIX: &str = ".draft-";
+const EPOCH_PREFIX: &str = ".epoch-";
 const TOP_MODE: Mode = Mode::from_bits_retain(0o755);
 /// Users cannot see who else has a list.
 const RULE_MODE: Mode = Mode::from_bits_retain(0o711);
@@ -53,26 +53,41 @@ impl ListFiles<'_> {
         result.or_cannot(|| format!("delete {}", self.describe(rule)))
     }
 
-    /// Returns the owners that have a list.
-    pub fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>> {
-        let mut owners = BTreeSet::new();
+    pub fn discard_drafts(&self, rule: &str) -> Result<PublishedLists> {
+        let mut lists = PublishedLists::default();
         let result = self.open_top().and_then(|top| {
             let Some(top) = top else { return Ok(()) };
             let Some(directory) = open_below(&top, rule).none_on_errno(Errno::NOENT)? else { return Ok(()) };
             for name in list(&directory)? {
-                if name.as_bytes().starts_with(DRAFT_PREFIX.as_bytes()) {
-                    unlinkat(&directory, &name, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
+                let Ok(name) = name.to_str() else { continue };
+                if name.starts_with(DRAFT_PREFIX) {
+                    unlinkat(&directory, name, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
                 }
-                owners.extend(name.to_str().ok().and_then(|name| name.parse::<u32>().ok()));
+                lists.owners.extend(name.parse::<u32>().ok());
+                lists
+                    .epochs
+                    .extend(name.strip_prefix(EPOCH_PREFIX).and_then(|epoch| epoch.parse::<u64>().ok()));
             }
             Ok(())
         });
         result.or_cannot(|| format!("read {}", self.describe(rule)))?;
-        Ok(owners)
+        Ok(lists)
     }
 
-    pub fn create_draft(&self, draft: &Draft, text: &str) -> Result<()> {
+    pub fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()> {
+        let result = self.open_top().and_then(|top| {
+            let Some(top) = top else { return Ok(()) };
+            unlinkat(open_below(&top, rule)?, epoch_name(epoch), AtFlags::empty())
+                .none_on_errno(Errno::NOENT)
+                .map(drop)
+        });
+        result.or_cannot(|| format!("update {}", self.describe(rule)))
+    }
+
+    pub fn create_draft(&self, draft: &Draft, epoch: u64, text: &str) -> Result<()> {
         self.write_list(draft, |directory| {
+            // Only the name matters. A symbolic link needs no OST.
+            symlinkat(".", directory, epoch_name(epoch)).none_on_errno(Errno::EXIST)?;
             open_draft(directory, draft, OFlags::CREATE | OFlags::EXCL)?.write_all(text.as_bytes())
         })
     }
@@ -134,6 +149,10 @@ fn ensure_mode(directory: &OwnedFd, mode: Mode) -> io::Result<()> {
         fchmod(directory, mode)?;
     }
     Ok(())
+}
+
+fn epoch_name(epoch: u64) -> String {
+    format!("{EPOCH_PREFIX}{epoch}")
 }
 
 fn draft_name(draft: &Draft) -> String {

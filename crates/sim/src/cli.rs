@@ -11,7 +11,9 @@ use tracing_subscriber::util::SubscriberInitExt;
 
 use super::lustre_version::LustreVersion;
 use super::seeds::Seeds;
-use super::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator, Summary};
+use super::simulator::{
+    ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, PURGE, Repeat, Simulator, Summary,
+};
 use super::{failover, ha, hsm, policy};
 
 /// Simulate whole systems on virtual time and check their invariants
@@ -91,6 +93,8 @@ enum Command {
     Jobs(SeedArgs),
     /// Simulate the policy engine: changelogs, scans, rules and undelete
     Policy(LustreArgs),
+    /// Simulate purge rules: notices, the quarantine, and users who work on the listed files
+    Purge(SeedArgs),
     /// Simulate the mover's archive: references, restores, the trash and rebinds
     Archive(LustreArgs),
 }
@@ -118,6 +122,7 @@ pub fn main() -> ExitCode {
         Command::Ha(args) => run(&HA, &args),
         Command::Jobs(args) => run(&JOBS, &args),
         Command::Policy(args) => run(&POLICY.on(args.lustre), &args.seeds),
+        Command::Purge(args) => run(&PURGE, &args),
         Command::Archive(args) => run(&ARCHIVE.on(args.lustre), &args.seeds),
     }
 }

@@ -18,6 +18,7 @@ pub mod hsm;
 pub mod lustre_version;
 pub mod network;
 pub mod policy;
+pub mod purge;
 mod report;
 pub mod rng;
 pub mod seeds;

@@ -1,11 +1,11 @@
-//! Runs any of the six simulators over a range of seeds, and adds up the results.
+//! Runs any of the simulators over a range of seeds, and adds up the results.
 
 use std::fmt;
 
 use crate::coverage::Coverage;
 use crate::lustre_version::LustreVersion;
 use crate::seeds::Seeds;
-use crate::{archive, failover, ha, hsm, policy};
+use crate::{archive, failover, ha, hsm, policy, purge};
 
 /// The operations that the `Report` types of all simulators have in common.
 pub trait Counters: Default + fmt::Display + Send {
@@ -73,6 +73,14 @@ pub const POLICY: Simulator<policy::Report> = Simulator {
     lustre: Some(LustreVersion::V2_15),
     run: policy::run,
     take_coverage: policy::Check::take_coverage,
+};
+
+pub const PURGE: Simulator<purge::Report> = Simulator {
+    name: "purge",
+    long_run_seeds: 2000,
+    lustre: None,
+    run: |seed, _, trace| purge::run(seed, trace),
+    take_coverage: purge::Check::take_coverage,
 };
 
 pub const ARCHIVE: Simulator<archive::Report> = Simulator {

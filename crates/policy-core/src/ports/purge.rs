@@ -141,16 +141,25 @@ pub trait PurgeLists {
     fn withdraw(&self, rule: &str) -> Result<()>;
 
     /// Deletes the rule's drafts, so that an engine that was replaced can publish no list any more.
-    /// Returns the owners that have a list.
-    fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>>;
+    fn discard_drafts(&self, rule: &str) -> Result<PublishedLists>;
 
-    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft>;
+    /// Also adds `epoch` to the rule's [`PublishedLists::epochs`].
+    fn start_draft(&self, rule: &Rule, epoch: u64, owner: u32) -> Result<Draft>;
+
+    fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()>;
 
     /// Adds files with their paths. A path that the owner may not learn is left out.
     fn append(&self, draft: &Draft, files: &[(ListedFile, Option<Vec<u8>>)]) -> Result<()>;
 
     /// Replaces the owner's list, and returns when that is durable. Fails for a discarded draft.
     fn publish(&self, draft: &Draft) -> Result<()>;
+}
+
+#[derive(Debug, Clone, Default, PartialEq, Eq)]
+pub struct PublishedLists {
+    pub owners: BTreeSet<u32>,
+    /// The [`crate::purge::PurgeState::epoch`] of each index from which lists have been written.
+    pub epochs: BTreeSet<u64>,
 }
 
 /// A list that its owner cannot read yet.

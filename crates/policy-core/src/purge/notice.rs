@@ -4,7 +4,7 @@ use super::Purge;
 use crate::Fid;
 use crate::file::Attributes;
 use crate::policy::Policy;
-use crate::ports::{Index, PurgeLists, Result, Transaction};
+use crate::ports::{Actions, Index, PurgeLists, Result, Transaction};
 use crate::time::{Timestamp, Uptime};
 
 /// A file that a purge rule has found old enough. A file has at most one notice.
@@ -76,14 +76,16 @@ pub fn withdraw_lists_of_other_rules(
     policy: &Policy,
     index: &dyn Index,
     lists: &dyn PurgeLists,
+    actions: &dyn Actions,
 ) -> Result<()> {
     for name in lists.rules()? {
         if policy.purge_rules().any(|(rule, _)| rule.name == name) {
             continue;
         }
 
-        // The notices go first, so that none outlives its list. The commit also fails in a replaced engine.
+        // The notices go first, so that none outlives its list.
         index.commit(&Transaction { clear_notices: vec![name.clone()], ..Transaction::default() })?;
+        actions.confirm_still_active()?;
         lists.withdraw(&name)?;
     }
     Ok(())

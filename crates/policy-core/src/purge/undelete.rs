@@ -70,9 +70,10 @@ impl QuarantineUndeleter<'_> {
         }
 
         // The engine marks a batch as expired before its last check. If the batch is not marked yet, that check
-        // will see the new name. Otherwise the engine may be about to delete the file with all its names.
+        // will see the new name. Otherwise, or if the file has left its batch, a request to delete the file
+        // with all its names may be on its way.
         let batches = self.quarantine.batches_of(fid)?;
-        if is_any_expired(&batches) {
+        if batches.is_empty() || is_any_expired(&batches) {
             return Ok(Some(Refusal::QuarantineEnded));
         }
         for batch in batches.iter().filter(|batch| batch.state == BatchState::Quarantined) {

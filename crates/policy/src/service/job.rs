@@ -243,7 +243,7 @@ fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
 }
 
 fn check_removed_purge_rules(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
-    withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre))?;
+    withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre), &term.claim)?;
 
     // Any other purge rule takes over the quarantine of a removed one.
     let abandoned = if policy.purge_rules().next().is_none() { engine.lustre.batches()? } else { Vec::new() };

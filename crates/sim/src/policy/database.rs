@@ -22,7 +22,7 @@ pub struct Database {
     pub batches: Vec<(Queue, Batch)>,
     pub documents: BTreeMap<String, String>,
     deferrals: BTreeMap<String, BTreeMap<Fid, Deferral>>,
-    pub notices: BTreeMap<Fid, Notice>,
+    notices: BTreeMap<Fid, Notice>,
     last_batch: i64,
 }
 
@@ -35,7 +35,51 @@ impl Database {
         self.batches.iter().filter(move |(other, _)| *other == queue).map(|(_, batch)| batch)
     }
 
-    fn apply(&mut self, transaction: Transaction) {
+    pub fn peek_after(&self, queue: Queue, after: BatchId, min_changes: usize) -> Vec<Batch> {
+        let mut changes = 0;
+        let oldest = self.queue(queue).filter(|batch| batch.id > after).take_while(|batch| {
+            let is_needed = changes < min_changes;
+            changes += batch.changes.len();
+            is_needed
+        });
+        oldest.cloned().collect()
+    }
+
+    pub fn queue_size(&self, queue: Queue) -> QueueSize {
+        QueueSize { changes: self.queue(queue).map(|batch| batch.changes.len() as u64).sum() }
+    }
+
+    pub fn former_names(&self, fids: &[Fid]) -> Vec<FormerName> {
+        self.former_names.iter().rev().filter(|name| fids.contains(&name.lost.fid)).cloned().collect()
+    }
+
+    pub fn deferrals(&self, rule: &str, after: Fid, last: Fid) -> Vec<Deferral> {
+        let Some(all) = self.deferrals.get(rule) else { return Vec::new() };
+        all.range((Excluded(after), Included(last))).map(|(_, deferral)| deferral.clone()).collect()
+    }
+
+    pub fn notices(&self, fids: &[Fid]) -> Vec<Option<Notice>> {
+        fids.iter().map(|fid| self.notices.get(fid).cloned()).collect()
+    }
+
+    pub fn notices_after(&self, owner: Option<u32>, after: Fid, page_len: usize) -> Vec<Notice> {
+        let notices = values_after(&self.notices, after);
+        let of_owner = notices.filter(|notice| owner.is_none_or(|owner| owner == notice.owner));
+        of_owner.take(page_len).cloned().collect()
+    }
+
+    pub fn swap_copy_state(&mut self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> bool {
+        let Some(file) = self.deleted.get_mut(&fid).filter(|file| file.copy == expected) else {
+            return false;
+        };
+        match new {
+            Some(state) => file.copy = state,
+            None => drop(self.deleted.remove(&fid)),
+        }
+        true
+    }
+
+    pub fn apply(&mut self, transaction: Transaction) {
         self.rows.extend(transaction.put_rows.into_iter().map(|row| (row.entry.fid, row)));
         for fid in transaction.drop_rows {
             self.rows.remove(&fid);
@@ -83,7 +127,7 @@ impl Database {
     }
 }
 
-fn values_after<T>(table: &BTreeMap<Fid, T>, after: Fid) -> impl Iterator<Item = &T> {
+pub fn values_after<T>(table: &BTreeMap<Fid, T>, after: Fid) -> impl Iterator<Item = &T> {
     table.range((Excluded(after), Unbounded)).map(|(_, value)| value)
 }
 
@@ -160,16 +204,11 @@ impl Index for Thread<'_> {
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> Result<bool> {
         self.call("swap_copy_state", Error::Index, |site, _| {
             site.note(format_args!("swapping {fid} from {expected:?} to {new:?}"));
-            let Some(file) = site.database.deleted.get_mut(&fid).filter(|file| file.copy == expected) else {
-                return Ok(false);
-            };
-            if let Some(state) = new {
-                file.copy = state;
-            } else {
-                site.database.deleted.remove(&fid);
+            let is_swapped = site.database.swap_copy_state(fid, expected, new);
+            if is_swapped && new.is_none() {
                 site.observe_dropped_record(fid);
             }
-            Ok(true)
+            Ok(is_swapped)
         })
     }
 
@@ -185,10 +224,7 @@ impl Index for Thread<'_> {
     }
 
     fn former_names(&self, fids: &[Fid]) -> Result<Vec<FormerName>> {
-        self.call("former_names", Error::Index, |site, _| {
-            let names = site.database.former_names.iter().rev();
-            Ok(names.filter(|name| fids.contains(&name.lost.fid)).cloned().collect())
-        })
+        self.call("former_names", Error::Index, |site, _| Ok(site.database.former_names(fids)))
     }
 
     fn peek_after(&self, queue: Queue, after: BatchId, min_changes: usize) -> Result<Vec<Batch>> {
@@ -196,44 +232,26 @@ impl Index for Thread<'_> {
             if queue == Queue::Catalog {
                 watch.observe_catalog_queue(site.report.calls);
             }
-
-            let mut changes = 0;
-            let oldest = site.database.queue(queue).filter(|batch| batch.id > after).take_while(|batch| {
-                let is_needed = changes < min_changes;
-                changes += batch.changes.len();
-                is_needed
-            });
-            Ok(oldest.cloned().collect())
+            Ok(site.database.peek_after(queue, after, min_changes))
         })
     }
 
     fn queue_size(&self, queue: Queue) -> Result<QueueSize> {
-        self.call("queue_size", Error::Index, |site, _| {
-            Ok(QueueSize {
-                changes: site.database.queue(queue).map(|batch| batch.changes.len() as u64).sum(),
-            })
-        })
+        self.call("queue_size", Error::Index, |site, _| Ok(site.database.queue_size(queue)))
     }
 
     fn deferrals(&self, rule: &str, after: Fid, last: Fid) -> Result<Vec<Deferral>> {
-        self.call("deferrals", Error::Index, |site, _| {
-            let Some(all) = site.database.deferrals.get(rule) else { return Ok(Vec::new()) };
-            Ok(all.range((Excluded(after), Included(last))).map(|(_, deferral)| deferral.clone()).collect())
-        })
+        self.call("deferrals", Error::Index, |site, _| Ok(site.database.deferrals(rule, after, last)))
     }
 
     fn notices(&self, fids: &[Fid]) -> Result<Vec<Option<Notice>>> {
-        self.call("notices", Error::Index, |site, _| {
-            Ok(fids.iter().map(|fid| site.database.notices.get(fid).cloned()).collect())
-        })
+        self.call("notices", Error::Index, |site, _| Ok(site.database.notices(fids)))
     }
 
     fn notices_after(&self, owner: Option<u32>, after: Fid) -> Result<Vec<Notice>> {
         self.call("notices_after", Error::Index, |site, _| {
             let page_len = site.page_len();
-            let notices = values_after(&site.database.notices, after);
-            let of_owner = notices.filter(|notice| owner.is_none_or(|owner| owner == notice.owner));
-            Ok(of_owner.take(page_len).cloned().collect())
+            Ok(site.database.notices_after(owner, after, page_len))
         })
     }
 

@@ -12,7 +12,7 @@ mod changelog;
 mod checker;
 mod checks;
 mod coordinator;
-mod database;
+pub(crate) mod database;
 mod faults;
 mod file_system;
 mod namespace;

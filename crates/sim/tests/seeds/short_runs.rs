@@ -4,7 +4,9 @@
 //! change of behavior, copy the new fingerprint from the failure message. Update `xtask/src/sim.rs` too.
 
 use coordinatool_sim::seeds::Seeds;
-use coordinatool_sim::simulator::{ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, Repeat, Simulator};
+use coordinatool_sim::simulator::{
+    ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, PURGE, Repeat, Simulator,
+};
 
 const HSM_FINGERPRINT: u64 = 0x7458644186e02c22;
 
@@ -15,6 +17,8 @@ const HA_FINGERPRINT: u64 = 0xfb60f71d9ae5cd3e;
 const JOBS_FINGERPRINT: u64 = 0x89dc57bd83b4f380;
 
 const POLICY_FINGERPRINT: u64 = 0xa479f9dea621ca26;
+
+const PURGE_FINGERPRINT: u64 = 0x0;
 
 const ARCHIVE_FINGERPRINT: u64 = 0xb7d8a49e10c0a426;
 
@@ -69,6 +73,13 @@ fn jobs_format_each_device_once_and_a_client_could_mount_in_the_end() {
 fn policy_rules_endanger_no_data_and_the_index_converges() {
     let total = short_run(&POLICY, 100, POLICY_FINGERPRINT);
     let counts = [total.releases, total.removes, total.undeletes, total.crashes, total.superseded];
+    assert!(!counts.contains(&0), "the faults had no effect");
+}
+
+#[test]
+fn purge_deletes_only_unused_files_after_their_notice() {
+    let total = short_run(&PURGE, 100, PURGE_FINGERPRINT);
+    let counts = [total.deletions, total.undeletes, total.open_files, total.crashes, total.superseded];
     assert!(!counts.contains(&0), "the faults had no effect");
 }
 

@@ -9,11 +9,11 @@ use super::batches::{self, FileOutcome, Removals};
 use super::goal::Goal;
 use super::{PurgeContext, RunKind, with_names};
 use crate::decision::{Reason, Verdict};
-use crate::documents::MdtIndex;
+use crate::documents::{self, MdtIndex};
 use crate::file::Amount;
-use crate::ports::{Error, Examined, Linking, Lookup, Place, Removal, Result};
-use crate::purge::Notice;
+use crate::ports::{Error, Examined, Linking, Lookup, Place, Removal, Result, Transaction};
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
+use crate::purge::{Notice, PurgeBookkeeping};
 use crate::runner::selection::{Candidate, Selection, fids_of};
 use crate::{Fid, Step};
 
@@ -208,24 +208,19 @@ fn purge_files(
     run: &mut PurgeContext<'_, '_>,
     goal: &mut Goal,
 ) -> Result<()> {
-    let files: Vec<_> = due.iter().map(|due| due.file.clone()).collect();
-    let mut results = match purge_through_batch(&files, mdt, checked, run) {
+    let mut results = match purge_through_batch(&due, mdt, checked, run) {
         Ok(results) => results,
         Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
-        Err(error) => files.iter().map(|file| (file.fid, Err(error.clone()))).collect(),
+        Err(error) => due.iter().map(|due| (due.file.fid, Err(error.clone()))).collect(),
     };
 
-    for DueFile { candidate, notice, file } in due {
+    for DueFile { candidate, file, .. } in due {
         match results.remove(&file.fid).unwrap_or(Ok(Some(Obstacle::Survived))) {
             Ok(None) => {
-                run.drop_notice(&notice);
                 run.results.done(&candidate);
                 goal.count_as_freed(&file.attributes);
             }
-            Ok(Some(obstacle)) => {
-                run.drop_notice(&notice);
-                run.results.postpone(&candidate, obstacle);
-            }
+            Ok(Some(obstacle)) => run.results.postpone(&candidate, obstacle),
             Err(error) => run.results.fail(&candidate, error),
         }
     }
@@ -236,15 +231,18 @@ fn purge_files(
 type FileResults = BTreeMap<Fid, Result<Option<Obstacle>>>;
 
 fn purge_through_batch(
-    files: &[PurgedFile],
+    due: &[DueFile],
     mdt: MdtIndex,
     checked: Mono,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileResults> {
+    let files: &[_] = &due.iter().map(|due| due.file.clone()).collect::<Vec<_>>();
+
     // The record comes first, so that a crash cannot leave a file whose names are forgotten.
     let batch = new_batch(files, mdt, run);
     run.confirm_still_active()?;
     run.ports.quarantine.create_protected(&batch, mdt, &batch::encode_record(files))?;
+    use_up_notices(due, run)?;
 
     let mut results = FileResults::new();
     let linked = link_into(&batch, files, &mut results, run);
@@ -263,6 +261,21 @@ fn purge_through_batch(
         results.entry(file.fid).or_insert(result);
     }
     Ok(results)
+}
+
+/// Drops the notices at once. If they outlived a crash, an undeleted file could be purged again without a notice.
+fn use_up_notices(due: &[DueFile], run: &mut PurgeContext<'_, '_>) -> Result<()> {
+    let mut transaction = Transaction::default();
+    for DueFile { notice, .. } in due {
+        run.drop_notice(notice);
+        transaction.drop_notices.push((notice.rule.clone(), notice.fid));
+    }
+    documents::commit(
+        run.context.ports.index,
+        &PurgeBookkeeping::key(run.rule()),
+        &*run.bookkeeping,
+        transaction,
+    )
 }
 
 fn new_batch(files: &[PurgedFile], mdt: MdtIndex, run: &PurgeContext<'_, '_>) -> QuarantineBatch {

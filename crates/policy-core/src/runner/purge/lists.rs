@@ -61,7 +61,7 @@ impl Publishing {
     fn start_list(&mut self, owner: u32, run: &mut PurgeContext<'_, '_>) -> Result<()> {
         let decider = run.context.decider;
         let list = List {
-            draft: run.ports.lists.start_draft(decider.rule, owner)?,
+            draft: run.ports.lists.start_draft(decider.rule, run.state.epoch, owner)?,
             is_published: false,
             after: Fid::default(),
             due: decider.now.plus(run.purge.notice),

@@ -1,13 +1,12 @@
 //! The stages that drop outdated notices, and add those of newly found files.
 
-use std::collections::BTreeSet;
 use std::time::Duration;
 
 use super::{PurgeContext, RunKind};
 use crate::decision::Verdict;
 use crate::file::{Amount, Row};
 use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, Result};
+use crate::ports::{Examined, Lookup, PublishedLists, Result};
 use crate::purge::Notice;
 use crate::runner::selection::Candidate;
 use crate::time::{MAX_CLOCK_STEP, Uptime};
@@ -18,7 +17,7 @@ use crate::{Fid, Step};
 #[derive(Debug, Default)]
 pub(super) struct Review {
     /// `None` before the first step.
-    owners_with_lists: Option<BTreeSet<u32>>,
+    lists: Option<PublishedLists>,
     after: Fid,
     paths: Paths,
     listed: Amount,
@@ -26,20 +25,18 @@ pub(super) struct Review {
 
 impl Review {
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
-        // This comes before any change of a notice. Until then, a late list of a replaced engine is right.
-        if self.owners_with_lists.is_none() {
-            run.confirm_still_active()?;
-            let owners = run.ports.lists.discard_drafts(run.rule())?;
-            if std::mem::take(&mut run.state.lists_outdated) {
-                run.bookkeeping.changed_owners.extend(&owners);
-                run.bookkeeping.last_addition = None;
-            }
-            self.owners_with_lists = Some(owners);
-        }
+        let Some(lists) = &self.lists else {
+            self.lists = Some(take_over_lists(run)?);
+            return Ok(Step::Busy);
+        };
 
         let index = run.context.ports.index;
         let mut notices = index.notices_after(None, self.after)?;
         let Some(last_fid) = notices.last().map(|notice| notice.fid) else {
+            for epoch in &lists.epochs {
+                run.confirm_still_active()?;
+                run.ports.lists.forget_epoch(run.rule(), *epoch)?;
+            }
             run.state.listed = self.listed;
             return Ok(Step::Idle);
         };
@@ -64,8 +61,10 @@ impl Review {
         let Some(Row { entry, .. }) = row else { return Ok(false) };
 
         if let Some(publication) = notice.publication {
-            let has_list =
-                self.owners_with_lists.as_ref().is_some_and(|owners| owners.contains(&notice.owner));
+            let has_list = self
+                .lists
+                .as_ref()
+                .is_some_and(|lists| lists.epochs.is_empty() && lists.owners.contains(&notice.owner));
             // A later date was published while the clock was wrong, and could be years away.
             let latest_due = decider.now.plus(run.purge.notice).plus(MAX_CLOCK_STEP);
             if !has_list || publication.due > latest_due {
@@ -76,6 +75,22 @@ impl Review {
         let verdict = decider.decide_from_index(&entry, &mut self.paths, run.context.ports.index)?;
         Ok(verdict >= Verdict::Unknown && notice.still_applies_to(&entry.attributes, run.purge))
     }
+}
+
+/// Returns the rule's lists, with only the epochs of other indexes. A standby with an index of its own publishes
+/// other dates, so no earlier notice is valid after it.
+///
+/// This must come before any change of a notice. Until then, a late list of a replaced engine is right.
+fn take_over_lists(run: &mut PurgeContext<'_, '_>) -> Result<PublishedLists> {
+    run.confirm_still_active()?;
+    let mut lists = run.ports.lists.discard_drafts(run.rule())?;
+    lists.epochs.remove(&run.state.epoch);
+
+    if std::mem::take(&mut run.state.lists_outdated) || !lists.epochs.is_empty() {
+        run.bookkeeping.changed_owners.extend(&lists.owners);
+        run.bookkeeping.last_addition = None;
+    }
+    Ok(lists)
 }
 
 /// Gives notices to the files that have become old enough.

@@ -1,13 +1,12 @@
 //! The text of the published lists.
 
 use std::cell::RefCell;
-use std::collections::BTreeSet;
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use coordinatool_cli_common::text::{shown, span};
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::ports::{Draft, Error, PurgeLists, Result};
+use coordinatool_policy_core::ports::{Draft, Error, PublishedLists, PurgeLists, Result};
 use coordinatool_policy_core::purge::{ListedFile, Purge};
 use coordinatool_policy_lustre::{ListFiles, LookupError, Lustre, User, UserView};
 
@@ -69,16 +68,20 @@ impl PurgeLists for Lists<'_> {
         self.files().withdraw(rule)
     }
 
-    fn discard_drafts(&self, rule: &str) -> Result<BTreeSet<u32>> {
+    fn discard_drafts(&self, rule: &str) -> Result<PublishedLists> {
         self.files().discard_drafts(rule)
     }
 
-    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft> {
+    fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()> {
+        self.files().forget_epoch(rule, epoch)
+    }
+
+    fn start_draft(&self, rule: &Rule, epoch: u64, owner: u32) -> Result<Draft> {
         self.sight.replace(self.sight_of(owner)?);
         let id = coordinatool_system::random()
             .map_err(|error| Error::Lustre(format!("cannot name a list: {error}")))?;
         let draft = Draft { rule: rule.name.clone(), owner, id };
-        self.files().create_draft(&draft, &rule.action.purge().map(header).unwrap_or_default())?;
+        self.files().create_draft(&draft, epoch, &rule.action.purge().map(header).unwrap_or_default())?;
         Ok(draft)
     }
 

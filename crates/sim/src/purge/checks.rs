@@ -1,0 +1,36 @@
+//! The invariants of the purge simulator. `docs/policy/safety.md` has them as rules.
+
+crate::coverage::checks! {
+    /// The administrator has approved this definition of the rule, and has not paused it.
+    Approved: Common,
+    /// The engine has confirmed its claim since it has checked the file.
+    HasClaim: Common,
+    /// A removal is sent at most a minute after the check of its file.
+    CheckIsRecent: Common,
+    /// At the check, the file matched the rule under each of its names, and was old enough.
+    FileMatches: Common,
+    /// At the check, the owner's list had shown the file under this definition for the whole notice period, and
+    /// its date had passed.
+    NoticeHasEnded: Common,
+    /// A name is removed only if it was checked, and only while a batch has the file and a record of the name.
+    RemovalIsReversible: Common,
+    /// A file that leaves its batch has been offered each name that the run has removed.
+    NamesReturn: Common,
+    /// Taking a file out of a batch does not delete it.
+    LeavingDeletesNothing: Common,
+    /// At its last check, a deleted file had no name of a user, and undelete has not promised it since.
+    DeletedFileHasNoName: Common,
+    /// A deleted file was not used, and got no other owner, since it appeared in the list. A used file whose names
+    /// were all taken by others must have become old again.
+    DeletedFileIsUnused: Common,
+    QuarantineHasEnded: Common,
+    DeletionIsLogged: Common,
+    /// A removed directory was below the top levels, matched the rule, and was old.
+    DirectoryMatches: Common,
+    DryRunListsNothing: Rare,
+    ErrorHasFault: Common,
+    /// Without faults, the index has a record of each quarantined file, so that undelete can find it.
+    QuarantineIsRecorded: Common,
+    /// Without faults, all old files and directories are purged, and the lists and the quarantine become empty.
+    PurgeCompletes: Common,
+}

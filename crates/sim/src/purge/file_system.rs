@@ -1,0 +1,280 @@
+//! The calls that read Lustre, and those that remove names. Each file is handled at a moment of its own.
+
+use std::num::NonZeroU64;
+use std::time::Duration;
+
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::{Attributes, Details, Entry, Link};
+use coordinatool_policy_core::layout::Ost;
+use coordinatool_policy_core::paths;
+use coordinatool_policy_core::ports::{
+    Changelog, Clearing, Creation, Directory, Error, Examined, FileSystem, InodeUsage, Location, Lookup,
+    Needs, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
+};
+use coordinatool_policy_core::purge::batch;
+
+use super::checker::Evidence;
+use super::namespace::{Inode, Name, Namespace, ROOT};
+use super::scenario::PIN_XATTR;
+use super::site::Site;
+use super::thread::Thread;
+
+/// The longest time for which a request waits for the failover of an MDT.
+const MAX_FAILOVER_MS: u64 = 3_000_000;
+
+impl FileSystem for Thread<'_> {
+    fn root(&self) -> Fid {
+        ROOT
+    }
+
+    fn list(
+        &self,
+        directories: &[Fid],
+        sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
+    ) -> Result<Vec<Result<()>>> {
+        let mut results = Vec::new();
+        for directory in directories {
+            let entries = self.call("list", Error::Lustre, |site, _| {
+                let children = site.namespace.children(*directory);
+                Ok(children.map(|(fid, link)| site.namespace.inodes[&fid].entry(fid, link)).collect())
+            });
+            results.push(match entries {
+                Ok(entries) => Ok(sink(entries)?),
+                Err(error) => Err(error),
+            });
+        }
+        Ok(results)
+    }
+
+    fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {
+        let look_up = |&fid| {
+            self.call("look_up", Error::Lustre, |site, _| {
+                Ok(site.namespace.look_up(fid, |inode, link| inode.entry(fid, link)))
+            })
+        };
+        fids.iter().map(look_up).collect()
+    }
+
+    fn inspect(&self, _: &[Fid], _: &[String]) -> Vec<Result<Lookup<Details>>> {
+        vec![self.unexpected("inspect")]
+    }
+
+    fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
+        let locate = |&fid| {
+            self.call("locate", Error::Lustre, |site, _| {
+                let location = match site.namespace.look_up(fid, |_, link| link.clone()) {
+                    _ if fid == ROOT => Location::Root,
+                    Lookup::Found(link) => Location::Named(link),
+                    _ => Location::Deleted,
+                };
+                Ok(Directory { mdt: MdtIndex(0), location })
+            })
+        };
+        directories.iter().map(locate).collect()
+    }
+
+    fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {
+        self.call("entry_at", Error::Lustre, |site, _| {
+            let Some(link) = site.namespace.resolve(path) else { return Ok(None) };
+            Ok(site.namespace.target(&link).map(|fid| site.namespace.inodes[&fid].entry(fid, &link)))
+        })
+    }
+
+    fn osts(&self) -> Result<Vec<Ost>> {
+        self.unexpected("osts")
+    }
+}
+
+impl PurgeFiles for Thread<'_> {
+    fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
+        let examine = |&fid| {
+            self.purge_call("examine", |site, watch| {
+                site.observe_examination(watch, self.rule, fid);
+                let inode = site.namespace.inodes.get(&fid);
+                Ok(inode
+                    .map_or(Lookup::Gone, |inode| Lookup::Found(site.namespace.examine(fid, inode, needs))))
+            })
+        };
+        fids.iter().map(examine).collect()
+    }
+
+    fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>> {
+        let read = |&(fid, count): &(Fid, usize)| {
+            self.purge_call("first_places", |site, _| {
+                site.last_handled = fid;
+                let places = site.namespace.inodes.get(&fid).map(|inode| site.namespace.places(inode));
+                Ok(places.and_then(|places| places.get(..count).map(<[_]>::to_vec)))
+            })
+        };
+        files.iter().map(read).collect()
+    }
+
+    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>> {
+        let deadline_ms = self.world.site().now_ms + within.as_millis() as u64;
+        fids.iter().map(|fid| self.remove_one(*fid, deadline_ms)).collect()
+    }
+
+    fn put_back(&self, fid: Fid, name: &batch::Name) -> Result<Creation> {
+        self.purge_call("put_back", |site, _| {
+            let link = Link { parent: name.parent, name: paths::split(&name.path).1.to_vec() };
+            let creation = site.link(fid, link.clone())?;
+            site.observe_put_back(fid, &link, creation);
+            Ok(creation)
+        })
+    }
+
+    fn inodes(&self) -> Result<InodeUsage> {
+        self.unexpected("inodes")
+    }
+}
+
+impl Thread<'_> {
+    fn remove_one(&self, fid: Fid, deadline_ms: u64) -> Result<Removal> {
+        self.world.site().last_handled = fid;
+        let evidence = self.purge_call("send_removal", |site, watch| {
+            if site.now_ms >= deadline_ms {
+                site.report.slow_checks += 1;
+                return Ok(None);
+            }
+
+            let evidence = site.check_request(watch, fid);
+            if site.strikes(30) {
+                let delay_ms = site.rng.below(MAX_FAILOVER_MS);
+                site.late_removals.push((site.now_ms + delay_ms, fid, evidence));
+                return Err(Error::Lustre("the MDT does not respond".to_owned()));
+            }
+            Ok(Some(evidence))
+        })?;
+        let Some(evidence) = evidence else { return Ok(Removal::TooLate) };
+
+        // The MDT locks each name separately, so users can act between two names.
+        loop {
+            let site = &mut *self.world.site();
+            if let Some(removal) = site.remove_first_name(fid, &evidence) {
+                return Ok(removal);
+            }
+            if site.strikes(4) {
+                site.user_acts(true);
+            }
+        }
+    }
+}
+
+impl Site {
+    /// One round of the loop in `mdt_rmfid_one`. Returns the result if the loop ends.
+    pub fn remove_first_name(&mut self, fid: Fid, evidence: &Evidence) -> Option<Removal> {
+        let is_empty_directory = self.namespace.is_empty_directory(fid);
+        let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return Some(Removal::Stopped) };
+
+        // The MDT revokes the open lock. The client's close can arrive before or after the test.
+        let had_cached_read = inode.cached_read.is_some();
+        inode.flush_cached_read();
+        if inode.is_open || (had_cached_read && self.rng.one_in(2)) {
+            self.report.open_files += 1;
+            return Some(Removal::Open);
+        }
+
+        let name = inode.names[0].clone();
+        let is_last = inode.names.len() == 1;
+        match &name {
+            Name::InBatch(batch) if self.namespace.batches[batch].is_protected => {
+                self.report.moved_files += u64::from(inode.has_link());
+                return Some(Removal::Stopped);
+            }
+            _ if inode.is_directory() && !is_empty_directory => return Some(Removal::Stopped),
+            _ => self.report.hidden_reads += u64::from(had_cached_read),
+        }
+
+        self.check_removal(fid, &name, evidence);
+        self.remove_name(fid, &name, true);
+        is_last.then_some(Removal::Removed)
+    }
+
+    fn link(&mut self, fid: Fid, link: Link) -> Result<Creation> {
+        if !self.namespace.inodes.contains_key(&fid) {
+            return Err(Error::Lustre("the file is deleted".to_owned()));
+        }
+        if self.namespace.is_free(&link) {
+            self.add_name(fid, Name::OfUser(link.clone()));
+        }
+        Ok(if self.namespace.target(&link) == Some(fid) { Creation::Created } else { Creation::NameInUse })
+    }
+}
+
+impl Namespace {
+    fn examine(&self, fid: Fid, inode: &Inode, needs: &Needs) -> Examined {
+        let is_visible = inode.batches().next().is_none();
+        let links = || inode.links().filter(|_| is_visible);
+        let present = needs.xattrs.iter().filter(|name| inode.is_pinned && *name == PIN_XATTR);
+        Examined {
+            details: Details {
+                fid,
+                attributes: inode.attributes_on_mdt(),
+                paths: is_visible.then(|| links().map(|link| self.path(link)).collect()),
+                xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
+                ..Details::default()
+            },
+            parents: links().map(|link| link.parent).collect(),
+            places: Some(self.places(inode)),
+            mdt: MdtIndex(fid.oid % 2),
+            is_empty_directory: self.is_empty_directory(fid),
+        }
+    }
+}
+
+impl Rebuilder for Thread<'_> {
+    fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
+        self.purge_call("undelete_link", |site, _| {
+            let link =
+                site.namespace.resolve(path).ok_or_else(|| Error::Lustre("no such directory".to_owned()))?;
+            site.link(fid, link)
+        })
+    }
+
+    fn create(&self, _: &[u8], _: &Attributes) -> Result<Creation> {
+        self.unexpected("create")
+    }
+
+    fn create_placeholder(&self, _: &[u8]) -> Result<Fid> {
+        self.unexpected("create_placeholder")
+    }
+
+    fn discard_placeholder(&self, _: Fid, _: &[u8]) -> Result<()> {
+        self.unexpected("discard_placeholder")
+    }
+
+    fn import(&self, _: Fid, _: &Attributes) -> Result<()> {
+        self.unexpected("import")
+    }
+
+    fn publish(&self, _: Fid, _: &[u8], _: &[u8]) -> Result<Creation> {
+        self.unexpected("publish")
+    }
+}
+
+/// An open changelog device.
+pub struct Device<'a> {
+    pub thread: &'a Thread<'a>,
+    pub next_index: &'a mut u64,
+}
+
+impl Changelog for Device<'_> {
+    fn open(&mut self, from: u64) -> Result<()> {
+        *self.next_index = from;
+        Ok(())
+    }
+
+    fn read(&mut self) -> Result<Vec<Record>> {
+        self.thread.call("read", Error::Lustre, |site, _| {
+            let records =
+                site.changelog.get(self.next_index.saturating_sub(1) as usize..).unwrap_or_default();
+            *self.next_index = site.changelog.len() as u64 + 1;
+            Ok(records.to_vec())
+        })
+    }
+
+    fn clear(&mut self, _: &str, _: NonZeroU64) -> Result<Clearing> {
+        Ok(Clearing::Done)
+    }
+}

@@ -1,0 +1,148 @@
+//! The directories of the batches.
+
+use std::fmt::Debug;
+
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::file::Attributes;
+use coordinatool_policy_core::ports::{Error, Linking, Quarantine, Result};
+use coordinatool_policy_core::purge::batch::QuarantineBatch;
+
+use super::checker::Watch;
+use super::namespace::{Batch, BatchId, Inode, Name, Namespace};
+use super::site::Site;
+use super::thread::Thread;
+
+impl Namespace {
+    fn find_batch(&self, name: &QuarantineBatch) -> Option<BatchId> {
+        self.batches.iter().find(|(_, batch)| batch.name == *name).map(|(id, _)| *id)
+    }
+
+    fn has_files_in(&self, batch: BatchId) -> bool {
+        self.inodes.values().any(|inode| inode.names.contains(&Name::InBatch(batch)))
+    }
+
+    fn file_in(&self, batch: BatchId, fid: Fid) -> Option<&Inode> {
+        self.inodes.get(&fid).filter(|inode| inode.names.contains(&Name::InBatch(batch)))
+    }
+
+    /// Nothing can be renamed in or removed from an append-only directory.
+    fn ensure_unprotected(&self, batch: BatchId) -> Result<()> {
+        if self.batches[&batch].is_protected {
+            Err(Error::Lustre("not permitted".to_owned()))
+        } else {
+            Ok(())
+        }
+    }
+}
+
+impl Thread<'_> {
+    fn in_batch<T: Debug>(
+        &self,
+        name: &str,
+        batch: &QuarantineBatch,
+        effect: impl FnOnce(&mut Site, &mut Watch, BatchId) -> Result<T>,
+    ) -> Result<T> {
+        self.purge_call(name, |site, watch| {
+            let id =
+                site.namespace.find_batch(batch).ok_or_else(|| Error::Lustre(format!("{batch} is gone")))?;
+            effect(site, watch, id)
+        })
+    }
+}
+
+impl Quarantine for Thread<'_> {
+    fn batches(&self) -> Result<Vec<QuarantineBatch>> {
+        self.call("batches", Error::Lustre, |site, _| {
+            Ok(site.namespace.batches.values().map(|batch| batch.name.clone()).collect())
+        })
+    }
+
+    fn create_protected(&self, batch: &QuarantineBatch, _: MdtIndex, record: &str) -> Result<()> {
+        self.purge_call("create_batch", |site, _| {
+            site.note(format_args!("creating {batch}"));
+            if site.namespace.find_batch(batch).is_some() {
+                return Err(Error::Lustre(format!("{batch} exists")));
+            }
+            site.namespace.last_id += 1;
+            let batch = Batch { name: batch.clone(), is_protected: true, record: record.to_owned() };
+            site.namespace.batches.insert(BatchId(site.namespace.last_id), batch);
+            Ok(())
+        })
+    }
+
+    fn unprotect(&self, batch: &QuarantineBatch) -> Result<()> {
+        self.in_batch("unprotect", batch, |site, _, id| {
+            site.namespace.batches.entry(id).and_modify(|batch| batch.is_protected = false);
+            Ok(())
+        })
+    }
+
+    fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
+        self.in_batch("rename_batch", batch, |site, _, id| {
+            site.note(format_args!("renaming {batch} to {renamed}"));
+            site.namespace.ensure_unprotected(id)?;
+            site.namespace.batches.entry(id).and_modify(|batch| batch.name = renamed.clone());
+            Ok(())
+        })
+    }
+
+    fn record(&self, batch: &QuarantineBatch) -> Result<Option<String>> {
+        self.in_batch("record", batch, |site, _, id| {
+            Ok(site.namespace.has_files_in(id).then(|| site.namespace.batches[&id].record.clone()))
+        })
+    }
+
+    fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()> {
+        self.in_batch("remove_batch", batch, |site, _, id| {
+            if !site.namespace.has_files_in(id) {
+                site.namespace.ensure_unprotected(id)?;
+                site.namespace.batches.remove(&id);
+            }
+            Ok(())
+        })
+    }
+
+    fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>> {
+        let link = |&fid| {
+            self.world.site().last_handled = fid;
+            self.in_batch("link", batch, |site, _, id| {
+                if !site.namespace.inodes.contains_key(&fid) {
+                    return Ok(Linking::Gone);
+                }
+                site.add_name(fid, Name::InBatch(id));
+                Ok(Linking::Linked)
+            })
+        };
+        fids.iter().map(link).collect()
+    }
+
+    fn attributes(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Option<Attributes>>> {
+        let read = |&fid| {
+            self.world.site().last_handled = fid;
+            self.in_batch("attributes", batch, |site, watch, id| {
+                site.observe_recheck(watch, self.rule, fid);
+                Ok(site.namespace.file_in(id, fid).map(Inode::attributes_on_mdt))
+            })
+        };
+        fids.iter().map(read).collect()
+    }
+
+    fn unlink(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
+        self.in_batch("unlink", batch, |site, watch, id| {
+            if site.namespace.file_in(id, fid).is_some() {
+                site.namespace.ensure_unprotected(id)?;
+                site.check_leaving(watch, fid);
+                site.remove_name(fid, &Name::InBatch(id), true);
+            }
+            Ok(())
+        })
+    }
+
+    fn batches_of(&self, fid: Fid) -> Result<Vec<QuarantineBatch>> {
+        self.purge_call("batches_of", |site, _| {
+            let batches = site.namespace.inodes.get(&fid).into_iter().flat_map(Inode::batches);
+            Ok(batches.map(|id| site.namespace.batches[&id].name.clone()).collect())
+        })
+    }
+}

@@ -1,0 +1,175 @@
+//! What users do to their files.
+
+use coordinatool_policy_core::Fid;
+use coordinatool_policy_core::file::{Attributes, FileType, Link};
+use coordinatool_policy_core::ports::Change;
+
+use super::namespace::{Inode, Name, ROOT};
+use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER};
+use super::site::Site;
+
+const DAY_MS: u64 = 86_400_000;
+
+impl Site {
+    /// Creates a tree, and lets it become old.
+    pub fn populate(&mut self) {
+        self.create_new(Link::default(), FileType::Directory);
+        for name in [EXCLUDED_DIRECTORY, "top"] {
+            self.create_new(Link { parent: ROOT, name: name.into() }, FileType::Directory);
+        }
+        for number in 0..4 + self.scenario.files {
+            let link = self.random_link();
+            self.create_new(link, if number < 4 { FileType::Directory } else { FileType::File });
+        }
+        for _ in 0..2 {
+            let fid = self.random_inode();
+            self.link_somewhere(fid);
+        }
+        self.advance_time(DAY_MS);
+    }
+
+    fn create_new(&mut self, link: Link, file_type: FileType) {
+        if !link.parent.is_zero() && !self.namespace.is_free(&link) {
+            return;
+        }
+        let time = self.time();
+        let uid = self.random_owner();
+        let attributes =
+            Attributes { file_type, uid, size: 100, atime: time, mtime: time, ..Attributes::default() };
+        let fid = self.create(link.clone(), Inode { attributes, ..Inode::default() });
+        self.note(format_args!("created {fid} at {}", self.namespace.path(&link).escape_ascii()));
+        self.record_use(fid);
+    }
+
+    fn random_owner(&mut self) -> u32 {
+        if self.rng.one_in(10) { EXEMPT_OWNER } else { self.rng.between(1, 2) as u32 }
+    }
+
+    fn random_link(&mut self) -> Link {
+        let directories = self.namespace.inodes.iter().filter(|(_, inode)| inode.is_directory());
+        let directories: Vec<_> = directories.map(|(fid, _)| *fid).collect();
+        let parent = self.rng.pick(&directories).copied().unwrap_or(ROOT);
+        Link { parent, name: vec![b'a' + self.rng.below(6) as u8] }
+    }
+
+    fn random_inode(&mut self) -> Fid {
+        let position = self.rng.below(self.namespace.inodes.len() as u64);
+        self.namespace.inodes.keys().nth(position as usize).copied().unwrap_or(ROOT)
+    }
+
+    /// Lustre's times have whole seconds, so each action gets a second of its own.
+    pub fn user_acts(&mut self, prefers_handled_file: bool) {
+        self.advance_time(1000);
+        let fid =
+            if prefers_handled_file && !self.rng.one_in(4) { self.last_handled } else { self.random_inode() };
+        let inode = self.namespace.inodes.get(&fid).filter(|_| fid != ROOT);
+        match inode.map(|inode| (inode.is_directory(), inode.links().cloned().collect::<Vec<_>>())) {
+            Some((is_directory, links)) => match self.rng.pick(&links).cloned() {
+                Some(link) if is_directory => self.act_on_directory(fid, &link),
+                Some(link) => self.act_on_file(fid, &link),
+                None => self.act_on_quarantined_file(fid),
+            },
+            None => {
+                let link = self.random_link();
+                let file_type = if self.rng.one_in(4) { FileType::Directory } else { FileType::File };
+                self.create_new(link, file_type);
+            }
+        }
+        self.advance_time(1000);
+    }
+
+    fn act_on_directory(&mut self, fid: Fid, link: &Link) {
+        let child = Link { parent: fid, name: b"z".into() };
+        match self.rng.below(6) {
+            0 if link.name != EXCLUDED_DIRECTORY.as_bytes() => self.rename_somewhere(fid, link),
+            1 if self.namespace.is_empty_directory(fid) && link.parent != ROOT => self.unlink(fid, link),
+            // A temporary file leaves the directory empty, but young.
+            2 | 3 => {
+                self.create_new(child.clone(), FileType::File);
+                if let Some(file) = self.namespace.target(&child) {
+                    self.unlink(file, &child);
+                }
+            }
+            _ => self.create_new(child, FileType::File),
+        }
+    }
+
+    fn act_on_file(&mut self, fid: Fid, link: &Link) {
+        let time = self.time();
+        let owner = self.random_owner();
+        match self.rng.below(16) {
+            0..3 => self.use_file(fid, "read", |inode| inode.attributes.atime = time),
+            3..5 => self.use_file(fid, "read with a cached close", |inode| inode.cached_read = Some(time)),
+            5..8 => self.open_or_close(fid),
+            8 => {
+                self.use_file(fid, "written", |inode| inode.attributes.mtime = time);
+                self.change(Change::Written(fid), |_| {});
+            }
+            9 => self.change(Change::OwnerChanged(fid), |inode| inode.attributes.uid = owner),
+            10 => self.change(Change::ReadAgain(fid), |inode| inode.is_pinned ^= true),
+            11..13 => self.rename_somewhere(fid, link),
+            13..15 => self.link_somewhere(fid),
+            _ => self.unlink(fid, link),
+        }
+    }
+
+    /// A quarantined file can still be reached by its FID, or by a handle of NFS.
+    fn act_on_quarantined_file(&mut self, fid: Fid) {
+        let former_link =
+            self.namespace.inodes[&fid].history.removed_names.last().map(|removed| removed.link.clone());
+        match (self.rng.below(8), former_link) {
+            (0, _) => self.link_somewhere(fid),
+            (1 | 2, _) => self.open_or_close(fid),
+            (3 | 4, Some(link)) => self.create_new(link, FileType::File),
+            _ => {}
+        }
+    }
+
+    fn use_file(&mut self, fid: Fid, how: &str, change: impl FnOnce(&mut Inode)) {
+        self.note(format_args!("{fid} is {how}"));
+        self.namespace.inodes.entry(fid).and_modify(change);
+        self.record_use(fid);
+    }
+
+    /// The MDT gets the atime with the close (`mdt_mfd_close`).
+    pub fn open_or_close(&mut self, fid: Fid) {
+        let time = self.time();
+        if self.namespace.inodes[&fid].is_open {
+            self.use_file(fid, "closed", |inode| inode.attributes.atime = time);
+        } else {
+            self.note(format_args!("{fid} is opened"));
+        }
+        self.namespace.inodes.entry(fid).and_modify(|inode| inode.is_open ^= true);
+    }
+
+    fn change(&mut self, logged: Change, change: impl FnOnce(&mut Inode)) {
+        let time = self.time();
+        self.note(format_args!("{logged:?}"));
+        self.namespace.inodes.entry(logged.fid()).and_modify(|inode| {
+            change(inode);
+            inode.attributes.ctime = time;
+        });
+        self.log(logged, None);
+    }
+
+    fn rename_somewhere(&mut self, fid: Fid, from: &Link) {
+        let to = self.random_link();
+        if self.namespace.is_free(&to) && !self.namespace.is_below(&to, fid) {
+            self.note(format_args!("{fid} is renamed to {}", self.namespace.path(&to).escape_ascii()));
+            self.rename(fid, from, to);
+        }
+    }
+
+    fn link_somewhere(&mut self, fid: Fid) {
+        let link = self.random_link();
+        if self.namespace.is_free(&link) && !self.namespace.inodes[&fid].is_directory() {
+            self.note(format_args!("{fid} is linked to {}", self.namespace.path(&link).escape_ascii()));
+            self.add_name(fid, Name::OfUser(link));
+        }
+    }
+
+    fn unlink(&mut self, fid: Fid, link: &Link) {
+        self.note(format_args!("{fid} is unlinked from {}", self.namespace.path(link).escape_ascii()));
+        self.remove_name(fid, &Name::OfUser(link.clone()), false);
+    }
+}

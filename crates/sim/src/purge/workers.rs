@@ -1,0 +1,185 @@
+//! Starts engines and steps their workers, as the service does. A worker is created again after an error.
+
+use std::cell::RefCell;
+use std::rc::Rc;
+use std::time::Duration;
+
+use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_core::indexer::{self, Indexer, Settings};
+use coordinatool_policy_core::policy::Policy;
+use coordinatool_policy_core::ports::{Error, PurgePorts, Result};
+use coordinatool_policy_core::reader::Reader;
+use coordinatool_policy_core::runner::{self, Runner};
+use coordinatool_policy_core::{Step, purge};
+
+use super::Check;
+use super::checker::Watch;
+use super::file_system::Device;
+use super::scenario::Rule;
+use super::site::ProcessId;
+use super::thread::Thread;
+use super::world::World;
+
+const SCAN_INTERVAL: Duration = Duration::from_secs(1800);
+
+struct Engine {
+    process: ProcessId,
+    rule: Rule,
+    policy: Policy,
+    settings: Settings,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Role {
+    Reader,
+    Indexer,
+    Runner,
+    RemovedRules,
+}
+
+enum Instance {
+    Reader { reader: Box<Reader>, next_index: u64 },
+    Indexer(Box<Indexer>),
+    Runner(Box<Runner>),
+    RemovedRules,
+}
+
+pub struct Worker {
+    engine: Rc<Engine>,
+    pub role: Role,
+    /// Borrowed during a step.
+    instance: RefCell<Option<Instance>>,
+    watch: RefCell<Watch>,
+}
+
+impl World {
+    /// Starts an engine that takes over. An engine on the other host keeps running.
+    pub fn start_engine(&self, host: usize) {
+        let Some(policy) = self.policy() else { return };
+        let mut site = self.site();
+        let process = ProcessId { number: site.claimant.number + 1, host };
+        site.processes.retain(|other| other.host != host);
+        site.processes.insert(process);
+        site.claimant = process;
+        site.store(host).user = process;
+        site.note(format_args!("{process:?} starts with {:?}", site.rule));
+
+        let scan_only = site.scenario.scan_only;
+        let settings = Settings {
+            file_system: "scratch".to_owned(),
+            mdts: if scan_only { Vec::new() } else { vec![MdtIndex(0)] },
+            scan_interval: scan_only.then_some(SCAN_INTERVAL),
+        };
+        let engine = Rc::new(Engine { process, rule: site.rule, policy, settings });
+        drop(site);
+
+        let roles = [Role::Indexer, Role::Reader, Role::Runner, Role::RemovedRules];
+        let roles = roles.into_iter().filter(|role| !scan_only || *role != Role::Reader);
+        let workers: Vec<_> = roles
+            .map(|role| {
+                Rc::new(Worker {
+                    engine: engine.clone(),
+                    role,
+                    instance: RefCell::default(),
+                    watch: RefCell::default(),
+                })
+            })
+            .collect();
+
+        // The first step creates the indexer, which must succeed before any other worker starts.
+        if workers[0].step(self) == Step::Busy {
+            self.workers.borrow_mut().extend(workers);
+        } else {
+            self.site().processes.remove(&process);
+        }
+    }
+}
+
+impl Worker {
+    pub fn process(&self) -> ProcessId {
+        self.engine.process
+    }
+
+    /// Does nothing if the worker is in the middle of a step.
+    pub fn step(&self, world: &World) -> Step {
+        let Ok(mut instance) = self.instance.try_borrow_mut() else { return Step::Idle };
+        let name = match self.role {
+            Role::Reader => "reader",
+            Role::Indexer => "indexer",
+            Role::Runner => "runner",
+            Role::RemovedRules => "removed rules",
+        };
+        let Engine { process, rule, .. } = *self.engine;
+        let thread = Thread { world, process, name, rule, watch: &self.watch };
+
+        world.site().begin_step(&mut self.watch.borrow_mut());
+        let result = match &mut *instance {
+            Some(instance) => self.advance(instance, &thread),
+            None => self.create(&thread).map(|created| {
+                *instance = Some(created);
+                Step::Busy
+            }),
+        };
+
+        let mut site = world.site();
+        site.end_step(&mut self.watch.borrow_mut());
+        match result {
+            Ok(step) => return step,
+            Err(Error::Superseded) => {
+                site.report.superseded += 1;
+                site.processes.remove(&process);
+            }
+            Err(error) => {
+                let has_faults = site.has_faults;
+                site.require(Check::ErrorHasFault, has_faults, format_args!("{name} fails: {error}"));
+            }
+        }
+        *instance = None;
+        Step::Idle
+    }
+
+    fn create(&self, thread: &Thread<'_>) -> Result<Instance> {
+        let Engine { policy, settings, .. } = &*self.engine;
+        Ok(match self.role {
+            Role::Reader => Instance::Reader {
+                reader: Reader::new(MdtIndex(0), "cl1".to_owned(), thread)?.into(),
+                next_index: 0,
+            },
+            Role::Indexer => Instance::Indexer(Indexer::new(settings.clone(), indexer_ports(thread))?.into()),
+            Role::Runner => Instance::Runner(
+                Runner::new(policy, &policy.rules[0], settings.mdts.clone(), runner_ports(thread))?.into(),
+            ),
+            Role::RemovedRules => Instance::RemovedRules,
+        })
+    }
+
+    fn advance(&self, instance: &mut Instance, thread: &Thread<'_>) -> Result<Step> {
+        let policy = &self.engine.policy;
+        match instance {
+            Instance::Reader { reader, next_index } => {
+                reader.step(&mut Device { thread, next_index }, thread, thread)
+            }
+            Instance::Indexer(indexer) => indexer.step(indexer_ports(thread)),
+            Instance::Runner(runner) => runner.step(policy, &policy.rules[0], runner_ports(thread)),
+            Instance::RemovedRules => {
+                purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
+            }
+        }
+    }
+}
+
+fn indexer_ports<'a>(thread: &'a Thread<'_>) -> indexer::Ports<'a> {
+    indexer::Ports { index: thread, file_system: thread, clock: thread }
+}
+
+fn runner_ports<'a>(thread: &'a Thread<'_>) -> runner::Ports<'a> {
+    runner::Ports {
+        index: thread,
+        file_system: thread,
+        actions: thread,
+        coordinator: thread,
+        archives: thread,
+        clock: thread,
+        purge: Some(PurgePorts { files: thread, quarantine: thread, lists: thread, log: thread }),
+    }
+}
