@@ -93,10 +93,14 @@ impl UserView {
     }
 
     /// Like [`Self::directory`], and also fails with EACCES if the user lacks `access` to the directory.
+    /// The owner of a read-only directory counts as able to create files, because the owner can change its
+    /// mode.
     pub fn directory_for(&mut self, access: Access, path: &[u8]) -> io::Result<&OpenFile> {
         self.directory(path)?;
         let directory = self.at_depth(names(path).count());
-        if self.user.may(access, &directory.permissions) { Ok(directory) } else { Err(Errno::ACCESS.into()) }
+        let is_owner = directory.permissions.uid == self.user.uid;
+        let needed = if access == Access::CREATE && is_owner { Access::SEARCH } else { access };
+        if self.user.may(needed, &directory.permissions) { Ok(directory) } else { Err(Errno::ACCESS.into()) }
     }
 
     /// Opens a regular file for ioctls, if the user may read or write it. Other types of files fail with

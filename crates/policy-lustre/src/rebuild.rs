@@ -87,6 +87,11 @@ impl Rebuilder for Lustre {
 }
 
 impl Lustre {
+    /// Returns whether a file or directory looks as [`Rebuilder::create`] leaves it if it is interrupted.
+    pub fn is_unfinished(file: &Attributes) -> bool {
+        is_unfinished(file.uid, file.permissions.into())
+    }
+
     /// Completes the file that an interrupted [`Rebuilder::create`] has left at `path`. Returns whether there
     /// was one.
     pub fn resume_interrupted_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {

@@ -43,7 +43,7 @@ pub enum Error {
     Connect { host: String, source: io::Error },
     #[error("{host}: {refusal}")]
     Refused { host: String, refusal: Refusal },
-    #[error("{host}: the answer is incomplete: {source}")]
+    #[error("{host}: the command was interrupted: {source}; run it again")]
     Interrupted { host: String, source: io::Error },
     #[error("cannot send the request: {0}")]
     Request(io::Error),

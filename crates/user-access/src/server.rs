@@ -118,6 +118,9 @@ impl Listener {
 
     /// Starts the thread that serves the users of the file system `fsname` for as long as the process runs.
     pub fn start(self, fsname: &str, handler: impl Handler) -> io::Result<()> {
+        let address = self.socket.local_addr()?;
+        tracing::info!(event = "user_listen", "serving ordinary users on {address}");
+
         let runtime = coordinatool_system::runtime()?;
         let socket = {
             let _context = runtime.enter();
@@ -153,6 +156,11 @@ struct Received {
 
 impl<H: Handler> Server<H> {
     async fn accept_all(self: Rc<Self>, socket: TcpListener) {
+        // munged may still start later, so this is no reason to stop.
+        if let Err(error) = munge::encode(&[]).await {
+            tracing::warn!(event = "munge_unavailable", "cannot authenticate users yet: {error}");
+        }
+
         let mut incoming = Incoming::new(socket, "cannot accept the connection of a user");
         let mut unauthenticated: VecDeque<JoinHandle<()>> = VecDeque::new();
         loop {

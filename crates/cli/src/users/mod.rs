@@ -20,8 +20,8 @@ use crate::settings::{HostEnvironment, values};
 
 const DEFAULT_AUTHORITY: &str = "/etc/coordinatool/tls/ca.crt";
 
-const HOW_TO_ENABLE: &str =
-    "ordinary users can run this command if an administrator sets `user_service` in coordinatool.conf";
+const HOW_TO_ENABLE: &str = "ordinary users can run this command if an administrator sets \
+     `user_service` in coordinatool.conf, and all users can read that file";
 
 /// The service of one mounted file system.
 #[derive(Debug, PartialEq, Eq)]

@@ -1,17 +1,19 @@
 //! `ctool find`, `du` and `undelete` for an ordinary user. The policy engine runs them.
 
 use std::ffi::OsStr;
+use std::fs::File;
 use std::io::{self, IsTerminal, Write};
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::process::ExitCode;
 
+use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::policy::{DataCommand, SearchOptions};
 use coordinatool_cli_common::search_arguments::is_condition;
 use coordinatool_cli_common::text::shown;
 use coordinatool_cli_common::user_command::{UserCommand, UserVerb};
 use coordinatool_policy_core::condition::{Accounts, Condition, Context};
-use coordinatool_policy_core::config::PATH_ENV;
+use coordinatool_policy_core::config::{DEFAULT_PATH, PATH_ENV};
 use coordinatool_user_access::protocol::{FrameType, Service};
 
 use super::{HOW_TO_ENABLE, MountedService, Services, cannot_use, is_root};
@@ -35,9 +37,11 @@ pub(crate) fn run(command: DataCommand) -> ExitCode {
     let result = match Services::load(Service::Policy, &LocalDaemon::default()) {
         Ok(Some(services)) => send(&services, verb),
         Ok(None) => {
-            // This returns only if the program cannot be run, as on a login node.
-            external::exec(POLICY_ENGINE);
-            Err(CommandError::Failed(HOW_TO_ENABLE.to_owned()))
+            // Without the policy file, as on a login node, the command will fail.
+            if File::open(DEFAULT_PATH).is_err() {
+                print_error(HOW_TO_ENABLE);
+            }
+            return external::exec(POLICY_ENGINE);
         }
         Err(error) => Err(error),
     };

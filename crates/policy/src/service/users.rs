@@ -15,7 +15,7 @@ use coordinatool_user_access::protocol::{FrameType, MAX_FRAME_BYTES, Refusal, Re
 use coordinatool_user_access::server::{Client, Handler, Listener, Slot};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
 use tokio::process::{Child, Command};
-use tokio::sync::oneshot;
+use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
 use tokio::time::timeout;
 
 use super::engine::{Engine, Role};
@@ -27,21 +27,42 @@ const UNDELETE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The total time for which an undelete may wait for a slow reader. It can hold a lock meanwhile.
 const MAX_UNDELETE_WRITE_WAIT: Duration = Duration::from_secs(10);
 
+/// How long the engine waits for the commands of users at its exit. Shorter than the unit's `TimeoutStopSec`.
+const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
+
+/// Lets the main thread end the commands of users.
+#[derive(Clone, Default)]
+pub(super) struct RunningCommands {
+    is_stopping: watch::Sender<bool>,
+    /// Locked for reading by each process of a command.
+    processes: Arc<RwLock<()>>,
+}
+
+impl RunningCommands {
+    /// Waits for the undeletes to finish their batches. systemd kills them as soon as the engine has exited.
+    pub(super) async fn stop(&self) {
+        self.is_stopping.send_replace(true);
+        let _ = timeout(EXIT_TIMEOUT, self.processes.write()).await;
+    }
+}
+
 /// Binds `user_listen`, if it is set, and starts its thread.
-pub(super) fn start(engine: &Arc<Engine>) -> io::Result<()> {
+pub(super) fn start(engine: &Arc<Engine>, running: &RunningCommands) -> io::Result<()> {
     let config = engine.config();
     let Some(address) = &config.user_listen else { return Ok(()) };
 
     let listener = Listener::bind(address, tls_paths(&config).map_err(io::Error::other)?)
         .map_err(|error| io::Error::other(format!("cannot listen on {address} (`user_listen`): {error}")))?;
     // After an upgrade, `current_exe` would name a deleted file.
-    let users = Users { engine: Arc::clone(engine), program: std::env::current_exe()? };
+    let users =
+        Users { engine: Arc::clone(engine), program: std::env::current_exe()?, running: running.clone() };
     listener.start(engine.lustre.fsname(), users)
 }
 
 struct Users {
     engine: Arc<Engine>,
     program: PathBuf,
+    running: RunningCommands,
 }
 
 impl Handler for Users {
@@ -49,8 +70,10 @@ impl Handler for Users {
     type Command = UserCommand;
 
     async fn run(&self, command: UserCommand, slot: Slot, client: &mut Client) -> Result<u8, Refusal> {
+        let process_guard = Arc::clone(&self.running.processes).read_owned().await;
+        let mut is_stopping = self.running.is_stopping.subscribe();
         // A standby's index can be outdated.
-        if !matches!(self.engine.role(), Role::Active(_)) {
+        if *is_stopping.borrow() || !matches!(self.engine.role(), Role::Active(_)) {
             return Err(RefusalKind::Unavailable.because("this policy engine is not active"));
         }
 
@@ -79,14 +102,17 @@ impl Handler for Users {
         };
         // However this function ends, that closes `stdin` and `exit`, which stops the process.
         let (exit_sender, exit) = oneshot::channel();
-        tokio::task::spawn_local(supervise(child, slot, undelete.is_some(), exit_sender));
+        tokio::task::spawn_local(supervise(child, (slot, process_guard), undelete.is_some(), exit_sender));
 
         let mut line = serde_json::to_vec(&command).map_err(failed)?;
         line.push(b'\n');
         stdin.write_all(&line).await.map_err(failed)?;
 
         let max_write_wait = if undelete.is_some() { MAX_UNDELETE_WRITE_WAIT } else { Duration::MAX };
-        forward(stdout, stderr, client, max_write_wait).await?;
+        tokio::select! {
+            forwarded = forward(stdout, stderr, client, max_write_wait) => forwarded?,
+            _ = is_stopping.changed() => return Err(failed("the engine is stopping; run it again")),
+        }
         exit.await.ok().flatten().ok_or_else(|| failed("its process was killed"))
     }
 }
@@ -110,7 +136,12 @@ fn failed(cause: impl std::fmt::Display) -> Refusal {
 
 /// Sends the exit code of the process, or kills it if nobody waits for that. The slot stays taken until the
 /// process has ended, even if it hangs in Lustre.
-async fn supervise(mut child: Child, slot: Slot, is_undelete: bool, mut exit: oneshot::Sender<Option<u8>>) {
+async fn supervise(
+    mut child: Child,
+    (slot, _process_guard): (Slot, OwnedRwLockReadGuard<()>),
+    is_undelete: bool,
+    mut exit: oneshot::Sender<Option<u8>>,
+) {
     let status = tokio::select! {
         status = child.wait() => status,
         () = exit.closed() => {

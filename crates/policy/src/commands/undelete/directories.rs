@@ -12,6 +12,7 @@ use coordinatool_policy_core::file::{Attributes, FileType};
 use coordinatool_policy_core::ports::{self, Creation, FileSystem, Index, Rebuilder};
 use coordinatool_policy_core::undelete::{add_to_index, safe_attributes};
 use coordinatool_policy_core::{Fid, paths};
+use coordinatool_policy_lustre::Lustre;
 
 use super::PathToRecreate;
 use super::report::{Outcome, Recreated, Report, Shortcoming};
@@ -168,6 +169,12 @@ impl<'a> Directories<'a> {
             return self
                 .mark_as_undeleting(Directory { fid: entry.fid, owner: attributes.uid, record })
                 .map(Some);
+        }
+
+        if self.site.requester.is_some() && Lustre::is_unfinished(&entry.attributes) {
+            let name = self.site.absolute(path);
+            let advice = "remove it with rmdir, and run the command again";
+            return Err(format!("an interrupted undelete has left {name} unfinished; {advice}").into());
         }
 
         let record = record.filter(|record| record.copy == CopyState::Undeleting(entry.fid));

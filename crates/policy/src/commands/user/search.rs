@@ -5,7 +5,7 @@
 
 use std::io;
 
-use coordinatool_permissions::{Access, OpenFile};
+use coordinatool_permissions::{Access, OpenFile, UserView};
 use coordinatool_policy_core::condition::Truth;
 use coordinatool_policy_core::file::{Entry, FileType};
 use coordinatool_policy_core::ports::Index;
@@ -14,6 +14,7 @@ use coordinatool_policy_core::{Fid, paths};
 use super::{Requester, none_if_hidden, permissions_unreadable, searchable_directory};
 use crate::commands::Result;
 use crate::commands::candidate::Candidate;
+use crate::commands::output::warn;
 use crate::commands::search::Search;
 use crate::commands::site::Site;
 
@@ -27,8 +28,8 @@ struct Unfinished {
     after: Fid,
 }
 
-/// Walks depth first from the start of the search. A closed directory is skipped without a warning, unless
-/// the search starts there.
+/// Walks depth first from the start of the search. A closed directory is an error only if the search starts
+/// there. Otherwise it causes a warning, but the result counts as complete.
 pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) -> Result<()> {
     let site = search.site;
     let start = search.query.start_directory.clone();
@@ -45,8 +46,12 @@ pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) 
     search.test_candidates(&[Candidate::at(start, &top)]);
 
     let mut page = Vec::new();
+    let mut closed_directories = 0;
     while let Some(Unfinished { fid, path, after }) = unfinished.pop() {
         requester.check_not_stopped()?;
+        if after.is_zero() && is_closed(&mut view, &path)? {
+            closed_directories += 1;
+        }
         let Some(directory) = searchable_directory(&mut view, &path, fid)? else { continue };
         if path.len() > MAX_PATH_BYTES {
             search.give_up(fid, Some(&path), "the paths below it are too long");
@@ -77,7 +82,20 @@ pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) 
         retain_present_names(site, requester, directory, &mut candidates)?;
         search.test_candidates(&candidates);
     }
+
+    if closed_directories > 0 {
+        warn(&format!(
+            "left out the content of the directories that you may not list ({closed_directories})"
+        ));
+    }
     Ok(())
+}
+
+/// Returns whether a directory exists at `path` that the user may not list completely.
+fn is_closed(view: &mut UserView, path: &[u8]) -> Result<bool> {
+    let permissions = none_if_hidden(view.directory(path))?.map(|directory| directory.permissions.clone());
+    let Some(permissions) = permissions else { return Ok(false) };
+    Ok(![Access::READ, Access::SEARCH].iter().all(|access| view.user().may(*access, &permissions)))
 }
 
 /// Drops the names that only the index still has. The owner of a directory can have removed them just before
@@ -100,7 +118,8 @@ fn retain_present_names(
 }
 
 impl Requester {
-    /// Returns whether a walk from `start` would find the file at `path`, which is the one that the index has.
+    /// Returns whether a walk from `start` would find the file at `path`, which is the one that the index
+    /// has.
     pub(in crate::commands) fn may_see_at(
         &self,
         site: &Site,

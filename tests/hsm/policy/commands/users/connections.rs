@@ -8,7 +8,7 @@ use std::net::TcpStream;
 use coordinatool_tls::pki::Authority;
 use coordinatool_user_access::client::{Address, receive};
 use coordinatool_user_access::protocol::{FrameType, RefusalKind, Service, credential_payload, write_frame};
-use harness::{Control, Munge, Process, Signal, Testbed, Value, json, processes_of};
+use harness::{Control, Munge, Process, Signal, Testbed, Value, json};
 
 use super::{ALICE, BOB, LoginNode, ROOT, Site, start_bed};
 
@@ -62,7 +62,10 @@ fn find_request(mount: &str, path: &str) -> Value {
 #[test]
 fn a_credential_is_good_for_one_request_of_one_ordinary_user() {
     let Some((bed, munge)) = start_bed("users-credentials") else { return };
-    let _node = LoginNode::start(&bed, &munge, "");
+    let mut node = LoginNode::start(&bed, &munge, "");
+    for log in [node.site._daemon.log(), node.site.engine.process().log()] {
+        assert!(log.contains("event=\"user_listen\""));
+    }
 
     for (service, request) in
         [(Service::Hsm, file_request("explain", &[])), (Service::Policy, find_request("/m", "/m"))]
@@ -183,29 +186,20 @@ fn idle_connections_and_hung_commands_of_one_user_lock_nobody_out() {
     assert_eq!(idle[0].read(&mut [0]).unwrap(), 0, "the oldest connection has given way");
 
     // Commands hang while an MDT is stopped.
-    let commands = || {
-        let lines = processes_of(bed.directory())
-            .into_iter()
-            .map(|pid| fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())));
-        lines
-            .flatten()
-            .filter(|line| line.split(|byte| *byte == 0).any(|word| word == b"run-for-user"))
-            .count()
-    };
     bed.lustre().client().command(&Control::StopMdt { index: 0 }, &[]).unwrap();
     let start = |user| Process::spawn("find", node.command(user, "find"), &bed.log_path("find"));
     let of_alice = [start(ALICE), start(ALICE)];
-    bed.wait("both commands of Alice run", || commands() == 2);
+    bed.wait("both commands of Alice run", || node.running_commands() == 2);
     assert_eq!(
         send_as(&bed, &munge, ALICE, Service::Policy, &find_request("/m", "/m")),
         Err(RefusalKind::Busy)
     );
     let mut of_bob = start(BOB);
-    bed.wait("the command of Bob runs too", || commands() == 3);
+    bed.wait("the command of Bob runs too", || node.running_commands() == 3);
     assert_eq!(node.site.engine.get("/api/v1/policy/status").code, 200);
 
     drop(of_alice);
-    bed.wait("the commands without a client are killed", || commands() == 1);
+    bed.wait("the commands without a client are killed", || node.running_commands() == 1);
     bed.lustre().client().command(&Control::StartMdt { index: 0 }, &[]).unwrap();
     assert!(bed.wait_for("the command of Bob ends", || of_bob.status()).success());
     node.run(ALICE, "find", 0);

@@ -17,7 +17,7 @@ use std::process::Command;
 use coordinatool_archive::posix::MARKER;
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Role};
-use harness::{Munge, Settings, TEST_VARIABLE, Testbed, Value};
+use harness::{Munge, Settings, TEST_VARIABLE, Testbed, Value, processes_of};
 use rustix::fs::{XattrFlags, setxattr};
 
 use super::Site;
@@ -153,6 +153,13 @@ impl<'a> LoginNode<'a> {
             files.iter().filter_map(|file| Some(file["path"].as_str()?.to_owned())).collect();
         paths.sort();
         paths
+    }
+
+    /// Counts the processes that the engine has started for users.
+    fn running_commands(&self) -> usize {
+        let processes = processes_of(self.site.bed.directory()).into_iter();
+        let lines = processes.flat_map(|pid| fs::read(format!("/proc/{}/cmdline", pid.as_raw_nonzero())));
+        lines.filter(|line| line.split(|byte| *byte == 0).any(|word| word == b"run-for-user")).count()
     }
 
     /// Checks that a command ends in the same way whether `{}` stands for something hidden or for nothing.

@@ -67,6 +67,9 @@ fn users_find_and_count_what_they_could_list_themselves() {
     }
     assert_eq!(node.paths(ALICE, "find bob/unlisted/told 'type == file'"), ["bob/unlisted/told/file"]);
 
+    let has_warning = |line| !node.command(ALICE, line).output().unwrap().stderr.is_empty();
+    assert!(has_warning("du bob/unlisted") && !has_warning("du bob/granted"));
+
     let name = OsStr::from_bytes(b"\xff\x1b");
     fs::create_dir(node.site.path("alice").join(name)).unwrap();
     node.site.run("policy scan --wait --timeout 2m", 0);

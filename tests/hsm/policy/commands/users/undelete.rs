@@ -24,7 +24,7 @@ fn delete(node: &LoginNode<'_>, names: &[&str]) {
 fn a_user_gets_a_tree_back_and_nobody_else_sees_it() {
     let Some((bed, munge)) = start_bed("users-undelete") else { return };
     let mut node = LoginNode::start(&bed, &munge, "");
-    node.create(ALICE, &[("alice/run/", 0o755), ("alice/run/deep/", 0o750), ("alice/run/deep/data", 0o644)]);
+    node.create(ALICE, &[("alice/run/", 0o755), ("alice/run/deep/", 0o550), ("alice/run/deep/data", 0o644)]);
     node.create(BOB, &[("alice/run/of-bob", 0o644)]);
     node.site.archive();
     let fid = node.site.fid("alice/run/deep/data");
@@ -48,7 +48,7 @@ fn a_user_gets_a_tree_back_and_nobody_else_sees_it() {
     node.run(ALICE, "undelete --no-wait alice/run", 0);
     assert_eq!(node.site.read("alice/run/deep/data"), "alice/run/deep/data");
     let directory = node.site.path("alice/run/deep").metadata().unwrap();
-    assert_eq!((directory.uid(), directory.mode() & 0o7777), (ALICE, 0o750));
+    assert_eq!((directory.uid(), directory.mode() & 0o7777), (ALICE, 0o550));
     assert!(!node.site.path("alice/run/of-bob").exists());
 
     node.run(BOB, "undelete --no-wait alice/run/of-bob", 1);
@@ -149,4 +149,27 @@ fn a_user_blocks_neither_other_users_nor_an_administrator() {
     drop(batch);
     assert!(of_root.wait().unwrap().success());
     node.run(BOB, "undelete --no-wait bob/second", 0);
+}
+
+#[test]
+fn an_undelete_can_be_completed_after_a_stop_of_the_engine() {
+    let Some((bed, munge)) = start_bed("users-stop") else { return };
+    let mut node = LoginNode::start(&bed, &munge, "");
+    node.create(ALICE, &[("alice/tree/", 0o755)]);
+    let names: Vec<String> = (0..50).map(|number| format!("alice/tree/{number}/")).collect();
+    node.create(ALICE, &names.iter().map(|name| (name.as_str(), 0o755)).collect::<Vec<_>>());
+    node.site.archive();
+    delete(&node, &["alice/tree"]);
+
+    // systemd would kill a process that outlives the engine.
+    let mut undelete = node.command(ALICE, "undelete --no-wait alice/tree").spawn().unwrap();
+    bed.wait("the undelete has begun", || node.site.path("alice/tree").exists());
+    node.site.engine.stop();
+    assert_eq!(node.running_commands(), 0);
+    undelete.wait().unwrap();
+
+    node.site.engine.spawn();
+    node.site.engine.wait_scanned();
+    node.result(ALICE, "undelete --no-wait alice/tree");
+    assert!(names.iter().all(|name| node.site.path(name).metadata().unwrap().uid() == ALICE));
 }
