@@ -68,7 +68,9 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         protocol::ioctl::GETMDNAME => Argument::Out(128),
         protocol::ioctl::GETUUID => Argument::Out(40),
         protocol::ioctl::GET_MDTIDX => Argument::Out(4),
-        protocol::ioctl::OBD_STATFS => Argument::In(word(0).min(MAX_ARGUMENT_BYTES)),
+        protocol::ioctl::OBD_STATFS | protocol::ioctl::LMV_SETSTRIPE => {
+            Argument::In(word(0).min(MAX_ARGUMENT_BYTES))
+        }
         protocol::ioctl::GETOBDCOUNT => Argument::Both(4),
         protocol::ioctl::DATA_VERSION => Argument::Both(16),
         protocol::ioctl::DATA_VERSION_SET => Argument::In(16),

@@ -341,6 +341,9 @@ pub mod ioctl {
     pub const GETUUID: u64 = ioc(2, 127, 40);
     /// `LL_IOC_LOV_SETEA`: like `LL_IOC_LOV_SETSTRIPE`, with room for one object, and only for root.
     pub const LOV_SETEA: u64 = ioc(1, 156, 8);
+    /// `LL_IOC_LMV_SETSTRIPE`: creates a directory on a chosen MDT. The argument is a `struct obd_ioctl_data`
+    /// with the name and a `struct lmv_user_md`.
+    pub const LMV_SETSTRIPE: u64 = ioc(3, 240, 48);
     /// `LL_IOC_GET_MDTIDX`: returns the MDT index of an open file as an `int`.
     pub const GET_MDTIDX: u64 = ioc(2, 175, 4);
     /// `IOC_OBD_STATFS`: `struct obd_ioctl_data` with a target's type and index. The reply for an OST

@@ -54,6 +54,12 @@ pub fn import_without_recording_size(file: impl AsFd, mut attributes: hsm_user_i
     sys::import(file.as_fd(), &mut attributes)
 }
 
+/// Like [`import_without_recording_size`], for a file that has inherited a
+/// [released layout](crate::released_layout).
+pub fn import_with_layout(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
+    sys::import_with_layout(file.as_fd(), &mut attributes)
+}
+
 /// Creates a released file with the attributes of `copy`. `attach_copy` must attach the copy to the new FID.
 /// It runs first, so that a crash cannot leave a released file without a copy. After an error, the file is
 /// deleted.

@@ -37,6 +37,7 @@ mod pipe;
 mod registration_check;
 mod released;
 mod released_files;
+pub mod released_layout;
 mod restore_layout;
 pub mod striping;
 #[allow(unsafe_code, reason = "ioctls require unsafe code")]

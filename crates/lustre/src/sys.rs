@@ -255,7 +255,27 @@ pub(super) fn import(file: BorrowedFd<'_>, attributes: &mut hsm_user_import) -> 
     {
         return Err(error);
     }
+    import_with_layout(file, attributes)
+}
+
+/// Like [`import`], for a file that has a released layout already.
+pub(super) fn import_with_layout(file: BorrowedFd<'_>, attributes: &mut hsm_user_import) -> io::Result<()> {
     call(file, ioctl::HSM_IMPORT, std::ptr::from_mut(attributes)).map(|_| ())
+}
+
+pub(super) fn set_plain_default_layout(
+    directory: BorrowedFd<'_>,
+    pattern: u32,
+    stripe_count: u16,
+) -> io::Result<()> {
+    let mut layout = PlainLayout {
+        magic: LOV_MAGIC_V1,
+        pattern,
+        stripe_count,
+        stripe_offset: -1,
+        ..PlainLayout::default()
+    };
+    call(directory, ioctl::LOV_SETSTRIPE, &raw mut layout).map(|_| ())
 }
 
 fn set_released_layout(file: BorrowedFd<'_>) -> io::Result<()> {

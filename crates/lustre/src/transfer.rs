@@ -16,7 +16,7 @@ pub use super::call::errno_of;
 use super::call::{end_of, keepalive_of};
 use super::mount::{Mount, by_fid};
 use super::restore_layout::{bytes_on_mdt, plain};
-use super::{attributes, sys};
+use super::{attributes, released_layout, sys};
 
 /// `O_LOV_DELAY_CREATE` (lustre_user.h): the new file gets no layout.
 pub const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
@@ -79,7 +79,8 @@ impl Volatile {
     /// Creates the file with a layout from [`attributes::layout`], or with the default one.
     ///
     /// The MDT rejects restored data with a Data-on-MDT component, unless the released file has the same one
-    /// (`mdd_swap_layouts`). A file that was migrated or undeleted may not, and then gets a plain layout.
+    /// (`mdd_swap_layouts`). A file that was migrated or undeleted may not, and then gets a plain layout. So
+    /// does a file in a directory that a recovery is filling, whose default layout cannot hold data.
     pub fn create(
         mount: &Mount,
         released_fid: Fid,
@@ -87,14 +88,16 @@ impl Volatile {
         released_path: Option<&Path>,
         layout: Option<&[u8]>,
     ) -> io::Result<Self> {
-        let on_mdt = |file| attributes::layout(file).map(|layout| bytes_on_mdt(&layout?));
         let volatile = Self::with_layout(mount, released_fid, released, released_path, layout)?;
-        match on_mdt(&volatile.file)? {
-            Some(bytes) if on_mdt(released)? != Some(bytes) => {
-                Self::with_layout(mount, released_fid, released, released_path, Some(&plain()))
-            }
-            _ => Ok(volatile),
+        let actual = attributes::layout(&volatile.file)?.unwrap_or_default();
+        let is_usable = match bytes_on_mdt(&actual) {
+            Some(bytes) => attributes::layout(released)?.as_deref().and_then(bytes_on_mdt) == Some(bytes),
+            None => layout.is_some() || !released_layout::is_released(&actual),
+        };
+        if is_usable {
+            return Ok(volatile);
         }
+        Self::with_layout(mount, released_fid, released, released_path, Some(&plain()))
     }
 
     /// Creates the volatile file: the nameless file into which a restore writes the data. It is on the MDT of

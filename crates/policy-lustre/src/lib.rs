@@ -23,6 +23,7 @@ mod probe;
 mod rebuild;
 mod recovery;
 mod reference;
+mod released_default;
 mod relocate;
 mod saved_xattrs;
 pub mod walk;

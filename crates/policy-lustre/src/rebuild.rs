@@ -25,6 +25,8 @@ use crate::reference;
 use crate::saved_xattrs::{self, InheritedAcls};
 
 pub(crate) const UNFINISHED_DIRECTORY_MODE: Mode = UNFINISHED.union(Mode::RWXU);
+const NEW_FILE_FLAGS: OFlags =
+    OFlags::WRONLY.union(OFlags::CREATE).union(OFlags::EXCL).union(OFlags::CLOEXEC);
 
 impl Rebuilder for Lustre {
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation> {
@@ -124,8 +126,11 @@ fn placeholder_was_replaced() -> io::Error {
 }
 
 pub(crate) fn create_file(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
-    let flags = OFlags::WRONLY | OFlags::CREATE | OFlags::EXCL | OFlags::CLOEXEC | DELAY_LAYOUT;
-    Ok(fs::openat(dir_entry.directory, &dir_entry.name, flags, UNFINISHED_FILE_MODE)?)
+    Ok(fs::openat(dir_entry.directory, &dir_entry.name, NEW_FILE_FLAGS | DELAY_LAYOUT, UNFINISHED_FILE_MODE)?)
+}
+
+pub(crate) fn create_file_with_default_layout(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {
+    Ok(fs::openat(dir_entry.directory, &dir_entry.name, NEW_FILE_FLAGS, UNFINISHED_FILE_MODE)?)
 }
 
 pub(crate) fn create_directory(dir_entry: &DirectoryEntry<'_>) -> io::Result<OwnedFd> {

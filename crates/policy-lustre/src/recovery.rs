@@ -1,11 +1,12 @@
 //! Implements the port [`Target`]. The files are built by the same steps as those of undelete, in `rebuild`.
 
+use std::cell::OnceCell;
 use std::fs::File;
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-use coordinatool_lustre::import::import_without_recording_size;
-use coordinatool_lustre::{attributes, striping};
+use coordinatool_lustre::import::{import_with_layout, import_without_recording_size};
+use coordinatool_lustre::{attributes, released_layout, striping};
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType};
@@ -22,9 +23,11 @@ use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
 use crate::names::is_internal;
 use crate::rebuild::{self, UNFINISHED_DIRECTORY_MODE};
+use crate::released_default::{self, ReleasedDefault};
 use crate::saved_xattrs::{self, InheritedAcls};
 
 const DEFAULT_STRIPING: &str = "trusted.dmv";
+const ROOT_UID: u32 = 0;
 
 impl Target for Lustre {
     fn open_path(&self, path: &[u8]) -> Result<Option<Box<dyn TargetDirectory + '_>>> {
@@ -54,7 +57,14 @@ impl Lustre {
         let inherited_acls =
             if default_acl.flatten().is_some() { InheritedAcls::Possible } else { InheritedAcls::None };
         let info = self.directory_info(&descriptor)?;
-        Ok(Some(OpenDirectory { lustre: self, path: path.to_vec(), descriptor, info, inherited_acls }))
+        Ok(Some(OpenDirectory {
+            lustre: self,
+            path: path.to_vec(),
+            descriptor,
+            info,
+            inherited_acls,
+            released_default: OnceCell::new(),
+        }))
     }
 
     fn directory_info(&self, directory: &OwnedFd) -> io::Result<DirectoryInfo> {
@@ -88,6 +98,15 @@ struct OpenDirectory<'a> {
     descriptor: OwnedFd,
     info: DirectoryInfo,
     inherited_acls: InheritedAcls,
+    /// The result of [`TargetDirectory::expect_many_files`], if that was called.
+    released_default: OnceCell<Option<ReleasedDefault>>,
+}
+
+/// An open placeholder.
+struct Placeholder {
+    file: File,
+    fid: Fid,
+    has_released_layout: bool,
 }
 
 impl OpenDirectory<'_> {
@@ -142,7 +161,10 @@ impl OpenDirectory<'_> {
 
     fn set_default_layouts(&self, layout: &DirectoryLayout) -> DefaultLayouts {
         let mut results = Vec::new();
-        if !layout.default_file_layout.is_empty() {
+        // A catalog has the released default if it was written during a recovery.
+        if !layout.default_file_layout.is_empty()
+            && !released_layout::is_released(&layout.default_file_layout)
+        {
             results
                 .push(attributes::set_default_layout(&self.descriptor, &layout.default_file_layout).is_ok());
         }
@@ -158,7 +180,25 @@ impl OpenDirectory<'_> {
         if results.contains(&false) { DefaultLayouts::Rejected } else { DefaultLayouts::Applied }
     }
 
-    fn import(&self, file: &File, fid: Fid, wanted: &Attributes) -> io::Result<()> {
+    fn create_placeholder(&self, dir_entry: &DirectoryEntry<'_>) -> io::Result<Placeholder> {
+        if let Some(Some(_)) = self.released_default.get() {
+            let file = File::from(rebuild::create_file_with_default_layout(dir_entry)?);
+            if attributes::layout(&file)?.is_some_and(|layout| released_layout::is_released(&layout)) {
+                return Ok(Placeholder { fid: attributes::fid(&file)?, file, has_released_layout: true });
+            }
+
+            // The default has not been applied. After an import, the file's empty objects would count as its
+            // data.
+            drop(file);
+            discard_if_placeholder(dir_entry)?;
+        }
+
+        let file = File::from(rebuild::create_file(dir_entry)?);
+        Ok(Placeholder { fid: attributes::fid(&file)?, file, has_released_layout: false })
+    }
+
+    fn import(&self, placeholder: &Placeholder, wanted: &Attributes) -> io::Result<()> {
+        let Placeholder { file, fid, has_released_layout } = placeholder;
         if wanted.hsm.has(HS_NORELEASE) {
             attributes::mark_no_release(file)?;
         }
@@ -167,7 +207,12 @@ impl OpenDirectory<'_> {
         }
 
         // The origin has the size of the copy.
-        import_without_recording_size(file, rebuild::prepare_import(file, fid, wanted, self.inherited_acls)?)
+        let import = rebuild::prepare_import(file, *fid, wanted, self.inherited_acls)?;
+        if *has_released_layout {
+            import_with_layout(file, import)
+        } else {
+            import_without_recording_size(file, import)
+        }
     }
 }
 
@@ -230,22 +275,27 @@ impl TargetDirectory for OpenDirectory<'_> {
         self.at("complete", name, |dir_entry| rebuild::resume_creation(dir_entry, &file.attributes))
     }
 
+    fn expect_many_files(&self) {
+        // The root's default would apply to the whole file system.
+        let DirectoryInfo { fid, owner, has_unfinished_mode, .. } = self.info;
+        if has_unfinished_mode && owner == ROOT_UID && fid != self.lustre.root {
+            // After an error the files get their layouts one by one.
+            self.released_default.get_or_init(|| ReleasedDefault::set(&self.descriptor, fid).ok().flatten());
+        }
+    }
+
     fn create_released(
         &self,
         name: &[u8],
         wanted: &Attributes,
         attach: &dyn Fn(Fid) -> Result<()>,
     ) -> Result<Creation> {
-        let placeholder = self.at("create", name, |dir_entry| {
-            let Some(file) = rebuild::create_file(dir_entry).none_on_errno(Errno::EXIST)? else {
-                return Ok(None);
-            };
-            Ok(Some((attributes::fid(&file)?, File::from(file))))
-        })?;
-        let Some((fid, file)) = placeholder else { return Ok(Creation::NameInUse) };
+        let placeholder = self
+            .at("create", name, |dir_entry| self.create_placeholder(dir_entry).none_on_errno(Errno::EXIST))?;
+        let Some(placeholder) = placeholder else { return Ok(Creation::NameInUse) };
 
-        let imported =
-            attach(fid).and_then(|()| self.at("import", name, |_| self.import(&file, fid, wanted)));
+        let imported = attach(placeholder.fid)
+            .and_then(|()| self.at("import", name, |_| self.import(&placeholder, wanted)));
         if imported.is_err() {
             // If this fails too, the next recovery deletes the placeholder.
             let _ = self.at("delete", name, discard_if_placeholder);
@@ -254,6 +304,9 @@ impl TargetDirectory for OpenDirectory<'_> {
     }
 
     fn discard_placeholders(&self) -> Result<()> {
+        released_default::delete_leftover(&self.descriptor)
+            .or_cannot(|| format!("reset the default layout of {}", quoted(&self.path)))?;
+
         let list = || format!("list the directory {}", quoted(&self.path));
         for entry in self.names().or_cannot(list)? {
             let (name, file_type) = entry.or_cannot(list)?;
@@ -297,6 +350,8 @@ impl TargetDirectory for OpenDirectory<'_> {
 
     fn finish(&self, wanted: &CatalogEntry) -> Result<DefaultLayouts> {
         let finish = || -> io::Result<DefaultLayouts> {
+            released_default::delete_leftover(&self.descriptor)?;
+
             let mut layouts = DefaultLayouts::Applied;
             if let Some(layout) = &wanted.directory {
                 layouts = self.set_default_layouts(layout);

@@ -220,16 +220,22 @@ impl<'a> Server<'a> {
                 let fid = state.fid_of(fd, None)?;
                 let layout = state.namespace.layout(fid).cloned().unwrap_or_else(|| Layout::plain(None, 0));
                 let set = state.tree.known(fid).and_then(|known| known.layout.clone());
-                Ok((0, set.unwrap_or_else(|| layout.to_bytes(fid, state.is_released(fid)))))
+                let is_released = state.is_released(fid) || state.tree.inherits_released_layout(fd);
+                Ok((0, set.unwrap_or_else(|| layout.to_bytes(fid, is_released))))
             }
             protocol::OP_GET_SOM => {
                 let mut state = self.shared.lock();
                 let fid = state.fid_of(fd, None)?;
                 Ok((0, state.tree.size_on_mdt(fid).map_err(|_| Errno::NODATA)?))
             }
+            num::LOV_SETSTRIPE if is_directory(fd)? => {
+                tree::keep_default_if_released(fd, &request.body, body.u32(4)?).map_err(errno)?;
+                Ok((0, Vec::new()))
+            }
             // Only an import uses this. The default layout already shows whether a file is released.
             protocol::ioctl::LOV_SETEA if !self.cred.admin => Err(Errno::PERM),
             num::LOV_SETSTRIPE | protocol::ioctl::LOV_SETEA => self.file(fd).map(|_| (0, Vec::new())),
+            protocol::ioctl::LMV_SETSTRIPE => self.create_directory(fd, &body),
             protocol::OP_SET_LAYOUT => {
                 /// `LOV_USER_MAGIC_V1`, `_V3`, `_COMP_V1`, `_SPECIFIC`.
                 const MAGICS: [u32; 4] = [0x0bd1_0bd0, 0x0bd3_0bd0, 0x0bd6_0bd0, 0x0bd5_0bd0];
@@ -328,6 +334,33 @@ impl<'a> Server<'a> {
     /// Lustre 2.15 and later allocate the table for 64 MDTs at least, and report its size instead of the number of MDTs.
     fn mdt_table_size(&self) -> u32 {
         (self.shared.lock().fs.mdts().len() as u32).next_power_of_two().max(64)
+    }
+
+    /// Follows `ll_dir_setdirstripe` (llite/dir.c). A directory is never striped, and stays on its first MDT.
+    fn create_directory(&self, parent: BorrowedFd<'_>, body: &Argument<'_>) -> Reply {
+        /// The offsets of `ioc_type` and `ioc_inllen1`, and the length of `struct obd_ioctl_data`.
+        const MODE: usize = 476;
+        const NAME_LENGTH: usize = 512;
+        const INLINE: usize = 576;
+        /// The offset of `lum_stripe_offset` in `struct lmv_user_md`.
+        const FIRST_MDT: usize = 8;
+
+        // By default only root may choose the MDT (`enable_remote_dir_gid`).
+        if !self.cred.admin {
+            return Err(Errno::PERM);
+        }
+        let name_end = INLINE + (body.u32(NAME_LENGTH)? as usize).next_multiple_of(8);
+        let name = std::ffi::CStr::from_bytes_until_nul(body.0.get(INLINE..name_end).ok_or(FAULT)?);
+        let name = name.map_err(|_| Errno::INVAL)?;
+        let mdt = body.u32(name_end + FIRST_MDT)?;
+
+        // The lock keeps the directory from getting a FID before it has its MDT.
+        let mut state = self.shared.lock();
+        if mdt as usize >= state.fs.mdts().len() {
+            return Err(Errno::NODEV);
+        }
+        state.tree.create_directory(parent, name, body.u32(MODE)?, mdt).map_err(errno)?;
+        Ok((0, Vec::new()))
     }
 
     /// Follows `lmv_iocontrol` and `lov_iocontrol`, and waits while the MDT is down.
@@ -636,6 +669,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::OP_GET_SOM => "GET_SOM",
         num::LOV_SETSTRIPE => "LOV_SETSTRIPE",
         protocol::ioctl::LOV_SETEA => "LOV_SETEA",
+        protocol::ioctl::LMV_SETSTRIPE => "LMV_SETSTRIPE",
         protocol::OP_SET_LAYOUT => "SET_LAYOUT",
         protocol::OP_GETATTR | protocol::ioctl::GETFILEINFO => "GETFILEINFO",
         protocol::OP_GET_XATTR => "GET_XATTR",

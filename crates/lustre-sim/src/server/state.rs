@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 use std::sync::mpsc::{self, Sender, channel};
 use std::sync::{Arc, Weak};
 use std::time::Duration;
@@ -571,7 +571,7 @@ impl State {
         if metadata.is_dir() {
             // A directory is on the same MDT as the files created in it.
             let inside = self.tree.relative_path(fd).unwrap_or_default().join("file");
-            let mdt = self.tree.mdt_of_path(&inside);
+            let mdt = self.mdt_for_new_file(&inside);
             return Ok(self.tree.directory_fid(&metadata, mdt));
         }
         if let Some(fid) = self.tree.assigned_fid(&metadata) {
@@ -587,7 +587,7 @@ impl State {
         let mdt = wanted
             .and_then(crate::mdt::mdt_index_of)
             .or(volatile_mdt)
-            .unwrap_or_else(|| self.tree.mdt_of_path(&path));
+            .unwrap_or_else(|| self.mdt_for_new_file(&path));
         use std::os::unix::fs::MetadataExt;
         let file = NewFile {
             uid: metadata.uid(),
@@ -596,6 +596,11 @@ impl State {
             fid: wanted,
         };
         self.create(ClientId(1), mdt, file, path, fd)
+    }
+
+    fn mdt_for_new_file(&mut self, path: &Path) -> u32 {
+        self.tree.spread_new_directories(path, self.fs.mdts().len() as u32);
+        self.tree.mdt_of_path(path)
     }
 
     /// Adds a file to the model and to the directory tree.

@@ -2,6 +2,7 @@
 //! restores to file data.
 
 use std::collections::BTreeMap;
+use std::ffi::CStr;
 use std::fs::{self, File};
 use std::io::{self, Read};
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -17,6 +18,8 @@ use crate::protocol;
 
 /// The maximum directory depth searched for the path of a FID.
 const MAX_DEPTH: usize = 64;
+/// Holds the default layout of a backing directory, but only if that is a released one.
+const RELEASED_DEFAULT: &str = "trusted.lov";
 
 /// The size and modification time of a file, which are compared to detect writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -70,6 +73,8 @@ pub struct Tree {
     directories: BTreeMap<(u64, u64), Fid>,
     directory_mdts: BTreeMap<(u64, u64), u32>,
     last_directory_oid: u32,
+    /// The MDT on which the last directory was placed in turn.
+    last_spread_mdt: u32,
 }
 
 impl Tree {
@@ -95,6 +100,7 @@ impl Tree {
             directories: BTreeMap::new(),
             directory_mdts: BTreeMap::new(),
             last_directory_oid: 0,
+            last_spread_mdt: 0,
         })
     }
 
@@ -176,6 +182,52 @@ impl Tree {
     /// Places new files below this directory on MDT `mdt`.
     pub fn set_directory_mdt(&mut self, metadata: &fs::Metadata, mdt: u32) {
         self.directory_mdts.insert((metadata.dev(), metadata.ino()), mdt);
+    }
+
+    pub fn create_directory(
+        &mut self,
+        parent: BorrowedFd<'_>,
+        name: &CStr,
+        mode: u32,
+        mdt: u32,
+    ) -> io::Result<()> {
+        rustix::fs::mkdirat(parent, name, Mode::from_raw_mode(mode))?;
+        let flags = OFlags::PATH | OFlags::DIRECTORY | OFlags::NOFOLLOW | OFlags::CLOEXEC;
+        let directory = rustix::fs::openat(parent, name, flags, Mode::empty())?;
+        self.set_directory_mdt(&metadata_of(directory.as_fd())?, mdt);
+        Ok(())
+    }
+
+    /// Places the new directories above `path` on the MDTs in turn, as far down as the root's default
+    /// striping asks for. A new file system of Lustre 2.15 has one for three levels (`mdd_prepare`,
+    /// mdd/mdd_device.c), but here the root has one only if a client has set `trusted.dmv`.
+    pub fn spread_new_directories(&mut self, path: &Path, mdt_count: u32) {
+        /// The offset of `lum_max_inherit_rr` in `struct lmv_user_md`.
+        const SPREAD_LEVELS: usize = 21;
+
+        let mut striping = [0; 48];
+        if rustix::fs::getxattr(&self.root, "trusted.dmv", &mut striping).is_err() {
+            return;
+        }
+
+        let mut directory = self.root.clone();
+        for name in path.parent().into_iter().flatten().take(striping[SPREAD_LEVELS].into()) {
+            directory.push(name);
+            let Ok(metadata) = fs::metadata(&directory) else { return };
+            let key = (metadata.dev(), metadata.ino());
+            if !self.directories.contains_key(&key) && !self.directory_mdts.contains_key(&key) {
+                self.last_spread_mdt = (self.last_spread_mdt + 1) % mdt_count;
+                self.directory_mdts.insert(key, self.last_spread_mdt);
+            }
+        }
+    }
+
+    /// Returns whether an empty file is in a directory whose default layout is a released one.
+    pub fn inherits_released_layout(&self, fd: BorrowedFd<'_>) -> bool {
+        let Some(path) = self.relative_path(fd) else { return false };
+        let directory = self.root.join(path.parent().unwrap_or(&path));
+        metadata_of(fd).is_ok_and(|metadata| metadata.is_file() && metadata.len() == 0)
+            && rustix::fs::getxattr(directory, RELEASED_DEFAULT, &mut [0; 0]).is_ok()
     }
 
     /// Returns the path of a file in `.lustre/fid`.
@@ -413,6 +465,23 @@ fn find_inode(root: &Path, dir: &Path, inode: (u64, u64), depth: usize, found: &
             find_inode(root, &path, inode, depth - 1, found);
         }
     }
+}
+
+/// Replaces the default layout of a directory, as far as the embedded Lustre stores it.
+pub fn keep_default_if_released(directory: BorrowedFd<'_>, layout: &[u8], pattern: u32) -> io::Result<()> {
+    const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
+    if pattern & LOV_PATTERN_F_RELEASED != 0 {
+        return Ok(rustix::fs::fsetxattr(
+            directory,
+            RELEASED_DEFAULT,
+            layout,
+            rustix::fs::XattrFlags::empty(),
+        )?);
+    }
+
+    // Usually there is none.
+    let _ = rustix::fs::fremovexattr(directory, RELEASED_DEFAULT);
+    Ok(())
 }
 
 pub fn metadata_of(fd: BorrowedFd<'_>) -> io::Result<fs::Metadata> {

@@ -58,6 +58,9 @@ pub trait TargetDirectory {
     /// Completes the file that an interrupted [`Self::create`] has left. Returns whether there was one.
     fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool>;
 
+    /// Allows a preparation that makes [`Self::create_released`] faster until the directory is closed.
+    fn expect_many_files(&self) {}
+
     /// Creates a placeholder, passes its FID to `attach`, and turns it into a released file. An interrupted
     /// call can leave the placeholder behind. Only root can open it, and it may already be marked as
     /// released.
@@ -68,7 +71,8 @@ pub trait TargetDirectory {
         attach: &dyn Fn(Fid) -> Result<()>,
     ) -> Result<Creation>;
 
-    /// Deletes the placeholders in the directory, except for those of undelete.
+    /// Deletes the placeholders in the directory, except for those of undelete, and undoes an interrupted
+    /// [`Self::expect_many_files`].
     fn discard_placeholders(&self) -> Result<()>;
 
     /// Gives a file a further name. Succeeds if the file already has this name.

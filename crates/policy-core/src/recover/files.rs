@@ -13,10 +13,12 @@ use crate::{Fid, paths};
 
 const ACCESS_BITS: u16 = 0o777;
 const SET_ID_BITS: u16 = 0o6000;
+/// With fewer files, [`TargetDirectory::expect_many_files`] costs more requests than it saves.
+const MIN_MANY_FILES: usize = 3;
 
 pub(super) struct FileToCreate {
     entry: CatalogEntry,
-    /// At least one.
+    /// The paths within the subtree that is recovered. There is at least one.
     selected_paths: Vec<Vec<u8>>,
     /// The recovery of another subtree can have created the file under one of these.
     other_paths: Vec<Vec<u8>>,
@@ -35,14 +37,15 @@ impl FileToCreate {
     }
 }
 
-/// Creates files one after the other, and returns a finding for each.
+/// Creates the files of one directory one after the other, and returns a finding for each.
 pub(super) fn create_all(
     ports: Ports<'_>,
     options: &Options,
     places: &Places,
     files: &[FileToCreate],
 ) -> Vec<Finding> {
-    let mut creator = Creator { ports, options, places, last_directory: None };
+    let has_many_files = files.len() >= MIN_MANY_FILES;
+    let mut creator = Creator { ports, options, places, has_many_files, last_directory: None };
     let mut findings = Vec::new();
     for file in files {
         let (outcome, size) =
@@ -60,7 +63,7 @@ struct Plan {
     shortcomings: BTreeSet<Shortcoming>,
 }
 
-/// What the target has at the paths of one file.
+/// The paths of one file, sorted by whether they exist in the target.
 #[derive(Default)]
 struct Names<'a> {
     free: Vec<&'a [u8]>,
@@ -75,6 +78,7 @@ struct Creator<'a> {
     ports: Ports<'a>,
     options: &'a Options,
     places: &'a Places,
+    has_many_files: bool,
     last_directory: Option<Box<dyn TargetDirectory + 'a>>,
 }
 
@@ -103,8 +107,7 @@ impl Creator<'_> {
         }
     }
 
-    /// Reads what the target has at each path of a file. A directory that this run has created is not
-    /// queried.
+    /// Looks up each path of a file in the target. A directory that this run has created is not queried.
     fn look_up_names<'f>(&mut self, file: &'f FileToCreate) -> Result<Names<'f>> {
         let mut names = Names::default();
         for path in &file.selected_paths {
@@ -253,10 +256,14 @@ impl Creator<'_> {
 
     fn create_at(&mut self, path: &[u8], plan: &Plan) -> Result<Creation> {
         let copies = self.ports.copies;
+        let has_many_files = self.has_many_files;
         let name = paths::split(path).1;
         let directory = self.directory_of(path)?;
         match &plan.copy {
             Some(copy) => {
+                if has_many_files {
+                    directory.expect_many_files();
+                }
                 directory.create_released(name, &plan.entry.attributes, &|fid| copies.attach(copy, fid))
             }
             None => directory.create(name, &plan.entry),
@@ -287,7 +294,8 @@ impl Creator<'_> {
 }
 
 /// Returns whether a recovery has created `existing` with the attributes `wanted`. Only root can set an
-/// origin. Files without one have no data, and count as the same if nothing tells them apart.
+/// origin. Files without one have no data, and count as the same if their type, mtime, link target, owner
+/// and mode are equal.
 fn is_same_file(existing: &Attributes, wanted: &Attributes) -> bool {
     if let Some(origin) = wanted.origin() {
         return existing.origin() == Some(origin);

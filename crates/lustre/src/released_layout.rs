@@ -1,0 +1,36 @@
+//! The layout of a file without objects, as the default of a directory.
+//!
+//! A file that is created in such a directory needs no further requests for its layout before an import.
+//! Without the import it cannot be read or written.
+
+use std::io;
+use std::ops::Range;
+use std::os::fd::AsFd;
+
+use lustreapi_sys::abi::{LOV_MAGIC_V1, LOV_MAGIC_V3};
+
+use super::sys;
+
+/// `LOV_PATTERN_RAID0` and `LOV_PATTERN_F_RELEASED` in lustre_user.h.
+const RAID0: u32 = 1;
+const RELEASED: u32 = 0x8000_0000;
+/// The place of `lmm_pattern` in `struct lov_user_md_v1`.
+const PATTERN: Range<usize> = 4..8;
+
+/// Returns whether `layout` is a plain one without objects.
+pub fn is_released(layout: &[u8]) -> bool {
+    let Some(pattern) = layout.get(PATTERN).and_then(<[u8]>::first_chunk) else { return false };
+    let is_plain = [LOV_MAGIC_V1, LOV_MAGIC_V3].iter().any(|magic| layout.starts_with(&magic.to_ne_bytes()));
+    is_plain && u32::from_ne_bytes(*pattern) & RELEASED != 0
+}
+
+/// This takes the ioctl, because the client drops the flag from a value of `lustre.lov` (`ll_adjust_lum`).
+pub fn set_as_default(directory: impl AsFd) -> io::Result<()> {
+    let stripe_count = 1;
+    sys::set_plain_default_layout(directory.as_fd(), RAID0 | RELEASED, stripe_count)
+}
+
+/// Like `lfs setstripe -d`. A default that specifies no value is deleted (`lod_xattr_set_lov_on_dir`).
+pub fn delete_default(directory: impl AsFd) -> io::Result<()> {
+    sys::set_plain_default_layout(directory.as_fd(), 0, 0)
+}
