@@ -7,6 +7,8 @@ use serde::{Deserialize, Serialize};
 
 pub(super) const MANIFESTS: &str = "manifests/";
 const MANIFEST_SUFFIX: &str = ".json.gz";
+const EXPIRY_SUFFIX: &str = ".expired";
+pub(super) const SEAL_SUFFIX: &str = ".sealed";
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("this is not the name of a catalog")]
@@ -89,6 +91,20 @@ impl CatalogId {
 
     pub(super) fn from_manifest_file(file: &str) -> Option<Self> {
         file.strip_prefix(MANIFESTS)?.strip_suffix(MANIFEST_SUFFIX)?.parse().ok()
+    }
+
+    /// The empty file that shows that the manifest of this full catalog can appear at any time.
+    pub(super) fn seal_file(self) -> String {
+        format!("{}{:016x}{SEAL_SUFFIX}", self.source.series_directory(self.series), self.nonce)
+    }
+
+    /// The empty file that withdraws all series of the source before that of `self`.
+    pub(super) fn expiry_file(self) -> String {
+        format!("{MANIFESTS}{self}{EXPIRY_SUFFIX}")
+    }
+
+    pub(super) fn from_expiry_file(file: &str) -> Option<Self> {
+        file.strip_prefix(MANIFESTS)?.strip_suffix(EXPIRY_SUFFIX)?.parse().ok()
     }
 }
 

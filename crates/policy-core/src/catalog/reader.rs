@@ -1,28 +1,15 @@
-//! Finds catalogs, and merges the layers of one into a sequence of entries.
+//! Merges the layers of a catalog into a sequence of entries.
 
 use std::cmp::Reverse;
 use std::collections::{BinaryHeap, VecDeque};
 
-use super::id::MANIFESTS;
 use super::part::LayerReader;
 use super::{CatalogEntry, CatalogError, CatalogId, Damage, Item, Layer, Manifest, Tree};
 use crate::Fid;
-use crate::ports::{self, CatalogStore};
+use crate::ports::CatalogStore;
 
 /// The most layers, and the most catalogs, of one series. This bounds a reader's memory.
 pub(super) const MAX_LAYERS: usize = 2048;
-
-/// Returns the catalogs of all file systems in a destination, sorted by source and then from old to new.
-pub fn list(store: &dyn CatalogStore) -> ports::Result<Vec<CatalogId>> {
-    list_below(store, MANIFESTS)
-}
-
-pub(super) fn list_below(store: &dyn CatalogStore, directory: &str) -> ports::Result<Vec<CatalogId>> {
-    let files = store.list(directory)?;
-    let mut ids: Vec<_> = files.iter().filter_map(|file| CatalogId::from_manifest_file(&file.name)).collect();
-    ids.sort_unstable();
-    Ok(ids)
-}
 
 /// The namespace at one time. It holds no entries in memory.
 #[derive(Debug, Clone)]

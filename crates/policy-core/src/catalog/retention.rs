@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use super::reader::list_below;
+use super::listing::Listing;
 use super::{CatalogError, CatalogId, Manifest, SourceId};
 use crate::ports::{CatalogStore, Result};
 use crate::time::Timestamp;
@@ -16,28 +16,44 @@ pub(super) struct Retention {
     pub full_interval: Duration,
 }
 
+/// The steps that delete the series that are no longer kept.
+#[derive(Debug, Default)]
+pub(super) struct Expiry {
+    /// The expiry mark that must be stored before any file is deleted. `None` if it is there already.
+    pub mark: Option<String>,
+    pub files: Vec<String>,
+}
+
 impl Retention {
-    /// Returns the files to delete, in the order of their deletion. A catalog is deleted before the manifests
-    /// and parts that it builds on, so an interruption leaves only readable ones.
-    pub(super) fn expired_files(
+    /// Changes nothing. `nonce` makes the name of a new mark unique.
+    pub(super) fn plan_expiry(
         self,
         source: SourceId,
+        nonce: u64,
         now: Timestamp,
         store: &dyn CatalogStore,
-    ) -> Result<Vec<String>> {
-        let catalogs = list_below(store, &source.manifests_directory())?;
-        let Some(oldest_kept) = self.oldest_kept_series(&catalogs, now, store)? else {
-            return Ok(Vec::new());
-        };
+    ) -> Result<Expiry> {
+        let listing = Listing::read(store, &source.manifests_directory())?;
+        let marked = listing.first_series(source);
+        let oldest_kept = self.oldest_kept_series(&listing.catalogs(), now, store)?.unwrap_or(marked);
 
-        let expired = catalogs.iter().rev().filter(|id| id.series < oldest_kept);
+        let expired = listing.manifests.iter().filter(|id| id.series < oldest_kept);
         let mut files: Vec<String> = expired.map(|id| id.manifest_file()).collect();
         for file in store.list(&source.parts_directory())? {
             if source.series_of_part(&file.name).is_some_and(|series| series < oldest_kept) {
                 files.push(file.name);
             }
         }
-        Ok(files)
+        if files.is_empty() {
+            return Ok(Expiry::default());
+        }
+
+        let superseded_marks = listing.expiry_marks.iter().filter(|mark| mark.series < oldest_kept);
+        files.extend(superseded_marks.map(|mark| mark.expiry_file()));
+
+        let id = CatalogId { source, series: oldest_kept, number: 0, nonce };
+        let mark = if oldest_kept > marked { Some(id.expiry_file()) } else { None };
+        Ok(Expiry { mark, files })
     }
 
     /// Returns the series that has the state of `keep` ago, or `None` if all must be kept.

@@ -214,7 +214,11 @@ fn kept_series(days: &[u32], today: u32) -> Vec<u32> {
     }
 
     let retention = Retention { keep: 3 * DAY, full_interval: DAY };
-    for file in retention.expired_files(SourceId::default(), time(today), &store).unwrap() {
+    let expiry = retention.plan_expiry(SourceId::default(), 0, time(today), &store).unwrap();
+    if let Some(mark) = &expiry.mark {
+        store.put(mark, &[]).unwrap();
+    }
+    for file in expiry.files {
         store.delete(&file).unwrap();
         for id in list(&store).unwrap() {
             paths(&store, id).unwrap();
@@ -222,7 +226,13 @@ fn kept_series(days: &[u32], today: u32) -> Vec<u32> {
     }
 
     let kept: Vec<_> = list(&store).unwrap().iter().filter(|id| id.is_full()).map(|id| id.series).collect();
-    assert_eq!(store.0.borrow().len(), 4 * kept.len());
+    assert_eq!(store.0.borrow().len(), 4 * kept.len() + expiry.mark.iter().len());
+
+    // An engine that was replaced long ago completes its catalog.
+    write(&store, id(1, 2), time(days[0]), Vec::new());
+    for id in list(&store).unwrap() {
+        paths(&store, id).unwrap();
+    }
     kept
 }
 

@@ -6,6 +6,10 @@
 //! No file is ever overwritten. Before the worker publishes or deletes, it confirms that its engine is still
 //! the active one, and it deletes only files that it has listed before that. An engine that has been replaced
 //! can thus not harm the catalogs of its successor, however late it acts.
+//!
+//! The manifest of such an engine can also appear late, and is then either whole or not listed. Parts are
+//! deleted only in a series that has expired, which hides its manifests, or in one without a *seal*. The
+//! worker stores the seal of a full catalog before its last confirmation, so every successor finds it.
 
 use std::time::Duration;
 
@@ -13,8 +17,10 @@ use coordinatool_base::time::Mono;
 
 use super::draft::{Draft, has_lost_changes_after};
 use super::freshness::Freshness;
+use super::id::SEAL_SUFFIX;
+use super::listing::Listing;
 use super::manifest::VERSION;
-use super::reader::{MAX_LAYERS, list_below};
+use super::reader::MAX_LAYERS;
 use super::retention::Retention;
 use super::state::{CatalogState, Published};
 use super::{CatalogId, Manifest, SourceId};
@@ -162,7 +168,8 @@ impl Writer {
         }
 
         let source = SourceId::new(ports.destination.check_owner()?, &self.settings.identity);
-        let catalogs = list_below(ports.destination, &source.manifests_directory())?;
+        let listing = Listing::read(ports.destination, &source.manifests_directory())?;
+        let catalogs = listing.catalogs();
         self.resolve_pending(&catalogs, ports)?;
 
         let base = self.continuable_catalog(&catalogs, ports)?;
@@ -184,7 +191,7 @@ impl Writer {
             // An outdated listing must not make the parts of the last catalog look like leftovers.
             let last = self.state.last.map(|last| last.id).filter(|id| id.source == source);
             let series = catalogs.last().copied().max(last).map_or(1, |id| id.series.saturating_add(1));
-            self.start_full(source, series, ports)?;
+            self.start_full(source, series.max(listing.first_series(source)), ports)?;
         }
         Ok(Step::Busy)
     }
@@ -219,7 +226,10 @@ impl Writer {
         let parts = ports.destination.list(&source.series_directory(series))?;
         let bytes = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.bytes));
         if numbers.len() <= number as usize || bytes < last.bytes {
-            tracing::warn!("the catalog {} in {} has lost files", last.id, self.settings.destination);
+            // The check is repeated until a full catalog has succeeded.
+            if self.full.is_none() && self.state.error.is_none() {
+                tracing::warn!("the catalog {} in {} has lost files", last.id, self.settings.destination);
+            }
             return Ok(None);
         }
         Ok(Some(last))
@@ -231,9 +241,17 @@ impl Writer {
         age >= self.settings.full_interval || last.layers.max(last.id.number as usize) >= LONG_SERIES
     }
 
-    /// No catalog has the number `series`, so all its parts are left over from interrupted attempts.
-    fn start_full(&mut self, source: SourceId, series: u32, ports: Ports<'_>) -> Result<()> {
-        let leftovers = ports.destination.list(&source.series_directory(series))?;
+    /// No catalog has the number `series` or a higher one. The first such series without a seal is used, and
+    /// its parts are left over from attempts that can no longer be published.
+    fn start_full(&mut self, source: SourceId, mut series: u32, ports: Ports<'_>) -> Result<()> {
+        let leftovers = loop {
+            let files = ports.destination.list(&source.series_directory(series))?;
+            if !files.iter().any(|file| file.name.ends_with(SEAL_SUFFIX)) {
+                break files;
+            }
+            series = series.checked_add(1).ok_or_else(|| Error::Archive("no series is unused".to_owned()))?;
+        };
+
         self.state.is_writing_full = true;
         self.confirm_and_commit(ports, Transaction::default())?;
         self.to_delete.extend(leftovers.into_iter().map(|file| file.name));
@@ -259,7 +277,7 @@ impl Writer {
         let source = draft.id.source;
         self.publish(draft, ports)?;
         if self.may_have_expired_series {
-            self.find_expired_files(source, ports)?;
+            self.expire_old_series(source, ports)?;
         }
         Ok(None)
     }
@@ -281,6 +299,10 @@ impl Writer {
             layers: previous.map_or(0, |previous| previous.layers) + layers.len(),
             bytes: previous.map_or(0, |previous| previous.bytes) + bytes,
         };
+
+        if id.is_full() {
+            ports.destination.put(&id.seal_file(), &[])?;
+        }
 
         let mut transaction = Transaction::default();
         transaction.enqueue(Queue::Catalog, &partial.into_iter().map(Change::ReadAgain).collect::<Vec<_>>());
@@ -304,18 +326,21 @@ impl Writer {
         self.commit(ports, Transaction::default())
     }
 
-    fn find_expired_files(&mut self, source: SourceId, ports: Ports<'_>) -> Result<()> {
+    fn expire_old_series(&mut self, source: SourceId, ports: Ports<'_>) -> Result<()> {
         let retention = Retention { keep: self.settings.keep, full_interval: self.settings.full_interval };
-        let expired = retention.expired_files(source, ports.clock.now().into(), ports.destination)?;
+        let expiry =
+            retention.plan_expiry(source, self.nonce(), ports.clock.now().into(), ports.destination)?;
         self.confirm_and_commit(ports, Transaction::default())?;
 
-        self.to_delete.extend(expired.into_iter().rev());
+        if let Some(mark) = &expiry.mark {
+            ports.destination.put(mark, &[])?;
+        }
+        self.to_delete.extend(expiry.files.into_iter().rev());
         self.may_have_expired_series = false;
         Ok(())
     }
 
-    /// Gives up at the first error, because the order matters. A bucket can forbid deletions, which must not
-    /// hold up new catalogs.
+    /// Gives up at the first error. A bucket can forbid deletions, which must not hold up new catalogs.
     fn delete_some(&mut self, ports: Ports<'_>) -> Result<()> {
         for _ in 0..DELETIONS_PER_STEP {
             let Some(file) = self.to_delete.pop() else { break };

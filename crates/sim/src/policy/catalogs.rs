@@ -101,7 +101,9 @@ impl CatalogStore for Thread<'_> {
         self.call("put_catalog_file", Error::Archive, |site, watch| {
             site.note(format_args!("storing {name}"));
             site.check_new_catalog_file(name);
+            let listed_before = site.own_catalogs();
             site.catalogs.store.put(name, content)?;
+            site.check_withdrawn_catalogs(&listed_before);
             if let Some(id) = site.own_catalogs().into_iter().find(|id| id.manifest_file() == name) {
                 site.check_published_catalog(watch, self.process, id);
             }

@@ -41,21 +41,22 @@ impl Site {
         self.report.incremental_catalogs += u64::from(!id.is_full());
         self.report.early_catalogs += u64::from(self.has_faults);
 
-        // The successor can have deleted the parts as leftovers. A recovery then uses another catalog.
-        let entries = self.catalog_entries(id);
-        if process != self.claimant {
-            self.ledger.late_catalogs.insert(id);
-            return;
-        }
         if self.catalogs.damaged_series.contains(&id.series) {
             return;
         }
 
+        let entries = self.catalog_entries(id);
         self.require(
             Check::CatalogIsReadable,
             entries.is_ok(),
             format_args!("{id} is published: {entries:?}"),
         );
+
+        // The index and its queue have moved on since this engine was replaced.
+        if process != self.claimant {
+            return;
+        }
+
         let entries = entries.unwrap_or_default();
         self.check_catalog_matches_index(watch, id, &entries);
         self.check_catalog_time(id);
@@ -110,6 +111,25 @@ impl Site {
         self.require(Check::CatalogTimeIsTrue, is_true, format_args!("{id} claims a change that is unread"));
     }
 
+    /// Checks the catalogs of `listed_before` that a new file has withdrawn.
+    pub fn check_withdrawn_catalogs(&mut self, listed_before: &[CatalogId]) {
+        let listed = self.own_catalogs();
+        for id in listed_before.iter().filter(|id| !listed.contains(id)) {
+            self.check_has_later_series(*id, &listed);
+        }
+    }
+
+    fn check_has_later_series(&mut self, lost: CatalogId, catalogs: &[CatalogId]) {
+        let mut later: BTreeSet<u32> = catalogs.iter().map(|id| id.series).collect();
+        later.extend(&self.catalogs.damaged_series);
+        later.retain(|series| *series > lost.series);
+        self.require(
+            Check::EarlierCatalogsAreKept,
+            later.len() >= 2,
+            format_args!("{lost} expires before it has two later series"),
+        );
+    }
+
     /// Must be called before the file is deleted.
     pub fn check_catalog_deletion(&mut self, name: &str) {
         self.report.deleted_catalog_files += 1;
@@ -117,14 +137,7 @@ impl Site {
 
         let catalogs = self.own_catalogs();
         if let Some(deleted) = catalogs.iter().find(|id| id.manifest_file() == name) {
-            let mut later: BTreeSet<u32> = catalogs.iter().map(|id| id.series).collect();
-            later.extend(&self.catalogs.damaged_series);
-            later.retain(|series| *series > deleted.series);
-            self.require(
-                Check::EarlierCatalogsAreKept,
-                later.len() >= 2,
-                format_args!("{deleted} is deleted before it has two later series"),
-            );
+            self.check_has_later_series(*deleted, &catalogs);
         }
 
         // Check the state after the deletion.
@@ -136,9 +149,7 @@ impl Site {
         let broken: Vec<_> = catalogs.into_iter().filter(|id| lacks_file(*id)).collect();
         self.catalogs.store.0.borrow_mut().insert(name.to_owned(), content);
         for id in broken {
-            let is_expected = id.manifest_file() == name
-                || self.catalogs.damaged_series.contains(&id.series)
-                || self.ledger.late_catalogs.contains(&id);
+            let is_expected = id.manifest_file() == name || self.catalogs.damaged_series.contains(&id.series);
             self.require(Check::CatalogStaysReadable, is_expected, format_args!("{id} needs {name}"));
         }
     }

@@ -15,7 +15,6 @@ mod undelete;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
-use coordinatool_policy_core::catalog::CatalogId;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{Load, Record};
 use coordinatool_policy_core::time::Timestamp;
@@ -59,8 +58,6 @@ pub struct Ledger {
     removed: BTreeSet<Fid>,
     purges: [Option<Purge>; 2],
     swept_at_call: u64,
-    /// The catalogs that an engine has published after it was replaced.
-    late_catalogs: BTreeSet<CatalogId>,
     clock_holds: BTreeMap<String, ClockHold>,
     /// The OSTs that were seen above the high watermark.
     were_full: [bool; 4],
