@@ -87,6 +87,7 @@ pub(crate) fn explain_refusal(client: &Arc<Client>, key: Key, error: Error) -> E
             location: client.settings.location(&name),
             bytes: object.size,
             is_recalling: object.state.readiness == Readiness::Recalling,
+            recall_result: None,
             storage: Arc::clone(client) as Arc<dyn ColdStorage>,
         })),
         Err(error) => error,

@@ -16,7 +16,7 @@ use parking_lot::Mutex;
 use crate::OpenError;
 use crate::client::{Client, Listed, Object, Retry};
 use crate::download::{self, Download};
-use crate::keys::{self, COPIES, Key, MARKER, OWNER};
+use crate::keys::{self, COPIES, HANDED_OVER, Key, MARKER, OWNER};
 use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
 use crate::{cold, displaced, multipart, trash, upload};
@@ -284,6 +284,14 @@ impl Destination for S3 {
 
     fn owner_location(&self) -> String {
         self.client.settings.location(OWNER)
+    }
+
+    fn is_handed_over(&self) -> Result<bool> {
+        Ok(self.client.content(HANDED_OVER)?.is_some())
+    }
+
+    fn mark_handed_over(&self) -> Result<()> {
+        self.client.put(Retry::Briefly, HANDED_OVER, b"\n")
     }
 
     fn catalog_files(&self) -> Option<&dyn coordinatool_archive::CatalogFiles> {

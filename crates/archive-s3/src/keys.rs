@@ -9,6 +9,8 @@ use coordinatool_archive::{Checksum, Fid, Generation};
 pub(crate) const MARKER: &str = "coordinatool-archive";
 /// Holds the id of the Lustre file system.
 pub(crate) const OWNER: &str = "coordinatool-file-system-id";
+/// Exists if the owner has given the archive to a successor.
+pub(crate) const HANDED_OVER: &str = "coordinatool-handed-over";
 /// The start of the entries of the trash. The key of the copy follows.
 pub(crate) const TRASH: &str = "trash/";
 /// The start of the files of the policy engine's catalogs.

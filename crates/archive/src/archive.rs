@@ -7,6 +7,8 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 
 use crate::error::overall_error;
+use crate::hand_over::check_not_handed_over;
+use crate::known_damage::KnownDamage;
 use crate::owner::{Ownership, RecordOwner};
 use crate::restore::RestoreSources;
 use crate::selection::{self, judge_copies};
@@ -26,6 +28,7 @@ pub struct Archive {
     /// When a destination is full, all running requests notice it. One of them empties the trash.
     making_room: Mutex<()>,
     old_destinations: OldDestinations,
+    pub(crate) known_damage: KnownDamage,
     clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
 }
 
@@ -57,6 +60,7 @@ impl Archive {
             files,
             making_room: Mutex::default(),
             old_destinations: OldDestinations::default(),
+            known_damage: KnownDamage::default(),
             clock: Box::new(SystemTime::now),
         }
     }
@@ -76,10 +80,14 @@ impl Archive {
         Self { ownership: [Ownership::verified(), Ownership::verified()], ..self }
     }
 
-    /// Replaces each destination, usually with a wrapper around it.
+    /// Replaces each destination and then each old destination, usually with a wrapper around it.
     #[must_use]
-    pub fn map_destinations(mut self, map: impl FnMut(Box<dyn Destination>) -> Box<dyn Destination>) -> Self {
-        self.destinations = self.destinations.into_iter().map(map).collect();
+    pub fn map_destinations(
+        mut self,
+        mut map: impl FnMut(Box<dyn Destination>) -> Box<dyn Destination>,
+    ) -> Self {
+        self.destinations = self.destinations.into_iter().map(&mut map).collect();
+        self.old_destinations = self.old_destinations.map(map);
         self
     }
 
@@ -141,8 +149,13 @@ impl Archive {
         check_unchanged: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<Version> {
-        // This also records the file system as the owner of a destination that has none.
-        self.check_writable()?;
+        // Both checks record the file system as the owner of a destination that has none. A first archive
+        // replaces no copy of its file, so it can save the request that reads the mark of a hand-over.
+        if metadata.is_first_archive() {
+            self.check_all_are_own()?;
+        } else {
+            self.check_writable()?;
+        }
 
         // The generation is a number that orders the copies of one file.
         let generation = self.choose_generation(fid, metadata)?;
@@ -297,9 +310,15 @@ impl Archive {
         }
     }
 
+    /// Like [`Self::check_all_are_own`], and also notices a hand-over since the last probe.
+    pub(crate) fn check_writable(&self) -> Result<()> {
+        self.check_all_are_own()?;
+        self.destinations.iter().try_for_each(|destination| check_not_handed_over(&**destination))
+    }
+
     /// Checks that all destinations are available and belong to this file system, and records it as the owner
     /// of those that have none. A change must reach all destinations, so do not start one that cannot finish.
-    pub(crate) fn check_writable(&self) -> Result<()> {
+    fn check_all_are_own(&self) -> Result<()> {
         self.require_owner(0, RecordOwner::IfCopiesMatch)?;
         for index in self.indexes().skip(1) {
             self.destinations[index].probe(Adopt::Never)?;

@@ -36,15 +36,18 @@ pub struct ColdCopy {
     /// The stored length, which a recall is billed for. The object of a sparse file is shorter than the file.
     pub bytes: u64,
     pub is_recalling: bool,
+    /// The result of [`Self::recall`], if that was called.
+    pub recall_result: Option<Result<()>>,
     pub storage: Arc<dyn ColdStorage>,
 }
 
 impl ColdCopy {
     /// Starts the recall. The caller is responsible for the daily limit.
     pub fn recall(&mut self) -> Result<()> {
-        self.storage.recall(&self.location)?;
-        self.is_recalling = true;
-        Ok(())
+        let result = self.storage.recall(&self.location);
+        self.is_recalling |= result.is_ok();
+        self.recall_result = Some(result.clone());
+        result
     }
 }
 

@@ -72,6 +72,12 @@ pub trait Destination: Send + Sync {
     /// The path or URL of the record of the owner, for messages.
     fn owner_location(&self) -> String;
 
+    /// Returns whether the owner has given the destination to a successor. The result is never cached.
+    fn is_handed_over(&self) -> Result<bool>;
+
+    /// Stores the mark that [`Self::is_handed_over`] reads. Only an administrator removes it.
+    fn mark_handed_over(&self) -> Result<()>;
+
     /// Returns the place for the policy engine's catalogs, if the destination has one.
     fn catalog_files(&self) -> Option<&dyn CatalogFiles> {
         None

@@ -46,6 +46,10 @@ pub enum Error {
     /// and a later attempt may succeed.
     #[error("{0}")]
     Unavailable(String),
+    /// Like [`Self::Unavailable`], for the restore of a recovered file whose old destination is unavailable
+    /// or is not configured. The destinations of the file system itself are not at fault.
+    #[error("{0}")]
+    OldDestinationUnavailable(String),
     /// The destination is available and has no copy of the file's current version.
     #[error("{0}")]
     Missing(String),
@@ -95,6 +99,14 @@ impl Error {
         Self::Other { errno: errno.raw_os_error(), message }
     }
 
+    /// Converts the error of a restore from an old destination.
+    pub(crate) fn of_old_destination(self) -> Self {
+        match self {
+            Self::Unavailable(message) => Self::OldDestinationUnavailable(message),
+            error => error,
+        }
+    }
+
     /// Returns whether the copy is known to be unusable, so that a retry cannot help.
     pub fn is_missing_or_damaged(&self) -> bool {
         matches!(self, Self::Missing(_) | Self::Damaged(_))
@@ -110,12 +122,14 @@ pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
     }
 
     // No destination is about to come back with a readable copy, so a recall is worth its price. One that is
-    // running has been paid for.
+    // running has been paid for. A copy above the whole daily limit can never be recalled.
     let cold_copies = errors.iter().filter_map(|error| match error {
         Error::Cold(copy) => Some(copy),
         _ => None,
     });
-    if let Some(copy) = cold_copies.min_by_key(|copy| !copy.is_recalling) {
+    if let Some(copy) =
+        cold_copies.min_by_key(|copy| (!copy.is_recalling, copy.bytes > copy.storage.daily_limit_bytes()))
+    {
         return Error::Cold(copy.clone());
     }
 

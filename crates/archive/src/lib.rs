@@ -16,6 +16,8 @@ mod copy;
 mod destination;
 mod error;
 mod file_system;
+mod hand_over;
+mod known_damage;
 pub mod model;
 mod old_destinations;
 mod origin;
@@ -43,6 +45,7 @@ pub use copy::{
 pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
 pub use error::{Error, Result};
 pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence};
+pub use hand_over::check_not_handed_over;
 pub use lustreapi_sys::Fid;
 pub use old_destinations::OldDestinations;
 pub use origin::Origin;

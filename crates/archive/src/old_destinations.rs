@@ -49,6 +49,10 @@ impl OldDestinations {
         Self { destinations, archives }
     }
 
+    pub(crate) fn map(self, mut map: impl FnMut(Box<dyn Destination>) -> Box<dyn Destination>) -> Self {
+        Self::new(self.destinations.into_iter().map(|destination| map(Box::new(destination))).collect())
+    }
+
     pub fn all(&self) -> impl Iterator<Item = &dyn Destination> {
         self.destinations.iter().map(|destination| destination as &dyn Destination)
     }
@@ -202,6 +206,14 @@ impl Destination for ReadOnly {
 
     fn owner_location(&self) -> String {
         self.inner.owner_location()
+    }
+
+    fn is_handed_over(&self) -> Result<bool> {
+        self.inner.is_handed_over()
+    }
+
+    fn mark_handed_over(&self) -> Result<()> {
+        self.reject()
     }
 
     /// A restore needs no catalog.

@@ -5,6 +5,7 @@
 use std::sync::atomic::{AtomicBool, Ordering};
 
 use crate::CopyInfo;
+use crate::hand_over::handed_over;
 use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
 
 /// How many copies are compared with their files before a destination counts as foreign. Most copies of an
@@ -26,26 +27,33 @@ pub(crate) enum RecordOwner {
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
     is_verified: AtomicBool,
+    /// As of the last verification, which a mover repeats with each probe.
+    is_handed_over: AtomicBool,
 }
 
 impl Ownership {
     pub(crate) fn verified() -> Self {
-        Self { is_verified: AtomicBool::new(true) }
+        Self { is_verified: AtomicBool::new(true), ..Self::default() }
     }
 
-    /// Like [`Self::verify`], but costs nothing after a success.
+    /// Like [`Self::verify`], but costs nothing after a success. Unless the caller only reads, this also
+    /// fails if the destination is known to be handed over.
     pub(crate) fn require(
         &self,
         destination: &dyn Destination,
         files: &dyn FileSystem,
         when: RecordOwner,
     ) -> Result<()> {
-        if self.is_verified.load(Ordering::Relaxed) {
-            return Ok(());
+        let only_reads = when == RecordOwner::Never;
+        if !self.is_verified.load(Ordering::Relaxed) {
+            destination.probe(if only_reads { Adopt::Never } else { Adopt::IfItHoldsCopies })?;
+            self.verify(destination, files, when)?;
         }
 
-        destination.probe(if when == RecordOwner::Never { Adopt::Never } else { Adopt::IfItHoldsCopies })?;
-        self.verify(destination, files, when)
+        if !only_reads && self.is_handed_over.load(Ordering::Relaxed) {
+            return Err(handed_over(destination));
+        }
+        Ok(())
     }
 
     /// Fails if an available destination belongs to another file system.
@@ -56,6 +64,12 @@ impl Ownership {
         when: RecordOwner,
     ) -> Result<()> {
         let owner = destination.owner()?;
+        let is_handed_over = destination.is_handed_over()?;
+        self.is_handed_over.store(is_handed_over, Ordering::Relaxed);
+        if is_handed_over && when == RecordOwner::Always {
+            return Err(handed_over(destination));
+        }
+
         let result = match (owner, files.ensure_id()?) {
             (Some(owner), Some(id)) => check_same_owner(destination, owner, id),
             (None, _) | (_, None) if when == RecordOwner::Never => return Ok(()),
@@ -90,7 +104,7 @@ fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: File
 ///
 /// `RecordOwner::Always` is an administrator's command: any copies are accepted, and a failure to write the
 /// owner is an error. Otherwise this fails if the copies seem to come from another file system, and ignores a
-/// failure to write.
+/// failure to write. A destination that is handed over stays without an owner.
 fn record_owner(
     destination: &dyn Destination,
     files: &dyn FileSystem,
@@ -104,6 +118,11 @@ fn record_owner(
              archive of a lost file system must be an `old_destination`; see `ctool recover --help`",
             destination.name()
         )));
+    }
+
+    // The recovered files of the successor record that the destination has no owner.
+    if destination.is_handed_over()? {
+        return Ok(());
     }
 
     match destination.set_owner(id) {

@@ -50,10 +50,9 @@ impl Archive {
                 continue;
             }
 
-            // The outputs of one job have neighboring FIDs and equal mtimes, so the origin's mtime is no
-            // evidence. A recovery from the own archive is the exception: it accepts no FID that has a copy.
-            let has_mtime_of_file = expected.mtime.is_none_or(|mtime| mtime == copy.attributes.mtime);
-            if (has_mtime_of_file && !is_unchanged)
+            // The outputs of one job have neighboring FIDs and equal mtimes, and users can set any mtime, so
+            // it is no evidence. A recovery from the own archive accepts no FID that has a copy.
+            if expected.mtime.is_none()
                 || self.is_own(origin)?
                 || self.has_copied_origin(index, &copy, origin)?
             {
@@ -67,7 +66,9 @@ impl Archive {
         let Some(location) = unclear else { return Ok(false) };
         let message = format!(
             "the copy {location} can be a later version of the recovered file, or belong to an earlier file \
-             with its FID; give it the file's mtime in the first case, and move it away in the second"
+             with its FID; remove the file's xattr {} in the first case, and move the copy away in the \
+             second",
+            Origin::XATTR
         );
         Err(Error::other(Errno::NOTUNIQ, message))
     }
@@ -113,9 +114,15 @@ impl Archive {
     }
 
     pub(crate) fn find_sources_of_origin(&self, origin: &Origin) -> Result<RestoreSources<'_>> {
-        let old = self.archive_of(origin)?;
-        let copies = old.find_all(origin, Purpose::Read);
-        Ok(RestoreSources::new(old.archive, copies, &origin.expected())?.without_repair())
+        let find = || {
+            let old = self.archive_of(origin)?;
+            let copies = old.find_all(origin, Purpose::Read);
+            Ok(RestoreSources::new(old.archive, copies, &origin.expected())?.without_repair())
+        };
+        if self.is_own(origin)? {
+            return find();
+        }
+        find().map(RestoreSources::in_old_destinations).map_err(Error::of_old_destination)
     }
 
     /// Like [`Self::verify`]. Returns `None` if the file does not use an origin.

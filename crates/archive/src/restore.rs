@@ -16,6 +16,8 @@ pub struct RestoreSources<'a> {
     copies: Vec<Result<CopyInfo>>,
     candidates: Vec<Result<Candidate>>,
     may_repair: bool,
+    /// Converts the errors that the caller gets.
+    classify_error: fn(Error) -> Error,
 }
 
 impl<'a> RestoreSources<'a> {
@@ -25,14 +27,26 @@ impl<'a> RestoreSources<'a> {
         copies: Vec<Result<CopyInfo>>,
         expected: &Expected,
     ) -> Result<Self> {
-        let candidates = judge_copies(copies.clone(), expected);
+        let mut candidates = judge_copies(copies.clone(), expected);
+        archive.known_damage.rule_out(&mut candidates);
         check_one_is_readable(archive, &candidates)?;
-        Ok(Self { archive, expected: *expected, copies, candidates, may_repair: true })
+        Ok(Self {
+            archive,
+            expected: *expected,
+            copies,
+            candidates,
+            may_repair: true,
+            classify_error: |error| error,
+        })
     }
 
     /// For the copies of another file, which a restore must not replace.
     pub(crate) fn without_repair(self) -> Self {
         Self { may_repair: false, ..self }
+    }
+
+    pub(crate) fn in_old_destinations(self) -> Self {
+        Self { classify_error: Error::of_old_destination, ..self }
     }
 
     /// Returns the stored layout, if there is one.
@@ -45,7 +59,7 @@ impl<'a> RestoreSources<'a> {
                 layout = Some(destination.layout(&candidate.copy));
             }
         }
-        layout.unwrap_or(Ok(None))
+        layout.unwrap_or(Ok(None)).map_err(self.classify_error)
     }
 
     /// Writes the first good copy to the empty file `target`, which the caller then syncs. A cold copy is
@@ -53,7 +67,13 @@ impl<'a> RestoreSources<'a> {
     ///
     /// If no copy is good, this tries the trash with `restore_from_trash`. A cancel or an error of Lustre
     /// ends it at once.
-    pub fn restore(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
+    pub fn restore(self, target: &File, control: &Control) -> Result<Restored<'a>> {
+        let classify_error = self.classify_error;
+        self.restore_first_good_copy(target, control).map_err(classify_error)
+    }
+
+    /// Does the work of [`Self::restore`].
+    fn restore_first_good_copy(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
         // Sometimes either copy could be the current one, and only one has a recorded checksum. Then only the
         // other one may be used, because reading it shows whether the two agree.
         let only_allowed_index = self
@@ -61,6 +81,7 @@ impl<'a> RestoreSources<'a> {
             .iter()
             .position(|candidate| matches!(candidate, Ok(Candidate { other_copy_checksum: Some(_), .. })));
 
+        let mut damage = None;
         for index in self.warmest_first() {
             let destination = &self.archive.destinations()[index];
             let Ok(candidate) = &self.candidates[index] else { continue };
@@ -72,16 +93,32 @@ impl<'a> RestoreSources<'a> {
                 Ok(checksum) => {
                     // Zeros at the end were not written.
                     resize(target, candidate.copy.attributes.size)?;
+                    self.archive.known_damage.forget(candidate.copy.fid);
                     let (copy, verified) = (candidate.copy.clone(), candidate.version);
                     return Ok(Restored { copy, verified, checksum, sources: self });
                 }
                 // The other copy would not help.
                 Err(error @ (Error::Cancelled | Error::Lustre { .. })) => return Err(error),
                 // The error is kept, so that `Restored::repair` can replace this copy.
-                Err(error) => self.candidates[index] = Err(error),
+                Err(error) => {
+                    if matches!(error, Error::Damaged(_)) {
+                        // This copy may be the better one after all, so the next attempt reads both.
+                        self.archive.known_damage.forget(candidate.copy.fid);
+                        damage = Some((candidate.copy.clone(), error.clone()));
+                    }
+                    self.candidates[index] = Err(error);
+                }
             }
             // Discard the bad data, because the next read needs an empty file.
             resize(target, 0)?;
+        }
+
+        // The caller sees only the cold copy.
+        if let Some((copy, error)) = damage
+            && matches!(overall_error(&self.candidates), Error::Cold(_))
+        {
+            tracing::error!("{error}; the restore waits for the other copy, which is in cold storage");
+            self.archive.known_damage.remember(copy, error);
         }
         self.restore_from_trash(target, control)
     }

@@ -6,6 +6,7 @@
 
 use std::time::{Duration, SystemTime};
 
+use crate::hand_over::check_not_handed_over;
 use crate::selection::{self, TrashCandidates, judge_copies};
 use crate::{
     Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose, Result,
@@ -88,6 +89,8 @@ struct NeededCopy {
 impl Trash<'_> {
     /// Continues after an error that affects one file, such as a locked object, and returns the first one.
     pub(crate) fn empty(&mut self) -> Result<()> {
+        check_not_handed_over(self.destination)?;
+
         let mut first_error = None;
         self.destination.visit_trash(&mut |fid| match self.empty_file(fid) {
             Err(error @ Error::Unavailable(_)) => Err(error),
@@ -221,6 +224,12 @@ impl Trash<'_> {
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
+        // The mark is read after the state of the file. A file that was deleted or changed after a hand-over
+        // can thus not cost the successor its copy.
+        if !copies.is_empty() {
+            check_not_handed_over(self.destination)?;
+        }
+
         for copy in copies {
             self.destination.delete(copy)?;
             self.emptied.deleted += 1;

@@ -1,10 +1,11 @@
-//! What operators see of the restores that wait for a copy in cold storage.
+//! What operators see of the restores that wait for a copy in cold storage, or for an old destination.
 
 use std::time::Duration;
 
 use coordinatool_base::duration;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_api::Reason;
+use coordinatool_hsm_protocol::recall::DeferralCause;
 
 /// How far the recall of a cold copy has come.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -20,6 +21,7 @@ pub enum RecallStage {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RecallWait {
     pub stage: RecallStage,
+    pub cause: DeferralCause,
     /// The URL of the copy.
     pub location: String,
     pub bytes: u64,
@@ -38,6 +40,14 @@ impl RecallWait {
             duration::rough(Duration::from_nanos(then.0.saturating_sub(now.0).max(0).unsigned_abs()))
         };
         let next_check = left(self.next_check_at);
+
+        if let DeferralCause::OldDestinationUnavailable { error } = &self.cause {
+            let text = format!(
+                "a mover cannot read the old copy of this recovered file: {error}; the next check is in \
+                 {next_check}"
+            );
+            return Reason { kind: "old_destination".to_owned(), text, mover: None, until: None };
+        }
 
         let (kind, state, until) = match self.stage {
             RecallStage::OverLimit => {

@@ -1,6 +1,7 @@
-//! The part of the mover protocol for restores whose copy is in cold storage.
+//! The part of the mover protocol for restores whose copy cannot be read yet, usually because it is in cold
+//! storage.
 //!
-//! A mover *defers* such a restore: it gives the request back to the daemon with a [`ColdRestore`] in its
+//! A mover *defers* such a restore: it gives the request back to the daemon with a [`DeferredRestore`] in its
 //! report, and tells the MDT nothing. The daemon dispatches the request again later. The mover starts a
 //! recall only if the request then carries a *permit*, because only the daemon knows what all movers have
 //! recalled.
@@ -16,9 +17,26 @@ const PERMIT_MEMBER: &str = "recall_permit";
 /// The daemon keeps at most this many characters of a location. A key in S3 has at most 1024 bytes.
 const MAX_LOCATION_CHARS: usize = 2048;
 
-/// A restore that a mover has deferred.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
-pub struct ColdRestore {
+#[serde(rename_all = "snake_case")]
+pub enum DeferralCause {
+    /// The copy needs a recall, and the request a permit for it.
+    Cold,
+    /// The mover has just used its permit.
+    RecallStarted,
+    /// The destination shows the recall as running.
+    Recalling,
+    /// The copy of a recovered file is in an old destination that the mover cannot use.
+    OldDestinationUnavailable {
+        /// For operators.
+        error: String,
+    },
+}
+
+/// A restore that a mover has deferred. The fields from `destination` to `bytes` describe a cold copy, and
+/// are otherwise empty.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DeferredRestore {
     pub cookie: u64,
     #[serde(with = "fid_as_text")]
     pub fid: Fid,
@@ -29,18 +47,33 @@ pub struct ColdRestore {
     pub location: String,
     /// The stored length of the copy.
     pub bytes: u64,
-    /// The recall is running, so the request needs no permit.
-    pub is_recalling: bool,
+    pub cause: DeferralCause,
 }
 
-impl ColdRestore {
+impl DeferredRestore {
+    pub fn without_old_destination(key: RequestKey, error: String) -> Self {
+        Self {
+            cookie: key.cookie,
+            fid: key.fid,
+            destination: String::new(),
+            daily_limit_bytes: 0,
+            location: String::new(),
+            bytes: 0,
+            cause: DeferralCause::OldDestinationUnavailable { error },
+        }
+    }
+
     pub fn key(&self) -> RequestKey {
         RequestKey { cookie: self.cookie, fid: self.fid }
     }
 
     /// Bounds the texts of an untrusted peer, and makes them safe to print.
     pub(crate) fn sanitize(&mut self) {
-        for text in [&mut self.destination, &mut self.location] {
+        let mut texts = vec![&mut self.destination, &mut self.location];
+        if let DeferralCause::OldDestinationUnavailable { error } = &mut self.cause {
+            texts.push(error);
+        }
+        for text in texts {
             *text = text.chars().filter(|c| !c.is_control()).take(MAX_LOCATION_CHARS).collect();
         }
     }

@@ -5,7 +5,7 @@ use std::collections::BTreeSet;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::recall::ColdRestore;
+use crate::recall::DeferredRestore;
 
 /// The daemon keeps at most this many unavailable destinations of one mover.
 const MAX_UNAVAILABLE: usize = 64;
@@ -35,7 +35,7 @@ pub struct MoverReport {
     /// not show them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(skip)]
-    pub cold_restores: Vec<ColdRestore>,
+    pub cold_restores: Vec<DeferredRestore>,
 }
 
 /// A directory or bucket that a mover cannot use.
@@ -57,7 +57,7 @@ impl MoverReport {
                 *text = text.chars().filter(|c| !c.is_control()).take(MAX_TEXT_CHARS).collect();
             }
         }
-        self.cold_restores.iter_mut().for_each(ColdRestore::sanitize);
+        self.cold_restores.iter_mut().for_each(DeferredRestore::sanitize);
         self
     }
 }

@@ -88,6 +88,7 @@ fn run(options: &Options) -> Result<(), Failure> {
     match mode {
         Mode::Serve { mount } => service::run(options, &config, &locations, mount),
         Mode::Adopt { mount } => maintenance::adopt(options, &locations, mount),
+        Mode::HandOver { mount } => maintenance::hand_over(options, &locations, mount),
         Mode::Import { source, target, mount } => {
             maintenance::import(options, &locations, source, target, mount)
         }

@@ -16,6 +16,7 @@ const MIN_CHUNK_BYTES: u64 = 4096;
 
 const USAGE: &str = "coordinatool-mover [OPTIONS] MOUNT
        coordinatool-mover [OPTIONS] --adopt MOUNT
+       coordinatool-mover [OPTIONS] --hand-over MOUNT
        coordinatool-mover [OPTIONS] --import SOURCE TARGET MOUNT
        coordinatool-mover [OPTIONS] --rebind OLD_FID NEW_FID MOUNT
        coordinatool-mover [OPTIONS] --rebind LIST_FILE MOUNT
@@ -79,6 +80,9 @@ pub struct Options {
     /// Mark the destinations as archives even if they are empty, and exit
     #[arg(long, group = "mode")]
     adopt: bool,
+    /// Give the destinations to a new file system, and exit. This one can then only read them
+    #[arg(long, group = "mode")]
+    hand_over: bool,
     /// Create released files in TARGET for SOURCE, which is a FID or a path relative to the archive's root
     #[arg(short, long, group = "mode")]
     import: bool,
@@ -99,6 +103,7 @@ pub struct Options {
 pub(crate) enum Mode<'a> {
     Serve { mount: &'a Path },
     Adopt { mount: &'a Path },
+    HandOver { mount: &'a Path },
     Import { source: &'a Path, target: &'a Path, mount: &'a Path },
     Rebind { operands: &'a [PathBuf], mount: &'a Path },
     MaxSequence { mount: &'a Path },
@@ -130,6 +135,7 @@ impl Options {
             _ if self.rebind => Err(OptionsError::RebindOperands),
             [] | [_] if self.archive_upgrade.is_some() => Ok(Mode::Upgrade),
             [mount] if self.adopt => Ok(Mode::Adopt { mount }),
+            [mount] if self.hand_over => Ok(Mode::HandOver { mount }),
             [mount] if self.max_sequence => Ok(Mode::MaxSequence { mount }),
             [mount] => Ok(Mode::Serve { mount }),
             _ => Err(OptionsError::MountOperand),

@@ -1,7 +1,7 @@
 //! Restores of copies that a lifecycle rule has moved to cold storage.
 
 use harness::ha::http::ask;
-use harness::s3::{ColdClass, Proxy, S3Server};
+use harness::s3::{ColdClass, Fault, Proxy, S3Server};
 use harness::{Daemon, FileSet, Mover, Request, Settings, Testbed, Value};
 
 use super::{archive, native, wait_metric};
@@ -144,4 +144,35 @@ fn a_daemon_that_cannot_count_recalls_gets_none() {
 
     assert!(bed.lustre().read(&file.path(0)).finish().is_err());
     assert!(proxy.recalls().is_empty());
+}
+
+#[test]
+fn a_refused_recall_takes_no_slot_and_is_counted_once() {
+    let bed = Testbed::start("cold-refused");
+    let Some(server) = S3Server::start(bed.directory()) else { return };
+    let proxy = Proxy::start(server.address());
+    let _daemon = Daemon::start(&bed, &settings(&server, &proxy, ""));
+    let _mover = start_mover(&bed, "a");
+    let files = cold_files(&bed, &proxy, 3);
+
+    // The first copy is warm again, and no other can be recalled.
+    let warm_reader = bed.lustre().read(&files.path(0));
+    bed.wait("the recall has started", || proxy.recalls().len() == 1);
+    proxy.finish_recalls();
+    warm_reader.finish().unwrap();
+    files.part(0..1).release();
+    proxy.inject("POST restore", usize::MAX, Fault::error(403, "AccessDenied"));
+
+    let readers = [1, 2].map(|number| bed.lustre().read(&files.path(number)));
+    bed.wait_alert("archive_unavailable");
+    bed.lustre().read(&files.path(0)).finish().unwrap();
+
+    proxy.heal();
+    bed.wait("all recalls have started", || proxy.recalls().len() == 3);
+    wait_metric(&bed, "recalls_total 3");
+    proxy.finish_recalls();
+    for reader in readers {
+        reader.finish().unwrap();
+    }
+    bed.wait("the alert has cleared", || bed.alerts("archive_unavailable").is_empty());
 }

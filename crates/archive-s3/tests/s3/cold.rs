@@ -134,3 +134,68 @@ fn a_warm_second_copy_is_used_and_awaited_before_any_recall() {
     site.server.delete(&site.server.keys("warm/fs/0x")[0]);
     assert!(!cold_copy(site.restore(FID)).is_recalling);
 }
+
+/// Returns a site with a second destination, and the proxy of that one.
+fn with_second_destination(
+    site: Site,
+    first_options: &str,
+    files: std::sync::Arc<ModelFileSystem>,
+) -> (Site, Proxy) {
+    let proxy = Proxy::start(site.server.address());
+    let [first, second] = [site.url(first_options), site.server.url_through(proxy.address(), "second")]
+        .map(|url| Box::new(S3::open(&url, "fs").unwrap()));
+    let archive = Archive::new(first, Some(second), files);
+    archive.probe(Adopt::EvenIfEmpty).unwrap();
+    (Site { archive, ..site }, proxy)
+}
+
+#[test]
+fn a_damaged_warm_copy_is_not_downloaded_again_during_the_recall_of_the_other() {
+    let Some(site) = Site::start() else { return };
+    let (site, warm_proxy) = with_second_destination(site, "", ModelFileSystem::new(FileSystemId(1)));
+    site.store(FID, b"data").unwrap();
+    let key = &site.server.keys("second/fs/0x")[0];
+    site.server.put(key, b"junk", &site.server.metadata(key));
+    site.proxy.make_copies_cold(ColdClass::Glacier);
+    cold_copy(site.restore(FID)).recall().unwrap();
+
+    warm_proxy.take_requests();
+    assert!(cold_copy(site.restore(FID)).is_recalling);
+    let downloads = |line: &&String| line.starts_with("GET") && line.contains("/second/fs/0x");
+    assert_eq!(warm_proxy.take_requests().iter().find(downloads), None);
+
+    site.proxy.finish_recalls();
+    let target = tempfile::tempfile().unwrap();
+    let sources = site.archive.find_restore_sources(FID, &Expected::default()).unwrap();
+    assert!(sources.restore(&target, &control()).unwrap().needs_repair());
+}
+
+#[test]
+fn of_two_cold_copies_the_one_within_its_limit_is_recalled() {
+    let Some(site) = Site::start() else { return };
+    let (site, second_proxy) =
+        with_second_destination(site, "&recall_limit=0", ModelFileSystem::new(FileSystemId(1)));
+    site.store(FID, b"data").unwrap();
+    site.proxy.make_copies_cold(ColdClass::Glacier);
+    second_proxy.make_copies_cold(ColdClass::Glacier);
+
+    cold_copy(site.restore(FID)).recall().unwrap();
+    assert_eq!((site.proxy.recalls().len(), second_proxy.recalls().len()), (0, 1));
+}
+
+#[test]
+fn a_recovered_file_gets_its_own_copy_although_the_first_one_is_damaged() {
+    let Some(site) = Site::start() else { return };
+    let files = ModelFileSystem::new(FileSystemId(1));
+    let (site, _second_proxy) = with_second_destination(site, "", files.clone());
+    site.store(FID, b"data").unwrap();
+    let copy = site.destination().stat(FID).unwrap().unwrap();
+    let key = &site.copies()[0];
+    site.server.put(key, b"junk", &site.server.metadata(key));
+
+    let new = Fid { oid: 2, ..FID };
+    files.put(new, coordinatool_archive::CopyState::None, Expected::default());
+    let origin = coordinatool_archive::Origin::of_copy(Some(FileSystemId(1)), &copy);
+    site.archive.duplicate_origin(&origin, new, &control()).unwrap();
+    assert_eq!(site.restore(new).unwrap(), b"data");
+}

@@ -45,6 +45,8 @@ const WRITE_TEST_FILE: &str = "write-test";
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
+/// An empty file in [`MARKER`]. See [`Destination::is_handed_over`].
+const HANDED_OVER_FILE: &str = "handed-over";
 /// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise
 /// v1.
 const V2_FLAG: &str = "format-v2";
@@ -528,6 +530,27 @@ impl Destination for Posix {
 
     fn owner_location(&self) -> String {
         self.owner_path().display().to_string()
+    }
+
+    fn is_handed_over(&self) -> Result<bool> {
+        let path = self.root.join(MARKER).join(HANDED_OVER_FILE);
+
+        // An NFS client can remember for a minute that a name was missing. Opening the directory makes it
+        // check for changes (nfs(5), close-to-open consistency).
+        let read = || File::open(self.root.join(MARKER)).and_then(|_| fs::metadata(&path));
+        match if_exists(read()) {
+            Ok(mark) => Ok(mark.is_some()),
+            Err(error) => Err(Error::destination(format_args!("read {}", path.display()), error)),
+        }
+    }
+
+    fn mark_handed_over(&self) -> Result<()> {
+        let path = self.root.join(MARKER).join(HANDED_OVER_FILE);
+        let write = || {
+            self.shared.syncer.sync_files(&[File::create(&path)?])?;
+            self.sync_parents(&path)
+        };
+        write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
     }
 
     fn catalog_files(&self) -> Option<&dyn crate::CatalogFiles> {

@@ -73,8 +73,21 @@ impl Archive {
         if !self.is_own(origin)? {
             return Ok(());
         }
-        let rebind = self.plan_by_reference(origin.fid, new, &origin.expected(), control)?;
-        Rebind { old_fid_has_one_version: false, ..rebind }.run(control)
+        let plan = self.plan_by_reference(origin.fid, new, &origin.expected(), control)?;
+
+        // A destination can find its copy damaged while it duplicates it. The other copy is enough.
+        let mut results = Vec::new();
+        for source in &plan.sources {
+            let sources = vec![source.clone()];
+            let destinations_to_clear = plan.destinations_to_clear.clone();
+            match (Rebind { sources, destinations_to_clear, old_fid_has_one_version: false, ..plan })
+                .run(control)
+            {
+                Err(error) if !matches!(error, Error::Damaged(_)) => return Err(error),
+                result => results.push(result),
+            }
+        }
+        if results.iter().any(Result::is_ok) { Ok(()) } else { Err(overall_error(&results)) }
     }
 
     /// Plans to give the file `new` the copies that the reference of the deleted file `old` names. Changes

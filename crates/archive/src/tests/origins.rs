@@ -60,10 +60,13 @@ fn a_later_copy_of_another_copytool_supersedes_the_origin() {
     let recovered = recovered_from(&old, OLD_ID);
     let with_mtime = |mtime| Expected { mtime: Some(mtime), ..recovered };
     replace(&new.copy(0), b"new", MTIME + 1);
-    assert_eq!(new.restore(with_mtime(MTIME + 1)).unwrap(), b"new");
 
-    // After a `touch`, only the xattrs that the copytool has copied show whose copy it is.
-    assert!(matches!(new.restore(with_mtime(MTIME + 2)), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
+    // A `touch` can give the file any mtime. Only the xattrs that the copytool has copied show whose copy it
+    // is.
+    for mtime in [MTIME + 1, MTIME + 2] {
+        assert!(matches!(new.restore(with_mtime(mtime)), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
+    }
+    assert_eq!(new.restore(Expected { origin: None, ..with_mtime(MTIME + 1) }).unwrap(), b"new");
     if rustix::process::geteuid().is_root() {
         let origin = recovered.origin.unwrap().to_string();
         let flags = rustix::fs::XattrFlags::empty();
@@ -116,11 +119,12 @@ fn an_old_destination_that_is_missing_does_not_make_the_data_lost() {
     let old = Site::new(1);
     old.store(b"old");
     let of_another_file_system = recovered_from(&old, Some(FileSystemId(3)));
-    assert!(matches!(successor_of(&old).restore(of_another_file_system), Err(Error::Unavailable(_))));
+    let result = successor_of(&old).restore(of_another_file_system);
+    assert!(matches!(result, Err(Error::OldDestinationUnavailable(_))));
 
     let recovered = recovered_from(&old, OLD_ID);
     old.unmount(0);
-    assert!(matches!(successor_of(&old).restore(recovered), Err(Error::Unavailable(_))));
+    assert!(matches!(successor_of(&old).restore(recovered), Err(Error::OldDestinationUnavailable(_))));
 }
 
 #[test]
@@ -165,4 +169,68 @@ fn a_file_with_its_own_duplicate_outlives_the_copy_of_its_origin() {
     assert_eq!(site.archive.remove(FID), Ok(true));
     assert_eq!(site.empty_trash().deleted, 1);
     assert!(is_good());
+}
+
+#[track_caller]
+fn assert_rejected<T: std::fmt::Debug>(result: Result<T>) {
+    assert!(matches!(result, Err(Error::Other { errno: libc::EPERM, .. })), "{result:?}");
+}
+
+#[test]
+fn the_owner_of_an_archive_that_is_handed_over_can_only_read_it() {
+    let old = Site::new(1);
+    old.store(b"1st");
+    let expected = old.archive_file(b"old");
+    let recovered = recovered_from(&old, OLD_ID);
+
+    // The mover of `old` has not probed since another host has set the mark.
+    open(&old.roots, &old.files).hand_over(0).unwrap();
+    assert_rejected(old.store_if(b"new", &|| Ok(())));
+    assert_rejected(old.archive.remove(FID));
+    assert_rejected(old.archive.rebind_deleted_file(FID, OTHER_FID, &expected, &Control::default()));
+    assert_rejected(old.archive.empty_trash_of(FID));
+    assert_rejected(old.archive.empty_trash(0, Duration::ZERO).1);
+    assert_rejected(old.archive.adopt_destination(0, Adopt::EvenIfEmpty));
+
+    let file = file_with(b"new");
+    let first = Metadata { was_archived: false, ..metadata(&file) };
+    assert_rejected(old.archive.store(FID, &file, &first, &|| Ok(()), &Control::default()));
+
+    assert_eq!(old.trash(), ["1st"]);
+    assert_eq!(old.restore(expected).unwrap(), b"old");
+    assert_eq!(successor_of(&old).restore(recovered).unwrap(), b"old");
+}
+
+#[test]
+fn a_remove_that_overtakes_the_hand_over_destroys_no_copy() {
+    let old = Site::new(1);
+    old.archive_file(b"old");
+    let recovered = recovered_from(&old, OLD_ID);
+
+    old.archive.hand_over(0).unwrap();
+    old.files.delete(FID);
+    old.roots[0].remove(FID).unwrap();
+    assert_rejected(old.archive.empty_trash_of(FID));
+    assert_eq!(successor_of(&old).restore(recovered).unwrap(), b"old");
+}
+
+#[test]
+fn the_archive_of_another_copytool_gets_no_owner_after_a_hand_over() {
+    let old = Site::new(1);
+    fs::remove_dir_all(old.root(0).join(MARKER)).unwrap();
+    replace(&old.copy(0), b"old", MTIME);
+    old.files.put(FID, CopyState::Current, sized(3));
+
+    let archive = open(&old.roots, &old.files);
+    archive.hand_over(0).unwrap();
+    archive.probe(Adopt::IfItHoldsCopies).unwrap();
+    assert_rejected(archive.remove(FID));
+    assert_eq!(successor_of(&old).restore(recovered_from(&old, None)).unwrap(), b"old");
+}
+
+#[test]
+fn only_the_owner_can_hand_an_archive_over() {
+    let old = Site::new(1);
+    assert!(open(&old.roots, &ModelFileSystem::new(FileSystemId(2))).hand_over(0).is_err());
+    assert_eq!(old.roots[0].is_handed_over(), Ok(false));
 }

@@ -1,9 +1,9 @@
-//! Takes back the restores that a mover has deferred because their copies are in cold storage. The mover has
+//! Takes back the restores that a mover has deferred because their copies cannot be read yet. The mover has
 //! reported nothing to the MDT, so readers keep waiting.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::message::Reply;
-use coordinatool_hsm_protocol::recall::ColdRestore;
+use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore};
 use coordinatool_hsm_protocol::report::MoverReport;
 
 use super::Coordinator;
@@ -28,9 +28,9 @@ impl Coordinator {
         effects.reply(peer.conn, Reply::Report(self.archive_usage.used()));
     }
 
-    /// Frees the mover's slot, and lets the restore wait for its recall. It fails instead if it needs a
+    /// Frees the mover's slot, and lets the restore wait for its copy. It fails instead if it needs a
     /// recall that it can never get. Does nothing unless `mover` is running this restore.
-    fn restore_deferred(&mut self, mover: MoverId, copy: ColdRestore, effects: &mut Effects) {
+    fn restore_deferred(&mut self, mover: MoverId, copy: DeferredRestore, effects: &mut Effects) {
         let Some(handle) = self.cx.table.find_running(copy.cookie, copy.fid, mover) else { return };
         let request = self.cx.table.at(handle);
         if request.kind != Kind::Restore || request.key() != copy.key() {
@@ -48,11 +48,12 @@ impl Coordinator {
             return self.requeue(handle, effects);
         }
 
-        if !copy.is_recalling && restore_ahead::is_speculative(&self.cx.table.item(handle)) {
+        let needs_recall = copy.cause == DeferralCause::Cold;
+        if needs_recall && restore_ahead::is_speculative(&self.cx.table.item(handle)) {
             tracing::debug!(key = %copy.key(), "not restoring a file ahead: its copy is in cold storage");
             return self.fail_cold_restore(handle, effects);
         }
-        if !copy.is_recalling && copy.bytes > copy.daily_limit_bytes {
+        if needs_recall && copy.bytes > copy.daily_limit_bytes {
             tracing::error!(
                 key = %copy.key(),
                 "cannot recall {}: its {} bytes exceed the whole daily limit of {} bytes; raise recall_limit \

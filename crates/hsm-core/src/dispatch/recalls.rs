@@ -1,4 +1,5 @@
-//! Keeps restores waiting while their copies are recalled from cold storage, and permits those recalls.
+//! Keeps restores waiting while their copies are recalled from cold storage, and permits those recalls. A
+//! restore whose old destination is unavailable waits in the same way.
 //!
 //! The coordinator cannot see an archive. It sets such a restore aside like one that has reached a limit, and
 //! dispatches it from time to time as a *check*. The mover then either restores the file or defers the
@@ -9,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Wall};
-use coordinatool_hsm_protocol::recall::ColdRestore;
+use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore};
 
 use super::enqueue::QueuePosition;
 use super::recall_budget::{Day, RecallBudget};
@@ -25,12 +26,15 @@ use crate::recalls::{RecallStage, RecallSummary, RecallWait};
 const CHECK_DELAY_DIVISOR: u32 = 4;
 const MIN_CHECK_DELAY: Duration = Duration::from_secs(2);
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(15 * 60);
+/// An administrator who has repaired an old destination or a permission expects the restores to continue
+/// soon. The mover's alert for the error also needs a check within this time.
+const MAX_STARTING_CHECK_DELAY: Duration = Duration::from_secs(60);
 
 /// The cold copy of one restore.
 #[derive(Debug)]
 struct Recall {
     /// The latest report of a mover.
-    copy: ColdRestore,
+    copy: DeferredRestore,
     stage: RecallStage,
     /// When the present wait began: that for the limit, or that for the recall.
     since: Mono,
@@ -46,6 +50,8 @@ pub(super) struct Recalls {
     checks: Deadlines<Handle>,
     /// The restores in [`RecallStage::OverLimit`] as (timestamp, handle), oldest first.
     over_limit: BTreeSet<(i64, Handle)>,
+    /// The restores whose old destination is unavailable. They are in [`RecallStage::Starting`].
+    without_old_destination: BTreeSet<Handle>,
     budget: RecallBudget,
     permitted: u64,
     permitted_bytes: u64,
@@ -55,6 +61,12 @@ impl Recalls {
     fn set_stage(&mut self, cx: &Context, handle: Handle, stage: RecallStage) {
         let Some(recall) = self.by_request.get_mut(&handle) else { return };
         let was_over_limit = std::mem::replace(&mut recall.stage, stage) == RecallStage::OverLimit;
+
+        if matches!(recall.copy.cause, DeferralCause::OldDestinationUnavailable { .. }) {
+            self.without_old_destination.insert(handle);
+        } else {
+            self.without_old_destination.remove(&handle);
+        }
 
         let position = (cx.table.at(handle).timestamp, handle);
         if stage == RecallStage::OverLimit {
@@ -68,7 +80,7 @@ impl Recalls {
     /// Counts the recall of a request against today's limit, if there is room. Returns whether there was.
     fn permit(&mut self, cx: &Context, handle: Handle) -> bool {
         let Some(recall) = self.by_request.get_mut(&handle) else { return false };
-        let ColdRestore { destination, location, bytes, daily_limit_bytes, .. } = &recall.copy;
+        let DeferredRestore { destination, location, bytes, daily_limit_bytes, .. } = &recall.copy;
         let Some(day) = self.budget.charge(destination, *bytes, *daily_limit_bytes) else { return false };
 
         tracing::info!(key = %recall.copy.key(), location, bytes, "permitting a recall from cold storage");
@@ -82,12 +94,12 @@ impl Recalls {
 }
 
 impl Dispatch {
-    /// Takes a detached restore whose copy a mover has found cold. The restore is queued at once if it gets a
-    /// permit for the recall, and otherwise set aside until its next check.
-    pub(crate) fn await_recall(&mut self, cx: &mut Context, handle: Handle, copy: ColdRestore) {
+    /// Takes a detached restore whose copy a mover cannot read yet. The restore is queued at once if it gets
+    /// a permit for the recall, and otherwise set aside until its next check.
+    pub(crate) fn await_recall(&mut self, cx: &mut Context, handle: Handle, copy: DeferredRestore) {
         self.begin_recall_day_if_due(cx);
 
-        let is_recalling = copy.is_recalling;
+        let cause = copy.cause.clone();
         let mut recall =
             Recall { copy, stage: RecallStage::Starting, since: cx.now.mono, permitted_on: None };
         if let Some(earlier) = self.recalls.by_request.remove(&handle) {
@@ -98,9 +110,17 @@ impl Dispatch {
                 recall.permitted_on = earlier.permitted_on;
             }
         }
+
+        // If the copy is cold again later, its next recall must be counted too. A server that never shows its
+        // recalls gets the request again at each check, with the same permit.
+        if cause == DeferralCause::Recalling {
+            recall.permitted_on = None;
+        }
         self.recalls.by_request.insert(handle, recall);
 
-        let stage = if is_recalling {
+        let stage = if let DeferralCause::OldDestinationUnavailable { .. } = cause {
+            RecallStage::Starting
+        } else if matches!(cause, DeferralCause::RecallStarted | DeferralCause::Recalling) {
             RecallStage::Running
         } else if self.recall_permit(cx, handle).is_some() || cx.store_full {
             // The permit is still valid, or a new one could not be stored.
@@ -113,7 +133,9 @@ impl Dispatch {
         self.recalls.set_stage(cx, handle, stage);
 
         let waited = cx.now.mono.since(self.recalls.by_request[&handle].since);
-        let delay = (waited / CHECK_DELAY_DIVISOR).clamp(MIN_CHECK_DELAY, MAX_CHECK_DELAY);
+        let max_delay =
+            if stage == RecallStage::Starting { MAX_STARTING_CHECK_DELAY } else { MAX_CHECK_DELAY };
+        let delay = (waited / CHECK_DELAY_DIVISOR).clamp(MIN_CHECK_DELAY, max_delay);
         self.set_aside_for_recall(cx, handle);
         self.recalls.checks.set(handle, cx.now.mono + delay);
         self.arm_recall_timer();
@@ -174,6 +196,7 @@ impl Dispatch {
     pub(crate) fn forget_recall(&mut self, cx: &Context, handle: Handle) {
         if self.recalls.by_request.remove(&handle).is_some() {
             self.recalls.over_limit.remove(&(cx.table.at(handle).timestamp, handle));
+            self.recalls.without_old_destination.remove(&handle);
         }
     }
 
@@ -210,6 +233,7 @@ impl QueuesView<'_> {
 
         Some(RecallWait {
             stage: *stage,
+            cause: copy.cause.clone(),
             location: copy.location.clone(),
             bytes: copy.bytes,
             daily_limit_bytes: copy.daily_limit_bytes,
@@ -221,8 +245,9 @@ impl QueuesView<'_> {
 
     pub(crate) fn recall_summary(&self, now: Wall) -> RecallSummary {
         let recalls = &self.dispatch.recalls;
+        let cold = recalls.by_request.len() - recalls.without_old_destination.len();
         RecallSummary {
-            recalling: (recalls.by_request.len() - recalls.over_limit.len()) as u64,
+            recalling: (cold - recalls.over_limit.len()) as u64,
             over_limit: recalls.over_limit.len() as u64,
             permitted: recalls.permitted,
             permitted_bytes: recalls.permitted_bytes,

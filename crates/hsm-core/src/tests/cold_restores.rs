@@ -1,6 +1,6 @@
 //! Restores whose copies are in cold storage.
 
-use coordinatool_hsm_protocol::recall::{ColdRestore, has_permit};
+use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore, has_permit};
 use coordinatool_hsm_protocol::report::MoverReport;
 use libc::ENOMEDIUM;
 
@@ -13,23 +13,23 @@ fn location(oid: u32) -> String {
     format!("s3://bucket/fs/{oid}")
 }
 
-fn cold(oid: u32, bytes: u64) -> ColdRestore {
-    ColdRestore {
+fn cold(oid: u32, bytes: u64) -> DeferredRestore {
+    DeferredRestore {
         cookie: oid.into(),
         fid: fid(oid),
         destination: "s3://bucket/fs".to_owned(),
         daily_limit_bytes: LIMIT_BYTES,
         location: location(oid),
         bytes,
-        is_recalling: false,
+        cause: DeferralCause::Cold,
     }
 }
 
-fn recalling(oid: u32) -> ColdRestore {
-    ColdRestore { is_recalling: true, ..cold(oid, 10) }
+fn recalling(oid: u32) -> DeferredRestore {
+    DeferredRestore { cause: DeferralCause::Recalling, ..cold(oid, 10) }
 }
 
-fn defer(s: &mut Session, conn: u64, restore: ColdRestore) -> Vec<Effect> {
+fn defer(s: &mut Session, conn: u64, restore: DeferredRestore) -> Vec<Effect> {
     let report = MoverReport { cold_restores: vec![restore], ..MoverReport::default() };
     s.message(conn, Message::Report(Box::new(report)))
 }
@@ -42,7 +42,7 @@ fn permits(s: &mut Session, conn: u64) -> Vec<(u32, bool)> {
 }
 
 /// Lets the mover on connection 1 find the copy of a new restore cold.
-fn find_cold(s: &mut Session, restore_of_copy: ColdRestore) {
+fn find_cold(s: &mut Session, restore_of_copy: DeferredRestore) {
     s.lustre(vec![restore(restore_of_copy.fid.oid, "")]);
     assert!(s.work(1, ANY).contains(&restore_of_copy.cookie));
     defer(s, 1, restore_of_copy);
@@ -106,7 +106,7 @@ fn the_limit_holds_for_all_movers_and_after_a_restart() {
     assert_eq!(reason_kinds(&s, 2), ["recall_limit"]);
 
     // Another destination has a limit of its own.
-    find_cold(&mut s, ColdRestore { destination: "s3://other/fs".to_owned(), ..cold(3, 60) });
+    find_cold(&mut s, DeferredRestore { destination: "s3://other/fs".to_owned(), ..cold(3, 60) });
     assert_eq!(permits(&mut s, 1), [(3, true)]);
 }
 
@@ -220,4 +220,43 @@ fn only_the_mover_that_runs_a_restore_can_defer_it() {
     defer(&mut s, 1, cold(2, 10));
     defer(&mut s, 1, cold(3, 10));
     assert_eq!([s.why(1), s.why(2)], [["running"], ["running"]]);
+}
+
+#[test]
+fn a_restore_waits_for_its_old_destination_without_a_slot_or_a_permit() {
+    let mut s = Session::with_mover(config());
+    let deferred = DeferredRestore::without_old_destination(key(1), "not mounted".to_owned());
+    find_cold(&mut s, deferred.clone());
+
+    // However long the outage lasts, its end is noticed within a minute.
+    for _minute in 0..30 {
+        assert_eq!(reason_kinds(&s, 1), ["old_destination"]);
+        assert_eq!(s.core.counters().running, [0; 3]);
+        assert_eq!(s.core.recalls(s.now), crate::recalls::RecallSummary::default());
+        s.pass(60);
+        assert_eq!(permits(&mut s, 1), [(1, false)]);
+        defer(&mut s, 1, deferred.clone());
+    }
+
+    // The destination is back, and its copy is cold.
+    s.pass(60);
+    assert_eq!(permits(&mut s, 1), [(1, false)]);
+    defer(&mut s, 1, cold(1, 10));
+    assert_eq!((permits(&mut s, 1), s.core.recalls(s.now).recalling), (vec![(1, true)], 1));
+    assert_eq!(completions(&s.visible), []);
+}
+
+#[test]
+fn a_recall_that_has_expired_unread_is_counted_again() {
+    let mut s = Session::with_mover(config());
+    find_cold(&mut s, cold(1, 60));
+    for cause in [DeferralCause::RecallStarted, DeferralCause::RecallStarted, DeferralCause::Recalling] {
+        assert_eq!(permits(&mut s, 1), [(1, true)]);
+        defer(&mut s, 1, DeferredRestore { cause, ..cold(1, 60) });
+        s.pass(2);
+    }
+
+    assert_eq!(permits(&mut s, 1), [(1, false)]);
+    defer(&mut s, 1, cold(1, 60));
+    assert_eq!(reason_kinds(&s, 1), ["recall_limit"]);
 }

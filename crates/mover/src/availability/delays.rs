@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use coordinatool_archive::Fid;
 use coordinatool_base::time::Mono;
+use coordinatool_hsm_protocol::report::UnavailableDestination;
 
 /// Shorter delays are normal, for example while a server restarts.
 const ALERT_DELAY: Duration = Duration::from_secs(10);
 /// Bridges the time in which a request goes back to the daemon, returns, and fails for [`ALERT_DELAY`] again.
 const ALERT_LIFETIME: Duration = Duration::from_secs(30);
+/// Bridges the time for which the daemon sets a restore aside after an error.
+const DEFERRAL_LIFETIME: Duration = Duration::from_secs(150);
 
 #[derive(Debug)]
 struct Failure {
@@ -46,9 +49,70 @@ impl Delays {
     }
 }
 
+/// The restores that went back to the daemon after an error, by the location that has failed. There can be
+/// millions, so only the latest one is kept.
+#[derive(Debug, Default)]
+pub(crate) struct Deferrals(BTreeMap<String, FailureSeries>);
+
+#[derive(Debug)]
+struct FailureSeries {
+    since: Mono,
+    latest_fid: Fid,
+    latest: Failure,
+}
+
+impl FailureSeries {
+    fn has_ended(&self, now: Mono) -> bool {
+        now.since(self.latest.at) >= DEFERRAL_LIFETIME
+    }
+}
+
+impl Deferrals {
+    pub(crate) fn record_failure(&mut self, now: Mono, fid: Fid, location: String, message: String) {
+        self.0.retain(|_, series| !series.has_ended(now));
+        let since = self.0.get(&location).map_or(now, |series| series.since);
+        self.0
+            .insert(location, FailureSeries { since, latest_fid: fid, latest: Failure { at: now, message } });
+    }
+
+    pub(crate) fn record_success(&mut self, fid: Fid) {
+        self.0.retain(|_, series| series.latest_fid != fid);
+    }
+
+    /// Returns the locations that have failed for long enough to raise an alert.
+    pub(crate) fn problems(&self, now: Mono) -> Vec<UnavailableDestination> {
+        let mut problems = Vec::new();
+        for (location, series) in &self.0 {
+            let FailureSeries { since, latest_fid: fid, latest: Failure { at, message } } = series;
+            if at.since(*since) >= ALERT_DELAY && !series.has_ended(now) {
+                let reason = format!("the restore of {fid} is delayed by repeated errors: {message}");
+                problems.push(UnavailableDestination { location: location.clone(), reason });
+            }
+        }
+        problems
+    }
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn only_repeated_deferrals_raise_an_alert() {
+        let fid = Fid::new(0x400, 1, 0);
+        let later = Mono(0) + ALERT_DELAY;
+        let mut deferrals = Deferrals::default();
+        deferrals.record_failure(Mono(0), fid, String::new(), String::new());
+        assert_eq!(deferrals.problems(later), []);
+
+        deferrals.record_failure(later, fid, String::new(), String::new());
+        assert_eq!(deferrals.problems(later + DEFERRAL_LIFETIME / 2).len(), 1);
+        assert_eq!(deferrals.problems(later + DEFERRAL_LIFETIME), []);
+
+        deferrals.record_success(fid);
+        deferrals.record_failure(later, fid, String::new(), String::new());
+        assert_eq!(deferrals.problems(later), []);
+    }
 
     #[test]
     fn only_a_lasting_error_raises_an_alert_and_it_clears_by_itself() {

@@ -11,14 +11,14 @@ use std::sync::Arc;
 use std::thread::{self, ThreadId};
 use std::time::Duration;
 
-use coordinatool_archive::{Adopt, Archive, Destination};
+use coordinatool_archive::{Adopt, Archive, Destination, Fid};
 use coordinatool_base::time::Mono;
 use coordinatool_destinations::ArchiveLocation;
 use coordinatool_hsm_protocol::report::UnavailableDestination;
 use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
 
-use self::delays::Delays;
+use self::delays::{Deferrals, Delays};
 use self::health::Health;
 pub(crate) use self::health::{HANG_TIMEOUT, SLOW_CALL};
 use self::watched::Watched;
@@ -27,14 +27,17 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
 const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Younger leftovers may belong to a running request of another mover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(24 * 3600);
+/// Stands for the location if no probe shows which old destination fails, or if its line is missing.
+const UNKNOWN_OLD_DESTINATION: &str = "an old_destination";
 
 pub(crate) struct ServedArchive {
     pub location: ArchiveLocation,
     /// Its calls to an unavailable destination fail at once.
     pub archive: Archive,
-    /// In the order of the destinations.
+    /// In the order of the destinations, followed by the old destinations.
     pub health: Vec<Arc<Mutex<Health<ThreadId>>>>,
     pub delays: Mutex<Delays>,
+    deferrals: Mutex<Deferrals>,
     clock: Clock,
 }
 
@@ -46,16 +49,47 @@ impl ServedArchive {
             all_health.push(Arc::clone(&health));
             Box::new(Watched { inner, health, clock })
         });
-        Self { location, archive, health: all_health, delays: Mutex::default(), clock }
+        Self {
+            location,
+            archive,
+            health: all_health,
+            delays: Mutex::default(),
+            deferrals: Mutex::default(),
+            clock,
+        }
     }
 
     fn now(&self) -> Mono {
         self.clock.now().mono
     }
 
-    /// Returns for each destination whether it is available.
+    /// Returns for each destination whether it is available. The old destinations are left out.
     pub(crate) fn availability(&self) -> impl Iterator<Item = bool> {
-        self.health.iter().map(|health| health.lock().problem(self.now()).is_none())
+        let own = &self.health[..self.archive.destinations().len()];
+        own.iter().map(|health| health.lock().problem(self.now()).is_none())
+    }
+
+    /// Notes a restore that an old destination has failed, unless a probe has already found the cause.
+    pub(crate) fn record_old_destination_error(&self, fid: Fid, message: String) {
+        let now = self.now();
+        let old = &self.health[self.archive.destinations().len()..];
+        if old.iter().all(|health| health.lock().problem(now).is_none()) {
+            self.deferrals.lock().record_failure(now, fid, UNKNOWN_OLD_DESTINATION.to_owned(), message);
+        }
+    }
+
+    pub(crate) fn record_failed_recall(&self, fid: Fid, destination: &str, message: String) {
+        self.deferrals.lock().record_failure(
+            self.now(),
+            fid,
+            format!("the recall from {destination}"),
+            message,
+        );
+    }
+
+    pub(crate) fn record_success(&self, fid: Fid) {
+        self.delays.lock().record_success(fid);
+        self.deferrals.lock().record_success(fid);
     }
 
     /// Returns whether at least one destination is available, which is enough for restores.
@@ -67,8 +101,9 @@ impl ServedArchive {
     pub(crate) fn problems(&self) -> Vec<UnavailableDestination> {
         let now = self.now();
         let names = self.archive.destinations().iter().map(|destination| destination.name());
+        let old_names = self.archive.old_destinations().all().map(Destination::name);
         let mut problems = Vec::new();
-        for (name, health) in names.clone().zip(&self.health) {
+        for (name, health) in names.clone().chain(old_names).zip(&self.health) {
             if let Some(problem) = health.lock().problem(now) {
                 problems.push(UnavailableDestination {
                     location: name.to_owned(),
@@ -78,20 +113,27 @@ impl ServedArchive {
         }
 
         // An unavailable destination already explains the delays.
-        if problems.is_empty()
+        if self.availability().all(|is_available| is_available)
             && let Some(reason) = self.delays.lock().alert(now)
         {
             problems.push(UnavailableDestination { location: names.collect::<Vec<_>>().join(", "), reason });
         }
+        problems.extend(self.deferrals.lock().problems(now));
         problems
     }
 
-    /// Runs a probe that [`Health::begin_probe`] has recorded for this thread.
+    /// Runs a probe that [`Health::begin_probe`] has recorded for this thread. `index` is that of `health`.
     pub(crate) fn probe(&self, index: usize, adopt: Adopt) {
+        let thread = thread::current().id();
+        let old_index = index.checked_sub(self.archive.destinations().len());
+        if let Some(old) = old_index.and_then(|index| self.archive.old_destinations().all().nth(index)) {
+            let result = old.probe(Adopt::Never);
+            return self.health[index].lock().end_probe(self.now(), thread, result);
+        }
+
         let result = self.archive.probe_destination(index, adopt);
 
         // Only a hang counts. An archive that is full or read-only still serves restores.
-        let thread = thread::current().id();
         let must_test_write = result.is_ok() && self.health[index].lock().begin_write_test(thread);
         if must_test_write && let Err(error) = self.archive.destinations()[index].test_write() {
             tracing::debug!("{error}");

@@ -67,6 +67,14 @@ impl Destination for Watched {
         self.inner.owner_location()
     }
 
+    fn is_handed_over(&self) -> Result<bool> {
+        self.call(|inner| inner.is_handed_over())
+    }
+
+    fn mark_handed_over(&self) -> Result<()> {
+        self.call(|inner| inner.mark_handed_over())
+    }
+
     fn catalog_files(&self) -> Option<&dyn coordinatool_archive::CatalogFiles> {
         self.inner.catalog_files()
     }

@@ -6,7 +6,7 @@ mod target;
 
 use std::path::Path;
 
-use coordinatool_archive::{Adopt, Destination};
+use coordinatool_archive::{Adopt, Destination, check_not_handed_over};
 use coordinatool_base::error::Result;
 use coordinatool_destinations::{ArchiveLocation, Locations};
 use coordinatool_system::service::Failure;
@@ -34,6 +34,28 @@ pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> R
     Ok(())
 }
 
+/// Marks the destinations of all selected archives. One that fails does not keep the others unprotected.
+pub(crate) fn hand_over(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
+    let mount = crate::open_mount(mount)?;
+    let mut results = ResultCounter::new(options);
+    for location in &locations.archives {
+        let archive = locations.open(location, &mount).map_err(user_failure)?;
+        for (index, destination) in archive.destinations().iter().enumerate() {
+            let result = if options.dry_run {
+                archive.probe_destination(index, Adopt::Never)
+            } else {
+                archive.hand_over(index)
+            };
+            if result.is_ok() {
+                let verb = if options.dry_run { "would be" } else { "is" };
+                println!("{} {verb} handed over", destination.name());
+            }
+            results.add(result.map_err(Into::into))?;
+        }
+    }
+    results.finish("handed over")
+}
+
 pub(crate) fn max_sequence(locations: &Locations, mount: &Path) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
     let mut sequence = 0;
@@ -59,6 +81,7 @@ pub(crate) fn upgrade(options: &Options, locations: &Locations) -> Result<(), Fa
         return Err(user_failure("--archive-upgrade needs an archive directory"));
     }
     for directory in directories {
+        check_not_handed_over(&directory).map_err(system_failure)?;
         if options.dry_run {
             println!("would convert {}", directory.name());
         } else {

@@ -69,21 +69,27 @@ impl Offer {
     }
 
     pub(super) fn start_due_probes(&self, now: Mono) {
-        for &ServedDestination { archive_index, index, .. } in &self.destinations {
-            // The lock makes the new thread wait until it is recorded as a probe.
-            let mut health = self.shared.archives[archive_index].health[index].lock();
-            let Some(adopt) = health.due_probe(now) else { continue };
-
-            let shared = Arc::clone(&self.shared);
-            let mailbox = Arc::clone(&self.mailbox);
-            let probe = move || {
-                shared.archives[archive_index].probe(index, adopt);
-                mailbox.post(Message::Probed);
-            };
-            match super::spawn("probe", probe) {
-                Ok(thread) => health.begin_probe(now, thread),
-                Err(error) => tracing::error!("cannot start a thread to probe an archive: {error}"),
+        for (archive_index, served) in self.shared.archives.iter().enumerate() {
+            for index in 0..served.health.len() {
+                self.start_probe_if_due(now, archive_index, index);
             }
+        }
+    }
+
+    fn start_probe_if_due(&self, now: Mono, archive_index: usize, index: usize) {
+        // The lock makes the new thread wait until it is recorded as a probe.
+        let mut health = self.shared.archives[archive_index].health[index].lock();
+        let Some(adopt) = health.due_probe(now) else { return };
+
+        let shared = Arc::clone(&self.shared);
+        let mailbox = Arc::clone(&self.mailbox);
+        let probe = move || {
+            shared.archives[archive_index].probe(index, adopt);
+            mailbox.post(Message::Probed);
+        };
+        match super::spawn("probe", probe) {
+            Ok(thread) => health.begin_probe(now, thread),
+            Err(error) => tracing::error!("cannot start a thread to probe an archive: {error}"),
         }
     }
 

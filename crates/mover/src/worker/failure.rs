@@ -29,6 +29,8 @@ pub(super) enum FailureReport<'a> {
     Withhold { status: i32 },
     /// Give the restore back to the coordinator, which keeps it until this copy has been recalled.
     Defer(&'a ColdCopy),
+    /// Give the restore back to the coordinator, which tries it again from time to time.
+    AwaitOldDestination,
     /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with
     /// the same cookie at any moment, and a completion would then fail that delivery.
     Forgotten,
@@ -64,6 +66,11 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         }
     }
 
+    // If the coordinator has stopped taking deferrals meanwhile, the shim returns the request instead.
+    if matches!(error, Error::OldDestinationUnavailable(_)) && status != ECANCELED {
+        return FailureReport::AwaitOldDestination;
+    }
+
     FailureReport::ToMdt { mdt_errno: mdt_errno(action, status, context), status }
 }
 
@@ -80,7 +87,7 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
         Error::Damaged(_) => EBADMSG,
         Error::Cold(_) => ENOMEDIUM,
         // The coordinator pauses an archive after these two errors.
-        Error::Unavailable(_) => ENODEV,
+        Error::Unavailable(_) | Error::OldDestinationUnavailable(_) => ENODEV,
         Error::Full(_) => ENOSPC,
         Error::Changed => EBUSY,
         Error::Lustre { errno, .. } | Error::Other { errno, .. } => errno,
@@ -114,6 +121,7 @@ mod tests {
         let report = |mdt_errno, status| FailureReport::ToMdt { mdt_errno, status };
         let damaged = &Error::Damaged(String::new());
         let full = &Error::Full(String::new());
+        let old_is_away = &Error::OldDestinationUnavailable(String::new());
         let cancelled = &Error::Cancelled;
         let not_found = &Error::Other { errno: ENOENT, message: String::new() };
         for (action, error, context, verdict) in [
@@ -122,6 +130,13 @@ mod tests {
             (Restore, damaged, FailureContext { mdt_reply: ENOENT, ..normal }, FailureReport::Forgotten),
             (Restore, damaged, FailureContext { lease_expired: true, ..normal }, FailureReport::Return),
             (Restore, &Error::Unavailable(String::new()), normal, report(ENODEV, ENODEV)),
+            (Restore, old_is_away, normal, FailureReport::AwaitOldDestination),
+            (
+                Restore,
+                old_is_away,
+                FailureContext { mdt_reply: ECANCELED, ..normal },
+                report(ECANCELED, ECANCELED),
+            ),
             (Remove, &Error::Missing(String::new()), normal, report(ENOENT, ENOENT)),
             (Archive, full, normal, report(ENOSPC, ENOSPC)),
             (Archive, full, FailureContext { has_current_copy: true, ..normal }, report(EALREADY, ENOSPC)),

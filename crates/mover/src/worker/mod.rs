@@ -13,7 +13,7 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
-use coordinatool_hsm_protocol::recall::ColdRestore;
+use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore};
 use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub mount: Mount,
     pub archives: Vec<ServedArchive>,
     pub lease: Lease,
-    /// The coordinator takes back restores whose copy is cold.
+    /// The coordinator takes back restores whose copy cannot be read yet.
     pub can_defer: AtomicBool,
     pub events: EventFifo,
     pub copies_xattrs: bool,
@@ -49,7 +49,7 @@ pub(crate) struct Shared {
 #[derive(Debug)]
 pub(crate) enum AttemptEnd {
     Event(Event<'static>),
-    Deferred(ColdRestore),
+    Deferred(DeferredRestore),
 }
 
 /// The MDT's reply to the report of a success.
@@ -94,11 +94,22 @@ impl<'a> Worker<'a> {
         loop {
             let error = match self.run_once() {
                 Ok(reply) => {
-                    self.archives_of_request().for_each(|served| served.delays.lock().record_success(fid));
+                    self.archives_of_request().for_each(|served| served.record_success(fid));
                     return Ok(reply);
                 }
                 Err(error) => error,
             };
+
+            // The mover keeps getting restores for its own destinations, and this one must not take their
+            // slot.
+            let is_of_old_destination = matches!(error, Error::OldDestinationUnavailable(_));
+            if is_of_old_destination {
+                self.archives_of_request()
+                    .for_each(|served| served.record_old_destination_error(fid, error.to_string()));
+                if self.shared.can_defer.load(Ordering::Relaxed) {
+                    return Err(error);
+                }
+            }
 
             let now = self.shared.lease.clock.now().mono;
             let failing_for = now.since(*first_failure_at.get_or_insert(now));
@@ -108,6 +119,7 @@ impl<'a> Worker<'a> {
             // Count the delay, for the alert about requests that keep failing. An unavailable destination has
             // its own alert.
             if next_step != NextStep::Fail
+                && !is_of_old_destination
                 && available == AvailableDestinations::All
                 && let Some(served) = self.archives_of_request().next()
             {
@@ -248,6 +260,11 @@ impl<'a> Worker<'a> {
                 tracing::debug!("deferring the {action} of {fid}: {error}");
                 return AttemptEnd::Deferred(self.cold_restore(copy));
             }
+            FailureReport::AwaitOldDestination => {
+                tracing::debug!("deferring the {action} of {fid}: {error}");
+                let restore = DeferredRestore::without_old_destination(self.item.key(), error.to_string());
+                return AttemptEnd::Deferred(restore);
+            }
             FailureReport::Return => {
                 tracing::info!(returned = %action, "returning the {action} of {fid} to the coordinator");
                 Event::Abandoned { key: self.item.key() }
@@ -265,15 +282,20 @@ impl<'a> Worker<'a> {
         AttemptEnd::Event(event)
     }
 
-    fn cold_restore(&self, copy: &ColdCopy) -> ColdRestore {
-        ColdRestore {
+    fn cold_restore(&self, copy: &ColdCopy) -> DeferredRestore {
+        let cause = match (&copy.recall_result, copy.is_recalling) {
+            (Some(Ok(())), _) => DeferralCause::RecallStarted,
+            (_, true) => DeferralCause::Recalling,
+            (_, false) => DeferralCause::Cold,
+        };
+        DeferredRestore {
             cookie: self.item.cookie,
             fid: self.item.fid,
             destination: copy.storage.name(),
             daily_limit_bytes: copy.storage.daily_limit_bytes(),
             location: copy.location.clone(),
             bytes: copy.bytes,
-            is_recalling: copy.is_recalling,
+            cause,
         }
     }
 

@@ -54,7 +54,8 @@ impl Worker<'_> {
         Ok(reply)
     }
 
-    /// A recovered file may have no copy of its own. That of its origin is never removed.
+    /// A recovered file may have no copy of its own, and that of its origin is never removed. Only the policy
+    /// engine has the origin of a deleted file, so it sends no request for one without a copy.
     fn is_recovered(&self, file: Option<&File>) -> Result<bool> {
         let Some(file) = file else { return Ok(false) };
         Ok(Origin::read(file, self.item.fid)?.is_some())

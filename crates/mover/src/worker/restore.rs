@@ -40,14 +40,26 @@ impl Worker<'_> {
     }
 
     /// Starts the recall of a cold copy if the coordinator has counted it against the daily limit.
+    ///
+    /// After a failure the restore is deferred too. It keeps its permit, and takes no slot from warm copies.
     fn recall_if_permitted(&self, copy: &mut ColdCopy) -> Result<()> {
         if copy.is_recalling || !recall::has_permit(self.item, &copy.location) {
             return Ok(());
         }
 
         self.check_assigned()?;
-        copy.recall()?;
-        tracing::info!("started the recall of {} for {}", copy.location, self.item.fid);
+        let fid = self.item.fid;
+        match copy.recall() {
+            Ok(()) => {
+                tracing::info!("started the recall of {} for {fid}", copy.location);
+                self.archives_of_request().for_each(|served| served.record_success(fid));
+            }
+            Err(error) => {
+                for served in self.archives_of_request() {
+                    served.record_failed_recall(fid, &copy.storage.name(), error.to_string());
+                }
+            }
+        }
         Ok(())
     }
 
@@ -109,7 +121,7 @@ impl Worker<'_> {
     /// layout fails the restore only if a retry can help.
     fn stored_layout(&self, sources: &RestoreSources<'_>) -> Result<Option<Vec<u8>>> {
         match sources.layout() {
-            Err(error) if !matches!(error, Error::Unavailable(_)) => {
+            Err(error) if !matches!(error, Error::Unavailable(_) | Error::OldDestinationUnavailable(_)) => {
                 tracing::warn!("restoring {} with the default layout: {error}", self.item.fid);
                 Ok(None)
             }

@@ -43,7 +43,7 @@ pub(super) fn next_step(
     available: AvailableDestinations,
 ) -> NextStep {
     let is_temporary = match error {
-        Error::Unavailable(_) => true,
+        Error::Unavailable(_) | Error::OldDestinationUnavailable(_) => true,
         // The coordinator resubmits a failed archive or remove. A failed restore fails a user's read, so it
         // is retried here.
         Error::Lustre { errno, .. } => action == Action::Restore && TEMPORARY_LUSTRE_ERRNOS.contains(errno),

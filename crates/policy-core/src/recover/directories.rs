@@ -14,20 +14,20 @@ const ROOT_UID: u32 = 0;
 /// The directories that have been handled, by their paths in the lost file system.
 pub(super) type Places = FxHashMap<Vec<u8>, Place>;
 
-/// What stands for a directory of the lost file system in the target.
+/// The state of the directory in the target that stands for one of the lost file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
-    /// This run has created it. It is unfinished, and holds only what this run has put into it.
+    /// This run has created it. It is unfinished, and holds only the files that this run has created.
     New(DirectoryInfo),
     /// It is unfinished, and can hold the files of an interrupted run.
     Resumed(DirectoryInfo),
-    /// It keeps its attributes.
+    /// It existed before and is finished, so it keeps its attributes.
     Existing(DirectoryInfo),
     /// A dry run would have created it.
     Planned,
-    /// Nothing below it comes back.
+    /// Its name is taken or its parent is missing, so no entry below it is recovered.
     Unusable,
-    /// An error has hidden what is in it, or in one of its ancestors.
+    /// Reading it or one of its ancestors has failed, so its entries are unknown.
     Unknown,
 }
 
@@ -119,7 +119,7 @@ fn compare_existing(
     }
 }
 
-/// The administrator has chosen the target, so an existing one is accepted whoever owns it.
+/// The administrator has chosen the target, so an existing one is accepted with any owner.
 fn provide_target(
     target: &dyn Target,
     options: &Options,

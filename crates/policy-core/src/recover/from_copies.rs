@@ -1,7 +1,7 @@
-//! Derives a tree from what the copies store, for an archive without a catalog.
+//! Derives a tree from the paths and attributes of the copies, for an archive without a catalog.
 //!
-//! A copy has the path that its file had when it was archived, and nothing about the directories in that
-//! path.
+//! A copy has the path that its file had when it was archived, but no attributes of the directories in
+//! that path.
 
 use std::cmp::Reverse;
 
@@ -16,13 +16,13 @@ use crate::time::Timestamp;
 const DIRECTORY_SEQUENCE: u64 = 0;
 const ROOT: usize = 0;
 const ROOT_UID: u32 = 0;
-/// Nothing shows who could enter a directory, and its files may have relied on its protection.
+/// The former mode of a directory is unknown, and its files may have relied on its protection.
 const PRIVATE_MODE: u16 = 0o700;
 const ROOT_MODE: u16 = 0o755;
 /// In the directory of the orphans, this follows the FID of a file without a usable path.
 const NO_NAME: &[u8] = b"unnamed";
 
-/// What the archive stores about one file.
+/// The path and the attributes that are stored with one copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct ArchivedFile {
     pub fid: Fid,

@@ -33,7 +33,7 @@ pub struct Replacer<'a> {
     pub file_system: &'a dyn FileSystem,
     pub rebuilder: &'a dyn Rebuilder,
     pub damaged_files: &'a dyn DamagedFiles,
-    /// Those of the file system itself.
+    /// The copies in the file system's own archive.
     pub copies: &'a dyn OldCopies,
     pub lost_osts: &'a [OstIndex],
     pub dry_run: bool,

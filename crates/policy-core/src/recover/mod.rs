@@ -2,7 +2,7 @@
 //!
 //! A recovery has three passes: it creates the directories, then the other files, and then gives the
 //! directories their attributes. Until then no user can enter a new directory. The recovery keeps no state of
-//! its own: what exists in the target shows a repeated run what is left to do.
+//! its own: a repeated run compares the entries with the files in the target.
 
 mod directories;
 mod files;

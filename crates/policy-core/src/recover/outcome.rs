@@ -12,7 +12,7 @@ use crate::ports::Error;
 pub struct Finding {
     /// The FID in the file system that is recovered.
     pub fid: Fid,
-    /// In the file system that receives the file. Of several names, the first one.
+    /// The file's first path in the file system that receives it.
     pub path: Vec<u8>,
     pub file_type: FileType,
     pub size: u64,
@@ -65,7 +65,7 @@ pub enum Shortcoming {
     OlderVersion,
     #[error("comes back from a copy that was written after the catalog")]
     NewerVersion,
-    #[error("comes back from a copy without a checksum, which is another version or is damaged")]
+    #[error("comes back from a copy that cannot be verified, which can be damaged or have other data")]
     UnverifiedCopy,
     #[error("has no known place in the tree")]
     Orphan,

@@ -108,6 +108,36 @@ fn a_copy_that_can_belong_to_another_file_is_not_taken_for_a_later_version() {
 }
 
 #[test]
+fn the_size_and_the_mtime_do_not_prove_that_a_copy_belongs_to_a_file_that_was_never_archived() {
+    // The file was copied in with its old mtime, after an earlier file with its FID had been archived.
+    let copied_in = |flags| Attributes { ctime: Timestamp(500), reference: None, ..file(flags) };
+    let recorded = copy(CATALOGED).stored;
+    let unrecorded = StoredCopy { record: CopyRecord::Missing { checksum_of_zeros: 0 }, ..recorded };
+    let later = StoredCopy { record: copy(500).stored.record, ..recorded };
+    for (flags, stored, expected) in [
+        (0, recorded, None),
+        (0, unrecorded, Some(Age::Unknown)),
+        (HS_EXISTS, recorded, Some(Age::Unknown)),
+        (HS_EXISTS, StoredCopy { uid: 7, ..unrecorded }, None),
+        (0, StoredCopy { uid: 7, ..later }, None),
+        (0, later, Some(Age::Same)),
+    ] {
+        let copy = Some(OldCopy { stored, origin: Vec::new() });
+        let copies = Copies { latest: copy.clone(), restorable: copy };
+        let age = chosen(&copied_in(flags), &copies, Latest).map(|(_, age)| age);
+        assert_eq!(age, expected, "{flags} {stored:?}");
+    }
+}
+
+#[test]
+fn a_truncated_object_is_no_older_version() {
+    // Its key still has the generation and the checksum, and its metadata is lost.
+    let mut truncated = copy(CATALOGED);
+    truncated.stored = StoredCopy { size: 5, mtime: Timestamp(0), ..truncated.stored };
+    assert_eq!(chosen(&file(ARCHIVED), &Copies { latest: Some(truncated), restorable: None }, Latest), None);
+}
+
+#[test]
 fn a_truncated_copy_of_another_copytool_is_not_used() {
     let mut truncated = copy(CATALOGED);
     truncated.stored =

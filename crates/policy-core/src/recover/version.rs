@@ -14,7 +14,8 @@ pub enum Preference {
     Latest,
     /// The one that the catalog names, as long as the archive has it.
     OfCatalog,
-    /// Never another one. The archive has since passed to another file system, which uses the same FIDs.
+    /// Only the one that the catalog names. The archive has since passed to another file system, which uses
+    /// the same FIDs.
     OnlyOfCatalog,
 }
 
@@ -24,7 +25,8 @@ pub(super) enum Age {
     Same,
     Older,
     Newer,
-    /// The copy can be another copytool's later version, or be damaged.
+    /// The copy can be another copytool's later version, be damaged, or belong to an earlier file with the
+    /// FID.
     Unknown,
 }
 
@@ -37,6 +39,10 @@ pub(super) fn choose(
 ) -> Result<Option<(OldCopy, Age)>> {
     // Usually this is the only lookup.
     let latest = if preference == Preference::OnlyOfCatalog { None } else { copies.latest(fid, file)? };
+    if !file.hsm.has(HS_ARCHIVED) && file.reference.is_none() && file.origin().is_none() {
+        return Ok(latest.and_then(|copy| judge_first_copy(copy, file)));
+    }
+
     let latest = latest.filter(|copy| !may_be_of_other_file(copy.stored, file));
     match latest {
         Some(copy) if has_referenced_content(copy.stored, file) => {
@@ -71,14 +77,53 @@ pub(super) fn choose(
         return Ok(Some(newer_unless_equal(copy, file)));
     }
 
-    // An older copy of a file that was never archived belongs to an earlier file with its FID. A copy that
-    // has the file's mtime and another length is truncated.
-    let is_truncated = copy.stored.mtime == file.mtime && copy.stored.size != file.size;
-    if !file.hsm.may_have_copy() || (is_truncated && !file.hsm.has(HS_DIRTY)) {
+    // An older copy of a file whose copy was removed belongs to an earlier file with its FID.
+    if !file.hsm.may_have_copy() || is_truncated(copy.stored, file) {
         return Ok(None);
     }
     let age = if is_suspect(copy.stored, file) { Age::Unknown } else { Age::Older };
     Ok(Some((copy, age)))
+}
+
+/// Judges the copy of a file that no request had archived at the time of the catalog.
+///
+/// An earlier file with the same FID can have left the copy. Its size and mtime are no evidence against that,
+/// because a data set that is copied in again keeps them and gets its FIDs in another order.
+fn judge_first_copy(copy: OldCopy, file: &Attributes) -> Option<(OldCopy, Age)> {
+    let stored = copy.stored;
+    if stored.uid != file.uid {
+        return None;
+    }
+
+    let is_after_last_change = match stored.record {
+        CopyRecord::Present { generation, .. } => has_started_since_ctime(generation, file),
+        CopyRecord::Missing { .. } => stored.mtime >= file.ctime,
+    };
+    if is_after_last_change && !is_truncated(stored, file) {
+        return Some(newer_unless_equal(copy, file));
+    }
+
+    // A request that was running can have written it. The copy of another copytool has no date of its own.
+    let is_undated = matches!(stored.record, CopyRecord::Missing { .. });
+    let may_be_own = (file.hsm.may_have_copy() || is_undated) && has_size_and_mtime_of(stored, file);
+    if may_be_own { Some((copy, Age::Unknown)) } else { None }
+}
+
+/// A generation is the time at which the archive request started.
+fn has_started_since_ctime(generation: u64, file: &Attributes) -> bool {
+    (generation / NANOSECONDS_PER_SECOND).cast_signed() >= file.ctime.0
+}
+
+/// Returns whether a copy was written for the version in the catalog, but has another length.
+fn is_truncated(copy: StoredCopy, file: &Attributes) -> bool {
+    match (copy.record, file.reference) {
+        (CopyRecord::Present { generation, .. }, Some(reference)) if generation == reference.generation => {
+            copy.size != reference.size
+        }
+        // The catalog can have an outdated size for a file that was still being written.
+        _ if !file.hsm.has(HS_ARCHIVED) => copy.mtime == file.mtime && copy.size < file.size,
+        _ => copy.mtime == file.mtime && copy.size != file.size && !file.hsm.has(HS_DIRTY),
+    }
 }
 
 /// Returns whether a copy lacks the record with which our mover has archived the file. Damage can change an
@@ -100,7 +145,7 @@ fn may_be_of_other_file(copy: StoredCopy, file: &Attributes) -> bool {
     copy.uid != file.uid || (is_undated && copy.mtime < file.ctime)
 }
 
-/// Dates the copy that the catalog names for a file.
+/// Returns the copy that the catalog names, as the same version as the file or as an older one.
 fn same_unless_changed(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
     // Lustre marks a file as dirty only while it counts as archived.
     let is_tracked = file.hsm.has(HS_ARCHIVED) || has_size_and_mtime_of(copy.stored, file);
@@ -126,9 +171,8 @@ fn is_newer(copy: StoredCopy, file: &Attributes) -> bool {
     let was_waiting = !file.hsm.has(HS_ARCHIVED) && has_size_and_mtime_of(copy, file);
     match (copy.record, file.reference) {
         (CopyRecord::Present { generation, .. }, Some(reference)) => generation > reference.generation,
-        // A generation is the time at which the archive request started.
         (CopyRecord::Present { generation, .. }, None) => {
-            was_waiting || (generation / NANOSECONDS_PER_SECOND).cast_signed() >= file.ctime.0
+            was_waiting || has_started_since_ctime(generation, file)
         }
         // Only its mtime dates the copy of another copytool.
         (CopyRecord::Missing { .. }, _) => was_waiting || copy.mtime > file.mtime,
@@ -160,7 +204,7 @@ pub(super) fn attributes_with_copy(file: &Attributes, copy: &OldCopy, age: Age) 
     attributes
 }
 
-/// Removes what ties a file to the copies of the file system that is recovered.
+/// Removes the size, the reference and the origin, which describe the copy in the lost file system.
 pub(super) fn attributes_without_copy(file: &Attributes) -> Attributes {
     let mut attributes = Attributes { size: 0, reference: None, ..file.clone() };
     attributes.saved_xattrs.values.retain(|(name, _)| name != ORIGIN);

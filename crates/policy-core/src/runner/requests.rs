@@ -13,7 +13,7 @@ use crate::Fid;
 use crate::decision::Reason;
 use crate::deleted::CopyState;
 use crate::documents::Blocked;
-use crate::file::{ArchiveId, Details, HsmState};
+use crate::file::{ArchiveId, Attributes, Details, HsmState};
 use crate::hints::Hints;
 use crate::policy::Action;
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};
@@ -212,15 +212,32 @@ fn prepare_archive_requests(
     Ok(requests)
 }
 
-/// Checks the candidates of a remove rule, and builds a request for each one that passes.
+/// Checks the candidates of a remove rule, and builds a request for each one that passes. A recovered file
+/// without a copy of its own is done at once.
 fn prepare_remove_requests(
     context: &Context<'_>,
     batch: &[Candidate],
     results: &mut StepResults<'_>,
 ) -> Result<Vec<(Candidate, Request)>> {
     let mut requests = Vec::new();
+    let mut unreadable_archives = Vec::new();
     for (candidate, file) in recheck::mark_copies_for_removal(context, batch, results)? {
         let archive = file.attributes.hsm.archive;
+
+        // A request for such a file would fail, because the mover cannot read the origin of a deleted file.
+        // Without the file's attributes, the search finds only the copies under its own FID.
+        if file.attributes.origin().is_some() && !unreadable_archives.contains(&archive) {
+            match context.ports.archives.find(file.fid, archive, &Attributes::default()) {
+                Ok(None) => {
+                    record_result(context, &candidate, RequestOutcome::Succeeded, results)?;
+                    continue;
+                }
+                Ok(Some(_)) => {}
+                // The movers may be able to read it. Each further search could wait for a timeout.
+                Err(_) => unreadable_archives.push(archive),
+            }
+        }
+
         requests.push((
             candidate,
             Request { kind: RequestKind::Remove, fid: file.fid, archive, data: Vec::new() },

@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_archive::{Adopt, Archive, CatalogFiles, Destination};
+use coordinatool_archive::{Adopt, Archive, CatalogFiles, Destination, check_not_handed_over};
 use coordinatool_policy_core::ports::{CatalogDestination, CatalogFile, CatalogStore, Error, Result};
 
 use super::{Destinations, archive_error};
@@ -49,6 +49,12 @@ impl OwnedCatalogs<'_> {
     fn store(&self) -> DestinationCatalogs<'_> {
         DestinationCatalogs(&*self.archive.destinations()[self.index])
     }
+
+    /// After a hand-over, a new catalog could lack the files that have been cleared out since.
+    fn store_to_change(&self) -> Result<DestinationCatalogs<'_>> {
+        check_not_handed_over(self.store().0).map_err(archive_error)?;
+        Ok(self.store())
+    }
 }
 
 impl CatalogDestination for OwnedCatalogs<'_> {
@@ -56,7 +62,7 @@ impl CatalogDestination for OwnedCatalogs<'_> {
         // Like a mover, this records the owner of an archive that has copies of this file system.
         self.archive.probe_destination(self.index, Adopt::IfItHoldsCopies).map_err(archive_error)?;
 
-        let DestinationCatalogs(destination) = self.store();
+        let DestinationCatalogs(destination) = self.store_to_change()?;
         match destination.owner().map_err(archive_error)? {
             Some(owner) => Ok(owner.0),
             None => Err(Error::Archive(format!(
@@ -69,7 +75,7 @@ impl CatalogDestination for OwnedCatalogs<'_> {
 
 impl CatalogStore for OwnedCatalogs<'_> {
     fn put(&self, name: &str, content: &[u8]) -> Result<()> {
-        self.store().put(name, content)
+        self.store_to_change()?.put(name, content)
     }
 
     fn get(&self, name: &str) -> Result<Option<Vec<u8>>> {
@@ -81,7 +87,7 @@ impl CatalogStore for OwnedCatalogs<'_> {
     }
 
     fn delete(&self, name: &str) -> Result<()> {
-        self.store().delete(name)
+        self.store_to_change()?.delete(name)
     }
 }
 

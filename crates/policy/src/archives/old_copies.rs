@@ -79,12 +79,41 @@ impl KnownDestinations {
         self.lines.iter().find(|line| line.is_for(location)).map_or(DEFAULT_ARCHIVE, |line| line.id)
     }
 
-    /// Drops the destinations that are unavailable, and returns their errors.
-    pub fn drop_unavailable(&mut self) -> Vec<coordinatool_archive::Error> {
+    /// Drops the current destinations that are unavailable, and returns their errors. Fails instead if one
+    /// can have copies of the file system that is recovered: a file would get an older version from the
+    /// others, or be listed as lost.
+    pub fn drop_unavailable(&mut self, is_own_archive: bool) -> TextResult<Vec<coordinatool_archive::Error>> {
         let mut errors = Vec::new();
-        self.lines
-            .retain(|line| line.destination.probe(Adopt::Never).map_err(|error| errors.push(error)).is_ok());
-        errors
+        for line in std::mem::take(&mut self.lines) {
+            match line.destination.probe(Adopt::Never) {
+                Ok(()) => self.lines.push(line),
+                Err(error) if line.is_old || is_own_archive => {
+                    let fix = "repair this destination, or remove its line from coordinatool.conf";
+                    return Err(format!("cannot search for copies: {error}; {fix}").into());
+                }
+                Err(error) => errors.push(error),
+            }
+        }
+        Ok(errors)
+    }
+
+    /// Returns the other destinations that hold the same files as `location`, whose owner is `owner`.
+    pub fn siblings_of(
+        &self,
+        location: &str,
+        owner: Option<FileSystemId>,
+    ) -> TextResult<Vec<&dyn Destination>> {
+        let Some(chosen) = self.lines.iter().find(|line| line.is_for(location)) else {
+            return Ok(Vec::new());
+        };
+        let mut siblings = Vec::new();
+        for line in &self.lines {
+            let is_of_same_archive = (line.id, line.is_old) == (chosen.id, chosen.is_old);
+            if is_of_same_archive && !line.is_for(location) && line.destination.owner()? == owner {
+                siblings.push(&*line.destination);
+            }
+        }
+        Ok(siblings)
     }
 
     /// Returns the copies of the file system `owner`. `chosen` is the destination that the administrator has

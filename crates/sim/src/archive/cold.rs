@@ -33,6 +33,7 @@ impl Port {
             location: copy.location.clone(),
             bytes: copy.attributes.size,
             is_recalling: false,
+            recall_result: None,
             storage: Arc::new(Port { site: self.site.clone(), ..*self }),
         })))
     }

@@ -88,6 +88,15 @@ impl Destination for Port {
         self.call("record the owner", |storage| storage.owner = storage.owner.or(Some(owner)))
     }
 
+    /// The simulated administrator hands no archive over.
+    fn is_handed_over(&self) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn mark_handed_over(&self) -> Result<()> {
+        Err(Error::Other { errno: libc::ENOTSUP, message: "the hand-over is not simulated".to_owned() })
+    }
+
     fn owner_location(&self) -> String {
         "the record of the owner".to_owned()
     }

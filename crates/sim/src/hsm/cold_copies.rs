@@ -7,7 +7,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
-use coordinatool_hsm_protocol::recall::{self, ColdRestore};
+use coordinatool_hsm_protocol::recall::{self, DeferralCause, DeferredRestore};
 use coordinatool_hsm_protocol::report::MoverReport;
 use lustre_sim::mdt::Call;
 
@@ -67,9 +67,9 @@ impl World {
     /// Returns whether it did.
     pub(super) fn defer_if_cold(&mut self, mover: usize, number: u64, item: &ActionItem) -> Result<bool> {
         let Some(mut restore) = self.cold_restore(mover, item) else { return Ok(false) };
-        if !restore.is_recalling && recall::has_permit(item, &restore.location) {
+        if restore.cause == DeferralCause::Cold && recall::has_permit(item, &restore.location) {
             self.start_recall(&restore)?;
-            restore.is_recalling = true;
+            restore.cause = DeferralCause::RecallStarted;
         }
 
         let now = self.clock().mono;
@@ -90,7 +90,7 @@ impl World {
     }
 
     /// Returns `None` unless `item` is a restore whose copy the mover cannot read yet.
-    fn cold_restore(&self, mover: usize, item: &ActionItem) -> Option<ColdRestore> {
+    fn cold_restore(&self, mover: usize, item: &ActionItem) -> Option<DeferredRestore> {
         let cold = self.cold_storage.as_ref()?;
         let content = *self.backend.get(&item.fid)?;
         let ready_at = cold.ready_at.get(&content);
@@ -99,14 +99,14 @@ impl World {
             return None;
         }
 
-        Some(ColdRestore {
+        Some(DeferredRestore {
             cookie: item.cookie,
             fid: item.fid,
             destination: "the bucket".to_owned(),
             daily_limit_bytes: if self.is_recall_limit_lifted() { u64::MAX } else { cold.daily_limit_bytes },
             location: content.to_string(),
             bytes: 1 + content % MAX_COPY_BYTES,
-            is_recalling: ready_at.is_some(),
+            cause: if ready_at.is_some() { DeferralCause::Recalling } else { DeferralCause::Cold },
         })
     }
 
@@ -115,7 +115,7 @@ impl World {
     }
 
     /// Starts a recall, and checks that all recalls so far fit into the limits of the days that have begun.
-    fn start_recall(&mut self, restore: &ColdRestore) -> Result {
+    fn start_recall(&mut self, restore: &DeferredRestore) -> Result {
         // The daemon can keep the limit only with a store that loses nothing, and a clock that counts days.
         let has_memory = self.boots == 1 || (self.scenario.store && !self.scenario.redis);
         let must_keep_limit = has_memory && self.report.clock_jumps == 0 && !self.is_recall_limit_lifted();

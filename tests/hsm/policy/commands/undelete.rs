@@ -1,7 +1,7 @@
 //! `ctool undelete`.
 
 use std::fs::{self, File, Permissions};
-use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, symlink};
+use std::os::unix::fs::{MetadataExt, PermissionsExt, chown, lchown, symlink};
 use std::path::Path;
 use std::time::{Duration, SystemTime};
 
@@ -45,6 +45,28 @@ fn a_tree_comes_back_right_after_its_deletion() {
     assert_eq!(site.read("t/a.txt"), "text");
     site.run("undelete --no-wait t/a", 3);
     site.run("copy audit", 0);
+}
+
+#[test]
+fn a_symbolic_link_that_a_killed_undelete_has_left_gets_its_owner() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, to give a link to another user");
+    }
+    let bed = Testbed::start("policy-undelete-link");
+    let site = Site::start(&bed, "");
+    site.write(&[("t/data", "data")]);
+    symlink("data", site.path("t/link")).unwrap();
+    lchown(site.path("t/link"), Some(4242), Some(4243)).unwrap();
+    site.archive();
+    fs::remove_file(site.path("t/link")).unwrap();
+    site.wait_until_deleted("t/link");
+
+    // Lustre creates a link with the owner of the process.
+    symlink("data", site.path("t/link")).unwrap();
+    site.run("policy scan --wait --timeout 2m", 0);
+    site.run("undelete t", 0);
+    let link = site.path("t/link").symlink_metadata().unwrap();
+    assert_eq!((link.uid(), link.gid()), (4242, 4243));
 }
 
 #[test]

@@ -1,4 +1,4 @@
-//! Gives restores whose copy is cold back to the daemon, without a reconnect.
+//! Gives restores whose copy cannot be read yet back to the daemon, without a reconnect.
 //!
 //! A deferral needs no acknowledgment. If its connection breaks, the next `ehlo` does not claim the request,
 //! which gives it back too. An older daemon ignores a deferral, which its reply to the report shows. The
@@ -8,12 +8,12 @@ use coordinatool_base::time::Mono;
 
 use super::{RECONNECT_DELAY, Shim};
 use crate::action::RequestKey;
-use crate::recall::ColdRestore;
+use crate::recall::DeferredRestore;
 
 /// The deferrals since the last `ehlo`.
 #[derive(Debug, Default)]
 pub(super) struct Deferrals {
-    unsent: Vec<ColdRestore>,
+    unsent: Vec<DeferredRestore>,
     has_sent_any: bool,
     are_ignored_by_daemon: bool,
 }
@@ -36,9 +36,9 @@ impl Shim {
         self.lease.until().is_some() && !self.deferrals.are_ignored_by_daemon
     }
 
-    /// Ends the attempt at a restore whose copy is cold. The caller must send a report with
+    /// Ends the attempt at a restore whose copy cannot be read yet. The caller must send a report with
     /// [`Self::take_deferrals`] as soon as [`Self::has_deferrals_to_send`] is true.
-    pub fn defer(&mut self, now: Mono, restore: ColdRestore) {
+    pub fn defer(&mut self, now: Mono, restore: DeferredRestore) {
         if !self.can_defer() {
             return self.return_to_daemon(now, restore.key());
         }
@@ -52,7 +52,7 @@ impl Shim {
     }
 
     /// Returns the `cold_restores` of the next report.
-    pub fn take_deferrals(&mut self) -> Vec<ColdRestore> {
+    pub fn take_deferrals(&mut self) -> Vec<DeferredRestore> {
         if !self.has_deferrals_to_send() {
             return Vec::new();
         }

@@ -1,21 +1,21 @@
 //! Restores that the mover gives back because their copies are cold.
 
 use super::*;
-use crate::recall::ColdRestore;
+use crate::recall::{DeferralCause, DeferredRestore};
 use crate::report::{MoverReport, UsedArchives};
 use crate::wire::client::write_report;
 
 const LEASE: Duration = Duration::from_secs(60);
 
-fn cold(n: u32) -> ColdRestore {
-    ColdRestore {
+fn cold(n: u32) -> DeferredRestore {
+    DeferredRestore {
         cookie: key(n).cookie,
         fid: key(n).fid,
         destination: "s3://bucket/fs".to_owned(),
         daily_limit_bytes: 100,
         location: "s3://bucket/fs/copy".to_owned(),
         bytes: 10,
-        is_recalling: false,
+        cause: DeferralCause::Cold,
     }
 }
 

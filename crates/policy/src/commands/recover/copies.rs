@@ -1,5 +1,6 @@
-//! Reads what the copies of a destination store about their files.
+//! Reads the paths and attributes that are stored with the copies.
 
+use std::collections::BTreeMap;
 use std::os::unix::ffi::OsStringExt;
 
 use coordinatool_archive::{self as archive, CopyInfo, Destination};
@@ -24,34 +25,58 @@ const PERMISSIONS: u32 = 0o777;
 /// For a copy that cannot be inspected. Any size above zero makes the recovery report the file.
 const UNKNOWN_SIZE: u64 = 1;
 
-/// Returns the tree of all files that have a copy outside the trash. It is held in memory.
+/// Returns the tree of all files that have a copy outside the trash of any destination. It is held in memory.
 pub(super) fn read_tree(
-    destination: &dyn Destination,
+    destinations: &[&dyn Destination],
     id: ArchiveId,
     options: &RecoverOptions,
 ) -> Result<(Tree, Vec<CatalogEntry>)> {
-    let bar = Bar::start();
-    let mut paths = destination.archived_paths().map_err(|error| error.to_string())?;
+    let mut files = BTreeMap::new();
+    for destination in destinations {
+        add_files(&mut files, *destination, id, options).map_err(|error| error.to_string())?;
+    }
+    Ok(tree_of(files.into_values().collect(), Clock::new().now().into()))
+}
 
-    let mut files: Vec<ArchivedFile> = Vec::new();
+/// Adds the files of one destination to `files`.
+fn add_files(
+    files: &mut BTreeMap<Fid, ArchivedFile>,
+    destination: &dyn Destination,
+    id: ArchiveId,
+    options: &RecoverOptions,
+) -> archive::Result<()> {
+    let bar = Bar::start();
+    let mut paths = destination.archived_paths()?;
+
     let mut after = None;
     loop {
-        let fids = destination.list(after, FIDS_PER_LISTING).map_err(|error| error.to_string())?;
-        let Some(last) = fids.last() else { break };
+        let fids = destination.list(after, FIDS_PER_LISTING)?;
+        let Some(last) = fids.last() else { return Ok(()) };
         after = Some(*last);
 
         let described = parallel::map(options.threads.into(), &fids, |fid| describe(destination, *fid, id));
         for (fid, attributes) in fids.into_iter().zip(described) {
-            if let Some(attributes) = attributes.map_err(|error| error.to_string())? {
-                let path = paths.remove(&fid).map(|path| path.into_os_string().into_vec());
-                files.push(ArchivedFile { fid, path, attributes });
-            }
+            let Some(attributes) = attributes? else { continue };
+            let path = paths.remove(&fid).map(|path| path.into_os_string().into_vec());
+            let file = ArchivedFile { fid, path, attributes };
+            let earlier = files.remove(&fid);
+            files.insert(fid, better_description(earlier, file));
         }
         if let Some(bar) = &bar {
             bar.set_message(&format!("Found the copies of {}", count(files.len() as u64, "file")));
         }
     }
-    Ok(tree_of(files, Clock::new().now().into()))
+}
+
+/// Prefers the later record, and then the copy with a path: an object that was overwritten has lost its path.
+fn better_description(earlier: Option<ArchivedFile>, file: ArchivedFile) -> ArchivedFile {
+    let Some(earlier) = earlier else { return file };
+    let (better, other) = if rank(&file) > rank(&earlier) { (file, earlier) } else { (earlier, file) };
+    ArchivedFile { path: better.path.or(other.path), ..better }
+}
+
+fn rank(file: &ArchivedFile) -> (Option<u64>, bool) {
+    (file.attributes.reference.map(|reference| reference.generation), file.path.is_some())
 }
 
 /// Returns `None` if the copy has been removed since it was listed.

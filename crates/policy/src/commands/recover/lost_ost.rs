@@ -40,6 +40,11 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<Exit> {
     let fids = find_files(site, &lost_osts, &mut report)?;
 
     if fids.is_empty() {
+        // Files can still name an OST that has been removed from the configuration.
+        let existing = lustre.osts()?;
+        if let Some(ost) = lost_osts.iter().find(|lost| existing.iter().all(|ost| ost.index != **lost)) {
+            return Err(Exit::Usage.because(format!("the file system has no OST {}", ost.0)));
+        }
         warn("no file in this directory has data on these OSTs; check their indexes");
     }
 

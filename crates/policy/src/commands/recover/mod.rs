@@ -96,7 +96,7 @@ impl<'a> Site<'a> {
     }
 
     fn copies_of(&mut self, owner: Option<FileSystemId>, attachment: Attachment) -> Result<OldArchives> {
-        for error in self.destinations.drop_unavailable() {
+        for error in self.destinations.drop_unavailable(owner.is_some() && owner == self.id)? {
             warn(&format!("not searching for copies: {error}"));
         }
         Ok(self.destinations.copies_of(owner, self.options.from.as_deref(), attachment)?)
@@ -171,7 +171,10 @@ fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) 
 
     let Some(chosen) = chosen else {
         report.announce_no_catalog(archive.name());
-        let (tree, files) = copies::read_tree(archive, site.destinations.archive_id_of(location), options)?;
+        let mut destinations = vec![archive];
+        destinations.extend(site.destinations.siblings_of(location, owner)?);
+        let (tree, files) =
+            copies::read_tree(&destinations, site.destinations.archive_id_of(location), options)?;
         report.start(count_selected(&plan, &tree, files.iter().cloned().map(Ok))?);
         return Threads { site, copies, report }.run(&plan, &tree, files.into_iter().map(Ok));
     };

@@ -82,6 +82,35 @@ fn the_tree_comes_back_and_its_use_leaves_the_old_archive_unchanged() {
 }
 
 #[test]
+fn directories_return_to_their_mdts_although_the_new_file_system_spreads_them() {
+    let Some(lost) = start_testbed("recover-mdts-lost") else { return };
+    let placement = [("a", 0), ("a/same", 0), ("a/other", 1), ("b", 1), ("b/same", 1), ("b/same/back", 0)];
+    let site = Site::start(&lost, CATALOGS);
+    for (name, mdt) in placement {
+        lost.lustre().make_directory(name, mdt);
+        site.write(&[(&format!("{name}/file"), name)]);
+    }
+    site.archive_with_catalog();
+    drop(site);
+
+    // The `struct lmv_user_md` of a new file system: one stripe on any MDT, in turn for three levels.
+    let bed = Testbed::start("recover-mdts-new");
+    let striping = [0x0cd3_0cd0, 1, u32::MAX, 0, 0, 0x03ff, 0, 0, 0, 0, 0, 0].map(u32::to_le_bytes).concat();
+    setxattr(bed.mount(0), "trusted.dmv", &striping, XattrFlags::empty()).unwrap();
+    let site = Site::successor(&bed, &[&archive_of(&lost)]);
+    let mdt_of =
+        |name: &str| lustre_sim::mdt::mdt_index_of(site.fid(name).parse().unwrap()).unwrap() as usize;
+    site.write(&[("plain/one/file", ""), ("plain/two/file", "")]);
+    assert_ne!(mdt_of("plain/one"), mdt_of("plain/two"));
+
+    site.recover(&format!("--from {} recovered", archive_of(&lost)), 0);
+    for (name, mdt) in placement {
+        let directory = format!("recovered/{name}");
+        assert_eq!([mdt_of(&directory), mdt_of(&format!("{directory}/file"))], [mdt; 2], "{name}");
+    }
+}
+
+#[test]
 fn a_recovered_file_system_can_be_lost_again() {
     let Some(first) = start_testbed("recover-first") else { return };
     let site = Site::start(&first, CATALOGS);
@@ -137,6 +166,35 @@ fn files_without_their_last_version_are_listed() {
     assert!(!site.path("other").exists());
 }
 
+/// Returns a `struct lov_user_md_v1` for one stripe without an object.
+fn released_layout() -> Vec<u8> {
+    [0x0bd1_0bd0, 0x8000_0001, 0, 0, 0, 0, 0, 0xffff_0001].map(u32::to_le_bytes).concat()
+}
+
+#[test]
+fn the_files_of_a_large_directory_inherit_their_layout_and_can_be_restored_meanwhile() {
+    let Some(lost) = start_testbed("recover-layout-lost") else { return };
+    let site = Site::start(&lost, CATALOGS);
+    site.write(&[("d/1", "one"), ("d/2", "two"), ("d/3", "three")]);
+    site.archive_with_catalog();
+    fs::remove_file(format!("{}.lov", site.copy_path(1, &site.fid("d/1")).display())).unwrap();
+    drop(site);
+
+    let bed = Testbed::start("recover-layout-new");
+    let site = Site::successor(&bed, &[&archive_of(&lost)]);
+    site.recover(&format!("--from {} .", archive_of(&lost)), 0);
+    let count =
+        |name: &str| bed.lustre().client().calls().unwrap().iter().filter(|call| call.name == name).count();
+    assert_eq!([count("IMPORT"), count("LOV_SETEA")], [3, 0]);
+    assert_eq!(xattr(&site.path("d"), "trusted.lov"), None);
+
+    // Without a stored layout, the temporary file of the restore inherits the directory's.
+    let layouts_set = count("SET_LAYOUT");
+    setxattr(site.path("d"), "trusted.lov", &released_layout(), XattrFlags::empty()).unwrap();
+    assert_eq!(site.read("d/1"), "one");
+    assert_eq!(count("SET_LAYOUT"), layouts_set + 1);
+}
+
 #[test]
 fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
     let Some(lost) = start_testbed("recover-kill-lost") else { return };
@@ -168,10 +226,15 @@ fn killed_runs_leave_nothing_behind_and_nothing_is_overwritten() {
         run.wait().unwrap();
     }
 
+    // A killed run can leave the released layout as the default of the directory that it was filling.
+    let default_layout = |name: &str| xattr(&site.path(name), "trusted.lov");
+    setxattr(site.path("t/0"), "trusted.lov", &released_layout(), XattrFlags::empty()).unwrap();
+
     // A run with another catalog has left this placeholder.
     File::create(site.path("stray")).unwrap().set_permissions(Permissions::from_mode(0o1600)).unwrap();
     let (_, listed) = site.recover(&format!("--from {archive} ."), 1);
     assert!(!site.path("stray").exists());
+    assert_eq!(["t/0", "t/1", "t/2"].map(default_layout), [None, None, None]);
     assert_eq!(attributes_below(&site.path("t")), attributes_below(&lost.mount(0).join("t")));
     assert_eq!(site.path("t").metadata().unwrap().mode(), lost.mount(0).join("t").metadata().unwrap().mode());
     site.run("file restore --recursive --wait t", 0);
@@ -194,7 +257,12 @@ fn a_damaged_copy_with_a_later_mtime_does_not_pass_for_a_later_version() {
         settings = settings.line(format!("destination 1 {}", root.display()));
     }
     let site = Site::with_destinations(&lost, &settings, CATALOGS);
-    site.write(&[("replaced", "good"), ("cut", "good"), ("cut twice", "good")]);
+    site.write(&[
+        ("replaced", "good"),
+        ("cut", "good"),
+        ("cut twice", "good"),
+        ("only in the second", "good"),
+    ]);
     site.archive_with_catalog();
 
     let replace = |destination, name, content| {
@@ -203,6 +271,7 @@ fn a_damaged_copy_with_a_later_mtime_does_not_pass_for_a_later_version() {
         fs::write(&copy, content).unwrap();
         File::open(copy).unwrap().set_modified(SystemTime::now() + Duration::from_secs(60)).unwrap();
     };
+    fs::remove_file(site.copy_path(1, &site.fid("only in the second"))).unwrap();
     replace(1, "replaced", "evil");
     replace(1, "cut", "go");
     replace(1, "cut twice", "go");
@@ -212,10 +281,23 @@ fn a_damaged_copy_with_a_later_mtime_does_not_pass_for_a_later_version() {
     let bed = Testbed::start("recover-bad-copy-new");
     let [first, second] = roots.map(|root| root.display().to_string());
     let site = Site::successor(&bed, &[&first, &second]);
+
+    // With the first destination alone, the files would get bad copies for good.
+    fs::rename(&second, format!("{second}.away")).unwrap();
+    site.run(&format!("recover --from {first} ."), 1);
+    assert!(attributes_below(bed.mount(0)).is_empty());
+    fs::rename(format!("{second}.away"), &second).unwrap();
+
     let (_, listed) = site.recover(&format!("--from {first} ."), 1);
     assert_eq!(listed.keys().collect::<Vec<_>>(), ["cut twice"]);
     assert_eq!(listed["cut twice"]["shortcomings"][0], "unverified_copy");
     assert_eq!([site.read("replaced"), site.read("cut")], ["good", "good"]);
+
+    // Without a catalog, the second destination also supplies files and their records.
+    site.recover(&format!("--from {first} --without-catalog copies"), 0);
+    for name in ["copies/replaced", "copies/cut", "copies/only in the second"] {
+        assert_eq!(site.read(name), "good");
+    }
 }
 
 #[test]

@@ -2,6 +2,7 @@
 
 mod forged;
 mod lost_file_system;
+mod old_archive;
 mod same_file_system;
 mod without_catalog;
 

@@ -66,6 +66,7 @@ fn the_archived_files_of_a_lost_ost_are_replaced() {
     let [damaged, intact] = ["lost/good", "intact/f"].map(|name| site.fid(name));
 
     site.run("recover --ost 0 .", 2);
+    site.run("recover --ost 77 .", 2);
     assert!(bed.lustre().run(&["ost", "0", "--health", "down"]).status.success());
     site.recover("--ost 0 --dry-run .", 1);
     assert_eq!(site.fid("lost/good"), damaged);

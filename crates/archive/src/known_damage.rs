@@ -1,0 +1,40 @@
+//! Remembers the damaged copies of the restores that wait for the recall of their other copy. Such a restore
+//! is tried many times, and would otherwise download the damaged copy each time.
+
+use std::collections::BTreeMap;
+
+use parking_lot::Mutex;
+
+use crate::selection::Candidate;
+use crate::{CopyInfo, Error, Fid, Result};
+
+/// The entry of a restore that is cancelled, or that another mover completes, is never removed.
+const MAX_FILES: usize = 10_000;
+
+#[derive(Debug, Default)]
+pub(crate) struct KnownDamage(Mutex<BTreeMap<Fid, (CopyInfo, Error)>>);
+
+impl KnownDamage {
+    /// Replaces the candidate that is known to be damaged with its error, unless it is the only one.
+    pub(crate) fn rule_out(&self, candidates: &mut [Result<Candidate>]) {
+        let [Ok(first), Ok(_)] = candidates else { return };
+        let Some((damaged, error)) = self.0.lock().get(&first.copy.fid).cloned() else { return };
+        if let Some(candidate) =
+            candidates.iter_mut().find(|one| one.as_ref().is_ok_and(|one| one.copy == damaged))
+        {
+            *candidate = Err(error);
+        }
+    }
+
+    pub(crate) fn remember(&self, copy: CopyInfo, error: Error) {
+        let mut files = self.0.lock();
+        if files.len() >= MAX_FILES {
+            files.pop_first();
+        }
+        files.insert(copy.fid, (copy, error));
+    }
+
+    pub(crate) fn forget(&self, fid: Fid) {
+        self.0.lock().remove(&fid);
+    }
+}
