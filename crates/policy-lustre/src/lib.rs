@@ -26,6 +26,7 @@ mod quarantine;
 mod rebuild;
 mod recovery;
 mod reference;
+mod released_default;
 mod relocate;
 mod saved_xattrs;
 mod users;
