@@ -8,6 +8,7 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinatool_system::accept::Incoming;
+use coordinatool_system::logging::NOTICE;
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 use serde::de::DeserializeOwned;
@@ -119,7 +120,7 @@ impl Listener {
     /// Starts the thread that serves the users of the file system `fsname` for as long as the process runs.
     pub fn start(self, fsname: &str, handler: impl Handler) -> io::Result<()> {
         let address = self.socket.local_addr()?;
-        tracing::info!(event = "user_listen", "serving ordinary users on {address}");
+        tracing::info!(target: NOTICE, event = "user_listen", "serving ordinary users on {address}");
 
         let runtime = coordinatool_system::runtime()?;
         let socket = {

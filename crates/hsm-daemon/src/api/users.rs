@@ -11,6 +11,7 @@ use coordinatool_hsm_protocol::action::Action;
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_permissions::{User, UserView};
+use coordinatool_system::logging::NOTICE;
 use coordinatool_user_access::hsm::{Cancellation, FileCommand, FileError, FileResult, FileVerb, MAX_FILES};
 use coordinatool_user_access::protocol::{FrameType, Refusal, RefusalKind, Service};
 use coordinatool_user_access::server::{Client, Handler, Slot};
@@ -120,7 +121,7 @@ impl Users {
 
         let cancelled: Vec<Fid> = report.examples.iter().map(|request| request.key.fid).collect();
         for fid in &cancelled {
-            tracing::info!(event = "user_cancel", uid, %fid, "the owner of a file has cancelled its restore");
+            tracing::info!(target: NOTICE, event = "user_cancel", uid, %fid, "an owner has cancelled a restore");
         }
         Ok(cancelled)
     }

@@ -3,7 +3,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Entry;
 use coordinatool_policy_core::paths::Paths;
-use coordinatool_policy_core::ports::{self, Index, PAGE_ROWS};
+use coordinatool_policy_core::ports::{self, Index, Lookup, PAGE_ROWS};
 use coordinatool_policy_core::purge::{self, ListedFile};
 
 use super::Result;
@@ -49,6 +49,10 @@ impl Search<'_> {
 
     /// Returns the path of a file if it is within the search, and the requester may learn it.
     fn shown_path(&self, entry: &Entry, paths: &mut Paths) -> Result<Option<Vec<u8>>> {
+        if entry.attributes.has_several_names() {
+            return self.shown_hard_link(entry.fid);
+        }
+
         let start = &self.query.start_directory;
         let Some(path) = paths.of(entry, &self.site.index)? else { return Ok(None) };
         if !is_at_or_below(path, start) {
@@ -59,5 +63,18 @@ impl Search<'_> {
             Some(requester) if !requester.may_see_at(self.site, start, path, entry)? => Ok(None),
             _ => Ok(Some(path.to_vec())),
         }
+    }
+
+    /// Like [`Self::shown_path`], for any name of a file. The purge deletes all names, but the index has one.
+    fn shown_hard_link(&self, fid: Fid) -> Result<Option<Vec<u8>>> {
+        let start = &self.query.start_directory;
+        let Lookup::Found(file) = self.site.inspect(fid, &[])? else { return Ok(None) };
+        for path in file.paths.into_iter().flatten().filter(|path| is_at_or_below(path, start)) {
+            let Some(requester) = &self.site.requester else { return Ok(Some(path)) };
+            if requester.may_see_name_of(self.site, start, &path, fid)? {
+                return Ok(Some(path));
+            }
+        }
+        Ok(None)
     }
 }

@@ -30,7 +30,10 @@ pub(in crate::commands) type Records<'a> = Box<dyn Iterator<Item = ports::Result
 pub(in crate::commands) enum Denial {
     #[error("you may not create files in its directory; choose another place with --to")]
     DirectoryClosed,
-    #[error("its data now belongs to another user, or is in a directory that is closed to you")]
+    #[error(
+        "its data now belongs to another user, or is in a directory that is closed to you; ask an \
+         administrator"
+    )]
     DataOutOfReach,
     #[error("it was a hard link to a file that is gone")]
     LinkedFileLost,

@@ -8,7 +8,7 @@ use std::io;
 use coordinatool_permissions::{Access, OpenFile, UserView};
 use coordinatool_policy_core::condition::Truth;
 use coordinatool_policy_core::file::{Entry, FileType};
-use coordinatool_policy_core::ports::Index;
+use coordinatool_policy_core::ports::{FileSystem, Index};
 use coordinatool_policy_core::{Fid, paths};
 
 use super::{Requester, none_if_hidden, permissions_unreadable, searchable_directory};
@@ -118,6 +118,21 @@ fn retain_present_names(
 }
 
 impl Requester {
+    /// Returns whether `path` is a present name of the file `fid`, which the user could find from `start`.
+    pub(in crate::commands) fn may_see_name_of(
+        &self,
+        site: &Site,
+        start: &[u8],
+        path: &[u8],
+        fid: Fid,
+    ) -> Result<bool> {
+        if !self.view.lock().may_learn_below(start, path).map_err(permissions_unreadable)? {
+            return Ok(false);
+        }
+        // A directory on the way can have been replaced since the path was read.
+        Ok(site.lustre.entry_at(path)?.is_some_and(|entry| entry.fid == fid))
+    }
+
     /// Returns whether a walk from `start` would find the file at `path`, which is the one that the index
     /// has.
     pub(in crate::commands) fn may_see_at(

@@ -67,8 +67,9 @@ impl<'a> LoginNode<'a> {
         fs::create_dir_all(directory.join("destination1").join(MARKER)).unwrap();
         let files =
             format!("tls_ca {top}/tls/ca.crt\ntls_cert {top}/tls/server.crt\ntls_key {top}/tls/server.key");
-        let settings = Settings::new()
-            .line(format!("destination 1 {top}/destination1\nuser_listen {address}:5130\n{files}"));
+        let settings = Settings::new().line(format!(
+            "destination 1 {top}/destination1\nuser_listen {address}:5130\n{files}\nverbose normal"
+        ));
         let files: Vec<String> = files.lines().map(|line| line.replacen(' ', ": ", 1)).collect();
         let policy = format!("{more_policy}user_listen: {address}:5131\n{}\n", files.join("\n"));
 

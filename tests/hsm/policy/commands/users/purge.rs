@@ -56,6 +56,12 @@ fn users_see_their_own_purge_list_without_hidden_paths() {
 
     assert_eq!(node.site.json_lines("find --purge", 0).len(), FILES.len());
     assert_eq!(node.site.json("du --purge bob 'name == \"old\"'", 0)["total"]["files"], 2);
+
+    // The purge deletes all names of a file, so the file is found under each.
+    std::fs::hard_link(node.site.path("bob/closed/secret"), node.site.path("alice/link")).unwrap();
+    node.site.run("policy scan --wait --timeout 2m", 0);
+    assert_eq!(node.paths(ALICE, "find --purge alice"), ["alice/link", "alice/old"]);
+    assert_eq!(node.site.json_lines("find --purge bob/closed", 0).len(), 1);
 }
 
 #[test]
