@@ -151,7 +151,7 @@ for part in "${parts[@]}"; do
 		page coordinatool-policy.yaml.5
 		[[ $uninstall || -d $root$SYSCONFDIR/coordinatool ]] || install -d "$root$SYSCONFDIR/coordinatool"
 		# The sample is not installed as the configuration, because its rules would act.
-		doc coordinatool-policy conf/policy.yaml LICENSE-MIT LICENSE-APACHE
+		doc coordinatool-policy conf/policy.yaml conf/policy-scratch.yaml LICENSE-MIT LICENSE-APACHE
 		manual coordinatool-policy docs
 		;;
 	lib)

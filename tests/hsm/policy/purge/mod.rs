@@ -157,7 +157,7 @@ fn a_site_without_hsm_needs_no_daemon_configuration_or_changelog() {
     let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{}", policy("")));
     let mut check = engine.command("coordinatool-policy");
     fs::remove_file(bed.configuration()).unwrap();
-    let output = check.arg("check").output().unwrap();
+    let output = check.args(["policy", "check"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
     engine.spawn_without_hsm_configuration();
