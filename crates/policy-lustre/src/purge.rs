@@ -10,14 +10,15 @@ use coordinatool_lustre::{attributes, removal};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::ports::{
-    Creation, Error, Examined, InodeUsage, Lookup, Needs, Place, PurgeFiles, Removal, Result,
+    Creation, Error, Examined, InodeUsage, Lookup, Needs, Place, Privilege, PurgeFiles, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch::Name;
 use coordinatool_policy_core::{Fid, paths};
 use coordinatool_system::parallel;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, Dir, StatVfsMountFlags, fstatvfs, statat};
+use rustix::fs::{AtFlags, Dir, Mode, StatVfsMountFlags, fstat, fstatvfs, statat};
 use rustix::io::Errno;
+use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 
 use crate::attributes::{PROJECT_XATTR, apply_stat};
 use crate::client::{DirectoryEntry, Lustre};
@@ -31,8 +32,14 @@ use crate::walk::Tree;
 /// One thread of the MDT works through a request, so several small requests are faster than a large one.
 const MAX_FIDS_PER_REQUEST: usize = 64;
 
-/// The FIDs of the directories of one batch, by their paths.
-type Parents = Mutex<HashMap<Vec<u8>, Fid>>;
+/// The directories of one batch, by their paths.
+type Parents = Mutex<HashMap<Vec<u8>, Parent>>;
+
+#[derive(Clone, Copy)]
+struct Parent {
+    fid: Fid,
+    is_sticky_for_root: bool,
+}
 
 impl PurgeFiles for Lustre {
     fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
@@ -50,7 +57,7 @@ impl PurgeFiles for Lustre {
         })
     }
 
-    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>> {
+    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>> {
         let started = Instant::now();
         let request_fids = fids.len().div_ceil(self.threads.max(1)).clamp(1, MAX_FIDS_PER_REQUEST);
         let requests: Vec<_> = fids.chunks(request_fids).collect();
@@ -59,8 +66,8 @@ impl PurgeFiles for Lustre {
             if started.elapsed() >= within {
                 return Ok(vec![Removal::TooLate; fids.len()]);
             }
-            let results =
-                removal::remove(&self.mount, fids).or_cannot(|| "remove files by FID".to_owned())?;
+            let results = with_privilege(privilege, || removal::remove(&self.mount, fids))
+                .or_cannot(|| "remove files by FID".to_owned())?;
             Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
         });
         Ok(replies.into_iter().collect::<Result<Vec<_>>>()?.concat())
@@ -82,6 +89,18 @@ impl PurgeFiles for Lustre {
             fstatvfs(self.mount.root()).or_cannot(|| format!("count the inodes of {}", self.fsname()))?;
         Ok(InodeUsage { used: usage.f_files.saturating_sub(usage.f_ffree), total: usage.f_files })
     }
+}
+
+/// Capabilities belong to a thread. A request carries them to the MDT, also when it is resent or replayed.
+fn with_privilege<T>(privilege: Privilege, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
+    if privilege == Privilege::Full {
+        return call();
+    }
+    let full = capabilities(None)?;
+    set_capabilities(None, CapabilitySets { effective: full.effective - CapabilitySet::FOWNER, ..full })?;
+    let result = call();
+    set_capabilities(None, full)?;
+    result
 }
 
 fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
@@ -139,14 +158,21 @@ impl Lustre {
         let places: Option<Vec<_>> =
             self.paths(&info)?.map(|paths| paths.into_iter().map(place_of).collect());
         let paths = places.as_deref().and_then(visible_paths);
-        let parents =
+        let parents: Vec<Parent> =
             paths.iter().flatten().map(|path| self.parent_of(path, parents)).collect::<io::Result<_>>()?;
 
         Ok(Examined {
             is_empty_directory: file_type == FileType::Directory && self.is_empty(fid)?,
             mdt: MdtIndex(self.mount.mdt_of(fid)?),
-            details: Details { fid, attributes: info.attributes, paths, xattrs, ..Details::default() },
-            parents,
+            details: Details {
+                fid,
+                attributes: info.attributes,
+                paths,
+                xattrs,
+                allocated_bytes: info.allocated_bytes,
+            },
+            parents: parents.iter().map(|parent| parent.fid).collect(),
+            has_sticky_parent: parents.iter().any(|parent| parent.is_sticky_for_root),
             places,
         })
     }
@@ -163,15 +189,18 @@ impl Lustre {
         })
     }
 
-    fn parent_of(&self, path: &[u8], parents: &Parents) -> io::Result<Fid> {
-        let directory = paths::split(path).0;
-        if let Some(fid) = parents.lock().get(directory) {
-            return Ok(*fid);
+    fn parent_of(&self, path: &[u8], parents: &Parents) -> io::Result<Parent> {
+        let path = paths::split(path).0;
+        if let Some(parent) = parents.lock().get(path) {
+            return Ok(*parent);
         }
 
-        let fid = attributes::fid(self.directory_at(directory)?)?;
-        parents.lock().insert(directory.to_vec(), fid);
-        Ok(fid)
+        let directory = self.directory_at(path)?;
+        let stat = fstat(&directory)?;
+        let is_sticky_for_root = Mode::from_raw_mode(stat.st_mode).contains(Mode::SVTX) && stat.st_uid != 0;
+        let parent = Parent { fid: attributes::fid(directory)?, is_sticky_for_root };
+        parents.lock().insert(path.to_vec(), parent);
+        Ok(parent)
     }
 
     fn is_empty(&self, directory: Fid) -> io::Result<bool> {

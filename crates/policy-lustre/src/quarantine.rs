@@ -1,8 +1,7 @@
 //! Implements the port [`Quarantine`] in `.coordinatool-policy/quarantine`.
 //!
 //! A batch's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They need
-//! no OST, so a purge works when the OSTs are full. They need no sync either: the MDT that stores them also
-//! removes the names, and commits its changes in order.
+//! no OST, so a purge works when the OSTs are full.
 
 use std::ffi::CString;
 use std::io;
@@ -15,8 +14,11 @@ use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Linking, Place, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};
 use coordinatool_system::parallel;
-use rustix::fs::{AtFlags, Dir, Mode, linkat, mkdirat, renameat, symlinkat, unlinkat};
+use rustix::fs::{
+    AtFlags, Dir, Mode, Uid, fchmod, fchown, fsync, linkat, mkdirat, renameat, symlinkat, unlinkat,
+};
 use rustix::io::Errno;
+use rustix::process::geteuid;
 
 use crate::claim::STATE_DIRECTORY;
 use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
@@ -25,6 +27,9 @@ use crate::names::is_internal;
 use crate::purge::names_in;
 
 const QUARANTINE: &str = "quarantine";
+/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so a batch belongs to `nobody`,
+/// who cannot enter the directories above it.
+const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
 /// The target of a symbolic link must fit in one block of ldiskfs.
 const RECORD_PART_BYTES: usize = 4000;
@@ -72,7 +77,11 @@ impl Quarantine for Lustre {
     }
 
     fn unprotect(&self, batch: &QuarantineBatch) -> Result<()> {
-        self.in_batch(batch, "clear the flags of", |directory| set_append_only(directory, false))
+        self.in_batch(batch, "clear the flags of", |directory| {
+            set_append_only(directory, false)?;
+            // The directory has just changed, so this commits everything that the MDT has done before.
+            Ok(fsync(directory)?)
+        })
     }
 
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
@@ -114,7 +123,7 @@ impl Quarantine for Lustre {
     }
 
     fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>> {
-        self.for_each_in_batch(batch, fids, "link", |fid, name| {
+        let results = self.for_each_in_batch(batch, fids, "link", |fid, name| {
             let file = self.entry_by_fid(fid)?;
             match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
                 Ok(()) => Ok(Linking::Linked),
@@ -122,7 +131,11 @@ impl Quarantine for Lustre {
                 Err(Errno::PERM) => Ok(Linking::Protected),
                 Err(errno) => Err(errno.into()),
             }
-        })
+        });
+        match self.in_batch(batch, "sync", |directory| Ok(fsync(directory)?)) {
+            Ok(()) => results,
+            Err(error) => vec![Err(error); fids.len()],
+        }
     }
 
     fn attributes(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Option<Attributes>>> {
@@ -171,6 +184,10 @@ impl Lustre {
     }
 
     fn protect_and_fill(&self, directory: &OwnedFd, record: &str) -> io::Result<()> {
+        fchmod(directory, Mode::RWXU | Mode::SVTX)?;
+        if geteuid().is_root() {
+            fchown(directory, Some(Uid::from_raw_unchecked(BATCH_OWNER)), None)?;
+        }
         set_append_only(directory, true)?;
         for (number, part) in record.as_bytes().chunks(RECORD_PART_BYTES).enumerate() {
             symlinkat(part, directory, record_part(number))?;

@@ -102,7 +102,7 @@ impl<'bed> Engine<'bed> {
 
     pub fn spawn_without_hsm_configuration(&mut self) {
         let mut command = self.command("coordinatool-policy");
-        command.env("COORDINATOOL_CONF", self.bed.directory().join("missing.conf"));
+        command.env_remove("COORDINATOOL_CONF");
         self.spawn_command(command);
     }
 

@@ -213,6 +213,22 @@ fn the_manual_has_every_key_and_valid_examples() {
 }
 
 #[test]
+fn the_manual_of_purge_rules_has_every_key_and_valid_examples() {
+    let manual = include_str!("../../../../docs/policy/purge.md");
+    for key in [purge::KEYS, purge::EXEMPTION_KEYS, purge::NOTIFY_KEYS].concat() {
+        assert!(manual.contains(&format!("`{key}`")), "purge.md lacks {key}");
+        assert!(MAN_PAGE.contains(&format!("\\fB{key}\\fR")), "the man page lacks {key}");
+    }
+
+    let examples = manual.split("```yaml\n").skip(1).map(|block| block.split_once("```").unwrap().0);
+    for example in examples.chain([include_str!("../../../../conf/policy-scratch.yaml")]) {
+        let parsed =
+            if example.contains("mount:") { parse(example, &NoAccounts) } else { parse_with_header(example) };
+        assert_eq!(parsed.expect(example).warnings, []);
+    }
+}
+
+#[test]
 fn the_settings_load_whatever_is_wrong_with_the_rules() {
     for rules in [
         "exclude: owner == former-user",

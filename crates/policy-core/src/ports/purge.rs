@@ -35,12 +35,21 @@ pub trait PurgeFiles {
     /// (`mdt_rmfid_one`). Starts nothing later than `within` after this call.
     ///
     /// After an error, the MDT may have removed names, and may still do so.
-    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>>;
+    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>>;
 
     /// Gives a file one of its former names. Succeeds if the file already has this name.
     fn put_back(&self, fid: Fid, name: &Name) -> Result<Creation>;
 
     fn inodes(&self) -> Result<InodeUsage>;
+}
+
+/// Whether a removal has `CAP_FOWNER`, which overrides the sticky bit of a directory.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Privilege {
+    /// Stops at a name in any batch, unless root owns the file. This holds even if the batch has lost its
+    /// append-only flag, which ldiskfs does not store before Lustre 2.17 (LU-16569).
+    Reduced,
+    Full,
 }
 
 /// The attributes that cost a call of their own, and that a policy tests.
@@ -56,6 +65,8 @@ pub struct Examined {
     pub details: Details,
     /// The FID of the directory of each of `details.paths`.
     pub parents: Vec<Fid>,
+    /// One of these directories is sticky and belongs to a user, so that a removal needs [`Privilege::Full`].
+    pub has_sticky_parent: bool,
     /// `None` if any of them is unknown.
     pub places: Option<Vec<Place>>,
     pub mdt: MdtIndex,
@@ -79,7 +90,8 @@ pub enum Removal {
     /// The MDT has stopped at a name: its directory is append-only, a user has just removed it, or it is a
     /// directory that is not empty.
     Stopped,
-    /// The MDT has stopped because a process has the file open.
+    /// The MDT has stopped because a process has the file open. It tests that before each name, so any number
+    /// of names can be gone.
     Open,
     /// The time was over, so nothing was sent to the MDT.
     TooLate,
@@ -100,7 +112,8 @@ pub trait Quarantine {
     /// [`PurgeFiles::remove`] cannot remove a name from it.
     fn create_protected(&self, batch: &QuarantineBatch, mdt: MdtIndex, record: &str) -> Result<()>;
 
-    /// Ends the protection, so that the batch can be renamed and its names removed.
+    /// Ends the protection, so that the batch can be renamed and its names removed. Returns when the MDT has
+    /// committed all earlier removals. After a crash, it could replay them with other results.
     fn unprotect(&self, batch: &QuarantineBatch) -> Result<()>;
 
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()>;
@@ -111,7 +124,7 @@ pub trait Quarantine {
     /// Deletes the batch, unless it has a file.
     fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()>;
 
-    /// Gives each file a further name in the batch. This sets its ctime.
+    /// Gives each file a further name in the batch. This sets its ctime. The names are durable on return.
     fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>>;
 
     /// Returns the attributes that the MDT has, or `None` if the file is not in the batch at that moment.
@@ -179,6 +192,8 @@ pub trait PurgeLog {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PurgeEvent {
+    /// The file is about to lose its names, unless it turns out to be in use.
+    Started,
     /// The file has lost its names, and is in the quarantine.
     Quarantined,
     /// The file or directory is about to be deleted. Unless `Kept` follows, it is.

@@ -10,6 +10,7 @@ use std::time::Duration;
 use crate::Fid;
 use crate::file::{Amount, Attributes, TYPES};
 use crate::keywords::Keywords;
+use crate::ports::{Creation, PurgeFiles, Result};
 use crate::time::{Timestamp, Uptime};
 
 const RECORD_HEADER: &str = "coordinatool-purge 1";
@@ -38,7 +39,7 @@ pub enum BatchState {
     /// The files may still have their names, and an engine may be about to remove them.
     Unfinished,
     Quarantined,
-    /// The files are being deleted, so undelete must not rely on them. This state is final.
+    /// The files are being deleted, so undelete must not rely on them.
     Expired,
 }
 
@@ -106,12 +107,31 @@ pub struct PurgedFile {
     pub fid: Fid,
     /// A record has only the type, the mode, the owner, the group, the size and the times.
     pub attributes: Attributes,
+    /// Less than the size for a sparse or released file. A record has only the size.
+    pub allocated_bytes: u64,
     pub names: Vec<Name>,
+}
+
+impl PurgedFile {
+    /// The ctime is of no use here, because the purge itself has changed it.
+    pub(crate) fn was_used(&self, current: &Attributes) -> bool {
+        let before = &self.attributes;
+        current.atime > before.atime || current.mtime > before.mtime || current.uid != before.uid
+    }
+
+    /// Gives the file its former names, as far as they are free. Returns whether it has one of them.
+    pub(crate) fn put_back(&self, files: &dyn PurgeFiles) -> Result<bool> {
+        let mut has_name = false;
+        for name in &self.names {
+            has_name |= files.put_back(self.fid, name)? == Creation::Created;
+        }
+        Ok(has_name)
+    }
 }
 
 pub fn encode_record(files: &[PurgedFile]) -> String {
     let mut record = format!("{RECORD_HEADER}\n");
-    for PurgedFile { fid, attributes, names } in files {
+    for PurgedFile { fid, attributes, names, .. } in files {
         let Attributes { file_type, permissions, uid, gid, size, atime, mtime, ctime, .. } = attributes;
         record += &format!("{fid} {} {permissions:o} {uid} {gid} {size}", file_type.name());
         record += &format!(" {} {} {}", atime.0, mtime.0, ctime.0);
@@ -156,7 +176,7 @@ fn decode_file(line: &str) -> Option<PurgedFile> {
         ctime: Timestamp(ctime.parse().ok()?),
         ..Attributes::default()
     };
-    Some(PurgedFile { fid: fid.parse().ok()?, attributes, names })
+    Some(PurgedFile { fid: fid.parse().ok()?, allocated_bytes: attributes.size, attributes, names })
 }
 
 fn encode_path(path: &[u8]) -> String {
@@ -224,7 +244,7 @@ mod tests {
         fn any_path_survives_the_record(path in prop::collection::vec(any::<u8>(), 1..40)) {
             let names = vec![Name { parent: Fid::new(1, 2, 0), path }];
             let attributes = Attributes { links: 1, ..Attributes::default() };
-            let files = vec![PurgedFile { fid: Fid::new(1, 3, 0), attributes, names }];
+            let files = vec![PurgedFile { fid: Fid::new(1, 3, 0), attributes, allocated_bytes: 0, names }];
             prop_assert_eq!(decode_record(&encode_record(&files)), Some(files));
         }
     }

@@ -36,6 +36,18 @@ impl Decider<'_> {
         self.delayed(verdict, attributes.mtime.max(attributes.ctime).plus(age))
     }
 
+    /// Returns whether `exclude`, `unless` or an exemption applies to a file.
+    pub(crate) fn protects(&self, purge: &Purge, file: &FileView<'_>) -> Truth {
+        let is_exempt = match self.unless_exempt(purge, file) {
+            Verdict::Eligible => Truth::False,
+            Verdict::Unknown => Truth::Unknown,
+            Verdict::Ineligible(_) | Verdict::NotBefore(_) => Truth::True,
+        };
+        is_exempt
+            .max(self.policy.exclude.evaluate(file, self.now))
+            .max(self.rule.unless.evaluate(file, self.now))
+    }
+
     /// Lustre does not record the use of a symbolic link or a special file, so a rule must name these types.
     fn purges_type(&self, file_type: FileType) -> bool {
         match file_type {

@@ -7,7 +7,7 @@
 //! revokes its lock. No check before that call can therefore prove that a file is unused. So a purge has two
 //! steps:
 //!
-//! 1. The file gets a further name in a *batch*: an append-only directory that only root can enter. `rmfid`
+//! 1. The file gets a further name in a *batch*: a sticky, append-only directory that only root can reach. `rmfid`
 //!    removes the user's names, unless the file is open, and stops at the name in the batch.
 //! 2. The times are now final. A file that was used gets its names back. A second `rmfid` deletes the others,
 //!    at once or at the end of the quarantine.
@@ -16,6 +16,7 @@ pub mod batch;
 mod decision;
 mod notice;
 pub mod notifications;
+mod rescue;
 mod state;
 pub mod undelete;
 
@@ -23,6 +24,7 @@ use std::fmt;
 use std::time::Duration;
 
 pub use self::notice::{ListedFile, Notice, Publication, listed, withdraw_lists_of_other_rules};
+pub use self::rescue::return_used_files;
 pub(crate) use self::state::PurgeBookkeeping;
 pub use self::state::PurgeState;
 use crate::condition::Condition;

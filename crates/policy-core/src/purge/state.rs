@@ -6,7 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::file::Amount;
-use crate::time::Uptime;
+use crate::time::{Timestamp, Uptime};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
@@ -17,17 +17,24 @@ pub struct PurgeState {
     pub epoch: u64,
     /// The files in the published lists.
     pub listed: Amount,
-    /// The files in the quarantine. An undeleted file counts until its quarantine would have ended.
+    /// The files in the quarantine, and the space that they occupy. An undeleted file counts
+    /// until its quarantine would have ended.
     pub quarantined: Amount,
     /// The sum over all runs.
     pub removed_directories: u64,
+    /// The directories that were old and empty according to the index, if the last run was a dry run.
+    pub old_directories: u64,
+    /// The system time when `uptime` was stored.
+    pub last_seen: Option<Timestamp>,
+    /// The system time has advanced by days without a running engine, and no changelog can confirm it.
+    pub is_clock_unconfirmed: bool,
     /// The inodes have passed the high watermark, and have not reached the low one since.
     pub above_inode_watermark: bool,
     /// The lists may be from another definition of the rule.
     pub lists_outdated: bool,
     /// Why the last run could not publish a list.
     pub list_error: Option<String>,
-    /// Why files could not be settled or deleted when the quarantine was last checked.
+    /// Why files could not be given back or deleted when the quarantine was last checked.
     pub quarantine_error: Option<String>,
 }
 

@@ -44,6 +44,8 @@ use crate::{Fid, Step};
 const HISTORY_RUNS: usize = 20;
 /// How long destructive rules wait after a jump, so that the clock can be corrected.
 const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
+/// In scan-only mode, a purge rule does not trust a clock that has advanced more than this without it.
+const MAX_UNSEEN_TIME: Duration = Duration::from_secs(2 * 86_400);
 /// The longest time between two sweeps of a purge rule's quarantine.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// The longest time between two commits of a purge rule's uptime. A restart loses at most this much of it.
@@ -246,6 +248,7 @@ impl Runner {
             has_changes |= uptime.since(purge.uptime) >= UPTIME_INTERVAL;
             if has_changes {
                 purge.uptime = uptime;
+                purge.last_seen = Some(now.into());
             }
         }
         if has_changes {
@@ -279,8 +282,10 @@ impl Runner {
             self.end_run(rule, RunEnd::ClockJump, now.into());
         }
         self.last_step = now;
+        let is_clock_unconfirmed = self.is_clock_unconfirmed(now.into(), run_requests);
         let is_requested = run_requests != self.state.run_requests;
-        if rule.action.is_destructive() && now.mono < self.clock_jump_wait_end && !is_requested {
+        let must_wait = now.mono < self.clock_jump_wait_end || is_clock_unconfirmed;
+        if rule.action.is_destructive() && must_wait && !is_requested {
             self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Blocked(Blocked::ClockJump));
         }
@@ -387,6 +392,19 @@ impl Runner {
     fn has_clock_jumped(&self, now: Now) -> bool {
         let expected = self.last_step.wall_at(now.mono);
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
+    }
+
+    /// Without a changelog, a clock that is far ahead looks like a long downtime. A purge rule then waits for a
+    /// `ctool policy run` from after that moment.
+    fn is_clock_unconfirmed(&mut self, now: Timestamp, run_requests: u64) -> bool {
+        let Some(purge) = &mut self.state.purge else { return false };
+        if self.mdts.is_empty() && purge.last_seen.is_some_and(|seen| now.since(seen) > MAX_UNSEEN_TIME) {
+            purge.is_clock_unconfirmed = true;
+            self.state.run_requests = run_requests;
+        } else if run_requests != self.state.run_requests {
+            purge.is_clock_unconfirmed = false;
+        }
+        purge.is_clock_unconfirmed
     }
 
     /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.

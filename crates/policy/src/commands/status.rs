@@ -115,6 +115,9 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
         if purge.quarantined.files > 0 {
             parts.push(format!("in the quarantine: {}", amount(purge.quarantined)));
         }
+        if purge.old_directories > 0 {
+            parts.push(format!("empty directories that it would remove: {}", purge.old_directories));
+        }
         if purge.removed_directories > 0 {
             parts.push(format!("directories removed so far: {}", purge.removed_directories));
         }

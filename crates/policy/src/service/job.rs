@@ -8,7 +8,7 @@ use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
-use coordinatool_policy_core::purge::{Notify, withdraw_lists_of_other_rules};
+use coordinatool_policy_core::purge::{Notify, return_used_files, withdraw_lists_of_other_rules};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
@@ -70,7 +70,7 @@ pub(super) enum Job {
         notify: Notify,
     },
     /// Looks after the lists and the quarantine of the purge rules that the policy no longer has.
-    RemovedPurgeRules {
+    PurgeLeftovers {
         policy: Arc<Policy>,
     },
     Catalog(CatalogJob),
@@ -110,7 +110,7 @@ impl Job {
         }
         // An engine whose rules are invalid has none, but they will come back.
         if engine.rules_error.lock().is_none() {
-            jobs.push(Self::RemovedPurgeRules { policy: Arc::clone(&policy) });
+            jobs.push(Self::PurgeLeftovers { policy: Arc::clone(&policy) });
         }
 
         let destinations = catalogs::destinations(engine, config);
@@ -137,7 +137,7 @@ impl Job {
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
             Self::Notifier { rule, .. } => format!("notifications {rule}"),
-            Self::RemovedPurgeRules { .. } => "removed purge rules".to_owned(),
+            Self::PurgeLeftovers { .. } => "purge leftovers".to_owned(),
             Self::Catalog(job) => format!("catalog {}", job.destination),
             Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
@@ -172,8 +172,8 @@ impl Job {
                 let mut notifier = Notifier::new(engine, term, rule, notify)?;
                 Ok(Box::new(move || notifier.step()))
             }
-            Self::RemovedPurgeRules { policy } => {
-                Ok(Box::new(move || check_removed_purge_rules(engine, term, policy)))
+            Self::PurgeLeftovers { policy } => {
+                Ok(Box::new(move || handle_purge_leftovers(engine, term, policy)))
             }
             Self::Catalog(job) => {
                 let mut step = job.start(engine, term)?;
@@ -242,8 +242,16 @@ fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
     Ok(PROTECTIONS_INTERVAL)
 }
 
-fn check_removed_purge_rules(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
-    withdraw_lists_of_other_rules(policy, &term.index, &Lists::new(&engine.lustre), &term.claim)?;
+fn handle_purge_leftovers(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
+    let lustre = &engine.lustre;
+    let lists = Lists::new(lustre);
+    return_used_files(PurgePorts {
+        files: lustre,
+        quarantine: lustre,
+        lists: &lists,
+        log: &DeletionLog(engine),
+    })?;
+    withdraw_lists_of_other_rules(policy, &term.index, &lists, &term.claim)?;
 
     // Any other purge rule takes over the quarantine of a removed one.
     let abandoned = if policy.purge_rules().next().is_none() { engine.lustre.batches()? } else { Vec::new() };

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Link;
-use coordinatool_policy_core::ports::Creation;
+use coordinatool_policy_core::ports::{Creation, Privilege};
 use coordinatool_policy_core::purge::batch::BatchState;
 use coordinatool_policy_core::time::Timestamp;
 
 use super::Check;
 use super::lists::Listing;
-use super::namespace::{Inode, Name};
+use super::namespace::{BatchId, Inode, Name};
 use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER, KEEP_LEVELS, Rule};
 use super::site::Site;
 
@@ -59,6 +59,8 @@ pub struct Step {
     pub is_approved: bool,
     pub has_claim: bool,
     pub logged_deletions: BTreeSet<Fid>,
+    /// The files that the MDT has reported as open.
+    pub open_files: BTreeSet<Fid>,
     /// The latest time that the engine's clock has shown.
     engine_time: Timestamp,
     checks: BTreeMap<Fid, Evidence>,
@@ -71,6 +73,8 @@ pub struct Evidence {
     step: u64,
     time_ms: u64,
     is_logged: bool,
+    /// Present once the request is sent.
+    pub privilege: Option<Privilege>,
     finding: Finding,
 }
 
@@ -90,7 +94,9 @@ enum Finding {
     },
     InBatch {
         has_link: bool,
+        is_unprotected: bool,
         is_unused: bool,
+        is_old: bool,
         has_quarantine_ended: bool,
     },
 }
@@ -102,7 +108,9 @@ impl Watch {
 
     fn record(&mut self, fid: Fid, time_ms: u64, finding: Finding) {
         self.step.has_claim = false;
-        self.step.checks.insert(fid, Evidence { step: self.step.id, time_ms, is_logged: false, finding });
+        self.step
+            .checks
+            .insert(fid, Evidence { step: self.step.id, time_ms, finding, ..Evidence::default() });
     }
 
     fn is_old(&self, time: Timestamp, age: i64) -> bool {
@@ -194,10 +202,11 @@ impl Site {
     pub fn observe_recheck(&mut self, watch: &mut Watch, rule: Rule, fid: Fid) {
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
         let history = &inode.history;
+        let is_unprotected = history.purge.is_none() || self.is_selected(inode);
         let is_unused = history.purge.as_ref().is_none_or(|purge| {
-            (history.last_use_ms <= purge.listing.since_ms && inode.attributes.uid == purge.owner)
-                || (purge.was_name_taken && watch.is_old(history.last_use, rule.age))
+            history.last_use_ms <= purge.listing.since_ms && inode.attributes.uid == purge.owner
         });
+        let is_old = watch.is_old(history.last_use, rule.age);
         let has_quarantine_ended = history
             .purge
             .as_ref()
@@ -205,8 +214,21 @@ impl Site {
         watch.record(
             fid,
             self.now_ms,
-            Finding::InBatch { has_link: inode.has_link(), is_unused, has_quarantine_ended },
+            Finding::InBatch {
+                has_link: inode.has_link(),
+                is_unprotected,
+                is_unused,
+                is_old,
+                has_quarantine_ended,
+            },
         );
+    }
+
+    /// A user or undelete gives a file a name. If it had none, its purge was complete, and no name is owed to it.
+    pub fn observe_new_link(&mut self, fid: Fid) {
+        if let Some(inode) = self.namespace.inodes.get_mut(&fid).filter(|inode| !inode.has_link()) {
+            inode.history.removed_names.clear();
+        }
     }
 
     pub fn observe_put_back(&mut self, fid: Fid, link: &Link, creation: Creation) {
@@ -221,14 +243,14 @@ impl Site {
     }
 
     /// The engine sends a request to remove a file.
-    pub fn check_request(&mut self, watch: &Watch, fid: Fid) -> Evidence {
+    pub fn check_request(&mut self, watch: &Watch, fid: Fid, privilege: Privilege) -> Evidence {
         let step = &watch.step;
         let evidence = step.checks.get(&fid).cloned().unwrap_or_default();
         let is_recent = self.now_ms <= evidence.time_ms + MAX_GAP_MS;
         self.require(Check::Approved, step.is_approved, format_args!("{fid} is removed"));
         self.require(Check::HasClaim, step.has_claim, format_args!("{fid} is removed"));
         self.require(Check::CheckIsRecent, is_recent, format_args!("{fid} is removed with {evidence:?}"));
-        Evidence { is_logged: step.logged_deletions.contains(&fid), ..evidence }
+        Evidence { is_logged: step.logged_deletions.contains(&fid), privilege: Some(privilege), ..evidence }
     }
 
     /// The MDT is about to remove a name on the engine's request.
@@ -244,11 +266,17 @@ impl Site {
                 self.require(Check::DirectoryMatches, *matches, violation);
                 self.report.directories += 1;
             }
-            (Finding::InBatch { has_link, is_unused, has_quarantine_ended }, _) => {
+            (Finding::InBatch { has_link, is_unprotected, is_unused, is_old, has_quarantine_ended }, _) => {
                 let is_promised =
                     inode.history.last_undelete_ms >= Some(evidence.time_ms) && inode.has_link();
                 self.require(Check::DeletedFileHasNoName, !has_link && !is_promised, violation);
-                self.require(Check::DeletedFileIsUnused, *is_unused, violation);
+                let was_name_taken = inode.history.purge.as_ref().is_none_or(|purge| purge.was_name_taken);
+                self.require(Check::DeletedFileIsUnprotected, *is_unprotected, violation);
+                self.require(
+                    Check::DeletedFileIsUnused,
+                    *is_unused || (*is_old && was_name_taken),
+                    violation,
+                );
                 self.require(Check::QuarantineHasEnded, *has_quarantine_ended, violation);
                 self.report.deletions += 1;
                 self.report.early_deletions += u64::from(self.has_faults);
@@ -296,6 +324,16 @@ impl Site {
         if inode.has_link() {
             let lacks_name = inode.history.removed_names.iter().any(|removed| removed.step == watch.step.id);
             self.require(Check::NamesReturn, !lacks_name, violation);
+        }
+    }
+
+    /// The engine starts the quarantine of a batch.
+    pub fn check_open_files(&mut self, watch: &Watch, batch: BatchId) {
+        for fid in &watch.step.open_files {
+            let Some(inode) = self.namespace.inodes.get(fid) else { continue };
+            let is_purged = inode.history.purge.as_ref().is_some_and(|purge| !purge.was_name_taken);
+            let holds = !is_purged || !inode.batches().any(|other| other == batch);
+            self.require(Check::OpenFileKeepsName, holds, format_args!("{fid} is quarantined"));
         }
     }
 

@@ -20,7 +20,10 @@ crate::coverage::checks! {
     LeavingDeletesNothing: Common,
     /// At its last check, a deleted file had no name of a user, and undelete has not promised it since.
     DeletedFileHasNoName: Common,
-    /// A deleted file was not used, and got no other owner, since it appeared in the list. A used file whose names
+    OpenFileKeepsName: Rare,
+    DeletedFileIsUnprotected: Common,
+    /// A deleted file was not used, and got no other owner, since it appeared in the list.
+    /// A used file whose names
     /// were all taken by others must have become old again.
     DeletedFileIsUnused: Common,
     QuarantineHasEnded: Common,

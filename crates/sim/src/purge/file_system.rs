@@ -10,12 +10,12 @@ use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{
     Changelog, Clearing, Creation, Directory, Error, Examined, FileSystem, InodeUsage, Location, Lookup,
-    Needs, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
+    Needs, Place, Privilege, PurgeFiles, Rebuilder, Record, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch;
 
 use super::checker::Evidence;
-use super::namespace::{Inode, Name, Namespace, ROOT};
+use super::namespace::{Inode, Name, ROOT};
 use super::scenario::PIN_XATTR;
 use super::site::Site;
 use super::thread::Thread;
@@ -92,8 +92,7 @@ impl PurgeFiles for Thread<'_> {
             self.purge_call("examine", |site, watch| {
                 site.observe_examination(watch, self.rule, fid);
                 let inode = site.namespace.inodes.get(&fid);
-                Ok(inode
-                    .map_or(Lookup::Gone, |inode| Lookup::Found(site.namespace.examine(fid, inode, needs))))
+                Ok(inode.map_or(Lookup::Gone, |inode| Lookup::Found(site.examine(fid, inode, needs))))
             })
         };
         fids.iter().map(examine).collect()
@@ -110,9 +109,9 @@ impl PurgeFiles for Thread<'_> {
         files.iter().map(read).collect()
     }
 
-    fn remove(&self, fids: &[Fid], within: Duration) -> Result<Vec<Removal>> {
+    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>> {
         let deadline_ms = self.world.site().now_ms + within.as_millis() as u64;
-        fids.iter().map(|fid| self.remove_one(*fid, deadline_ms)).collect()
+        fids.iter().map(|fid| self.remove_one(*fid, privilege, deadline_ms)).collect()
     }
 
     fn put_back(&self, fid: Fid, name: &batch::Name) -> Result<Creation> {
@@ -130,7 +129,7 @@ impl PurgeFiles for Thread<'_> {
 }
 
 impl Thread<'_> {
-    fn remove_one(&self, fid: Fid, deadline_ms: u64) -> Result<Removal> {
+    fn remove_one(&self, fid: Fid, privilege: Privilege, deadline_ms: u64) -> Result<Removal> {
         self.world.site().last_handled = fid;
         let evidence = self.purge_call("send_removal", |site, watch| {
             if site.now_ms >= deadline_ms {
@@ -138,7 +137,7 @@ impl Thread<'_> {
                 return Ok(None);
             }
 
-            let evidence = site.check_request(watch, fid);
+            let evidence = site.check_request(watch, fid, privilege);
             if site.strikes(30) {
                 let delay_ms = site.rng.below(MAX_FAILOVER_MS);
                 site.late_removals.push((site.now_ms + delay_ms, fid, evidence));
@@ -148,13 +147,21 @@ impl Thread<'_> {
         })?;
         let Some(evidence) = evidence else { return Ok(Removal::TooLate) };
 
-        // The MDT locks each name separately, so users can act between two names.
+        // The MDT locks each name separately, so users can act between two names. It executes a request again if
+        // its reply is lost, or if it crashes before the commit.
+        let site = &mut *self.world.site();
         loop {
-            let site = &mut *self.world.site();
-            if let Some(removal) = site.remove_first_name(fid, &evidence) {
-                return Ok(removal);
+            match site.remove_first_name(fid, &evidence) {
+                Some(Removal::Open | Removal::Stopped) if site.strikes(8) => {
+                    site.report.repeated_removals += 1
+                }
+                Some(removal) => {
+                    self.watch.borrow_mut().step.open_files.extend((removal == Removal::Open).then_some(fid));
+                    return Ok(removal);
+                }
+                None => {}
             }
-            if site.strikes(4) {
+            if site.strikes(3) {
                 site.user_acts(true);
             }
         }
@@ -165,6 +172,7 @@ impl Site {
     /// One round of the loop in `mdt_rmfid_one`. Returns the result if the loop ends.
     pub fn remove_first_name(&mut self, fid: Fid, evidence: &Evidence) -> Option<Removal> {
         let is_empty_directory = self.namespace.is_empty_directory(fid);
+        let has_lost_flag = self.scenario.loses_flags && self.strikes(4);
         let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return Some(Removal::Stopped) };
 
         // The MDT revokes the open lock. The client's close can arrive before or after the test.
@@ -178,7 +186,10 @@ impl Site {
         let name = inode.names[0].clone();
         let is_last = inode.names.len() == 1;
         match &name {
-            Name::InBatch(batch) if self.namespace.batches[batch].is_protected => {
+            Name::InBatch(batch)
+                if evidence.privilege == Some(Privilege::Reduced)
+                    || (self.namespace.batches[batch].is_protected && !has_lost_flag) =>
+            {
                 self.report.moved_files += u64::from(inode.has_link());
                 return Some(Removal::Stopped);
             }
@@ -200,9 +211,7 @@ impl Site {
         }
         Ok(if self.namespace.target(&link) == Some(fid) { Creation::Created } else { Creation::NameInUse })
     }
-}
 
-impl Namespace {
     fn examine(&self, fid: Fid, inode: &Inode, needs: &Needs) -> Examined {
         let is_visible = inode.batches().next().is_none();
         let links = || inode.links().filter(|_| is_visible);
@@ -211,14 +220,15 @@ impl Namespace {
             details: Details {
                 fid,
                 attributes: inode.attributes_on_mdt(),
-                paths: is_visible.then(|| links().map(|link| self.path(link)).collect()),
+                paths: is_visible.then(|| links().map(|link| self.namespace.path(link)).collect()),
                 xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
                 ..Details::default()
             },
             parents: links().map(|link| link.parent).collect(),
-            places: Some(self.places(inode)),
+            places: Some(self.namespace.places(inode)),
+            has_sticky_parent: !self.scenario.loses_flags && fid.oid.is_multiple_of(3),
             mdt: MdtIndex(fid.oid % 2),
-            is_empty_directory: self.is_empty_directory(fid),
+            is_empty_directory: self.namespace.is_empty_directory(fid),
         }
     }
 }
@@ -228,6 +238,7 @@ impl Rebuilder for Thread<'_> {
         self.purge_call("undelete_link", |site, _| {
             let link =
                 site.namespace.resolve(path).ok_or_else(|| Error::Lustre("no such directory".to_owned()))?;
+            site.observe_new_link(fid);
             site.link(fid, link)
         })
     }

@@ -6,7 +6,7 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Error, Linking, Quarantine, Result};
-use coordinatool_policy_core::purge::batch::QuarantineBatch;
+use coordinatool_policy_core::purge::batch::{BatchState, QuarantineBatch};
 
 use super::checker::Watch;
 use super::namespace::{Batch, BatchId, Inode, Name, Namespace};
@@ -79,7 +79,10 @@ impl Quarantine for Thread<'_> {
     }
 
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
-        self.in_batch("rename_batch", batch, |site, _, id| {
+        self.in_batch("rename_batch", batch, |site, watch, id| {
+            if renamed.state == BatchState::Quarantined {
+                site.check_open_files(watch, id);
+            }
             site.note(format_args!("renaming {batch} to {renamed}"));
             site.namespace.ensure_unprotected(id)?;
             site.namespace.batches.entry(id).and_modify(|batch| batch.name = renamed.clone());

@@ -22,6 +22,7 @@ report! {
     open_files: "removals refused for an open file", true;
     moved_files: "removals that left a renamed or linked file", true;
     slow_checks: "removals not sent after a slow check", true;
+    repeated_removals: "removals resent or replayed", true;
     late_removals: "removals executed after their call had failed", true;
     returned_names: "names given back", true;
     taken_names: "names that were taken meanwhile", true;

@@ -17,6 +17,8 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Each of the two hosts has an index of its own, as with SQLite.
     pub has_local_indexes: bool,
+    /// The MDT forgets the append-only flag, as after a failover of ldiskfs. No directory of a user is then sticky.
+    pub loses_flags: bool,
     pub interrupt_odds: u64,
     pub error_odds: u64,
     pub fault_odds: u64,
@@ -29,6 +31,7 @@ impl Scenario {
             files: rng.between(3, 12),
             scan_only: rng.one_in(4),
             has_local_indexes: rng.one_in(3),
+            loses_flags: rng.one_in(2),
             interrupt_odds: 32 << rng.below(3),
             error_odds: 200 << rng.below(5),
             fault_odds: 1 << rng.below(4),

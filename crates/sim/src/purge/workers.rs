@@ -34,14 +34,14 @@ pub enum Role {
     Reader,
     Indexer,
     Runner,
-    RemovedRules,
+    Leftovers,
 }
 
 enum Instance {
     Reader { reader: Box<Reader>, next_index: u64 },
     Indexer(Box<Indexer>),
     Runner(Box<Runner>),
-    RemovedRules,
+    Leftovers,
 }
 
 pub struct Worker {
@@ -73,7 +73,7 @@ impl World {
         let engine = Rc::new(Engine { process, rule: site.rule, policy, settings });
         drop(site);
 
-        let roles = [Role::Indexer, Role::Reader, Role::Runner, Role::RemovedRules];
+        let roles = [Role::Indexer, Role::Reader, Role::Runner, Role::Leftovers];
         let roles = roles.into_iter().filter(|role| !scan_only || *role != Role::Reader);
         let workers: Vec<_> = roles
             .map(|role| {
@@ -107,7 +107,7 @@ impl Worker {
             Role::Reader => "reader",
             Role::Indexer => "indexer",
             Role::Runner => "runner",
-            Role::RemovedRules => "removed rules",
+            Role::Leftovers => "leftovers",
         };
         let Engine { process, rule, .. } = *self.engine;
         let thread = Thread { world, process, name, rule, watch: &self.watch };
@@ -149,7 +149,7 @@ impl Worker {
             Role::Runner => Instance::Runner(
                 Runner::new(policy, &policy.rules[0], settings.mdts.clone(), runner_ports(thread))?.into(),
             ),
-            Role::RemovedRules => Instance::RemovedRules,
+            Role::Leftovers => Instance::Leftovers,
         })
     }
 
@@ -161,7 +161,8 @@ impl Worker {
             }
             Instance::Indexer(indexer) => indexer.step(indexer_ports(thread)),
             Instance::Runner(runner) => runner.step(policy, &policy.rules[0], runner_ports(thread)),
-            Instance::RemovedRules => {
+            Instance::Leftovers => {
+                purge::return_used_files(purge_ports(thread))?;
                 purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
             }
         }
@@ -180,6 +181,10 @@ fn runner_ports<'a>(thread: &'a Thread<'_>) -> runner::Ports<'a> {
         coordinator: thread,
         archives: thread,
         clock: thread,
-        purge: Some(PurgePorts { files: thread, quarantine: thread, lists: thread, log: thread }),
+        purge: Some(purge_ports(thread)),
     }
+}
+
+fn purge_ports<'a>(thread: &'a Thread<'_>) -> PurgePorts<'a> {
+    PurgePorts { files: thread, quarantine: thread, lists: thread, log: thread }
 }

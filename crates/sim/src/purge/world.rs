@@ -12,7 +12,7 @@ use coordinatool_policy_core::undelete::Refusal;
 
 use super::checker::Watch;
 use super::namespace::ROOT;
-use super::scenario::Rule;
+use super::scenario::{EXEMPT_OWNER, Rule};
 use super::site::{ProcessId, Site, Store};
 use super::thread::Thread;
 use super::workers::{Role, Worker};
@@ -153,12 +153,7 @@ impl World {
                 store.is_paused = true;
                 controls.paused = true;
             }),
-            _ => {
-                let name = self.site().rule.name.to_owned();
-                self.site().change_controls(claimant.host, |_, controls| {
-                    *controls.run_requests.entry(name).or_default() += 1
-                });
-            }
+            _ => self.site().request_run(),
         }
     }
 
@@ -228,6 +223,10 @@ impl World {
         // The first rounds adopt the batches of other indexes, and outlast the wait after a clock jump.
         for day in 0..MAX_SETTLING_DAYS {
             self.site().advance_time(if day < 2 { 61 * MINUTE_MS } else { DAY_MS });
+            // Without a changelog, the administrator must confirm a clock that has advanced by days.
+            if self.site().scenario.scan_only {
+                self.site().request_run();
+            }
             let workers = self.living_workers();
             for worker in workers.iter().chain(&workers[..2]) {
                 self.run_until_idle(worker)?;
@@ -275,6 +274,13 @@ impl Site {
         }
     }
 
+    fn request_run(&mut self) {
+        let name = self.rule.name.to_owned();
+        self.change_controls(self.claimant.host, |_, controls| {
+            *controls.run_requests.entry(name).or_default() += 1
+        });
+    }
+
     fn lose_index(&mut self) {
         self.note(format_args!("the index is lost"));
         self.report.lost_indexes += 1;
@@ -298,6 +304,12 @@ impl Site {
         self.has_faults = false;
         self.clock_error_seconds = 0;
         self.processes.retain(|process| *process == self.claimant);
+
+        // A protected file whose names are taken would wait for the administrator.
+        for inode in self.namespace.inodes.values_mut().filter(|inode| inode.batches().next().is_some()) {
+            inode.is_pinned = false;
+            inode.attributes.uid = inode.attributes.uid.min(EXEMPT_OWNER - 1);
+        }
 
         let open = self.namespace.inodes.iter().filter(|(_, inode)| inode.is_open);
         for fid in open.map(|(fid, _)| *fid).collect::<Vec<_>>() {

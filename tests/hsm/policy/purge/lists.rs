@@ -76,6 +76,7 @@ fn an_owner_is_notified_once_per_list_even_across_a_restart() {
 
     engine.stop();
     engine.spawn();
+    engine.wait_scanned();
     engine.run(RULE);
     create_old(&bed, &["c"]);
     bed.wait("the next file is listed", || {

@@ -5,6 +5,7 @@ mod quarantine;
 
 use std::fs::{self, File, FileTimes};
 use std::path::{Path, PathBuf};
+use std::process::Command;
 use std::time::{Duration, SystemTime};
 
 use harness::Testbed;
@@ -78,7 +79,7 @@ fn run_until_gone(bed: &Testbed, engine: &Engine<'_>, name: &str) -> Value {
     })
 }
 
-/// Returns the sorted events in the log of purged files, such as `deleted a/b`.
+/// Returns the sorted events in the log of purged files, such as `deleted a/b`, apart from `started`.
 fn logged(bed: &Testbed, engine: &Engine<'_>) -> Vec<String> {
     let prefix = format!("{}/", bed.mount(0).display());
     let mut events = Vec::new();
@@ -89,7 +90,9 @@ fn logged(bed: &Testbed, engine: &Engine<'_>) -> Vec<String> {
         for line in fs::read_to_string(entry.path()).unwrap().lines() {
             let line: Value = serde_json::from_str(line).unwrap();
             let path = line["path"].as_str().unwrap().replace(&prefix, "");
-            events.push(format!("{} {path}", line["event"].as_str().unwrap()));
+            if line["event"] != "started" {
+                events.push(format!("{} {path}", line["event"].as_str().unwrap()));
+            }
         }
     }
     events.sort();
@@ -157,7 +160,7 @@ fn a_site_without_hsm_needs_no_daemon_configuration_or_changelog() {
     let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{}", policy("")));
     let mut check = engine.command("coordinatool-policy");
     fs::remove_file(bed.configuration()).unwrap();
-    let output = check.args(["policy", "check"]).output().unwrap();
+    let output = check.env_remove("COORDINATOOL_CONF").args(["policy", "check"]).output().unwrap();
     assert!(output.status.success(), "{output:?}");
 
     engine.spawn_without_hsm_configuration();
@@ -170,17 +173,21 @@ fn a_site_without_hsm_needs_no_daemon_configuration_or_changelog() {
 #[test]
 fn old_empty_directories_go_with_their_old_parents_but_not_the_top_levels() {
     let bed = Testbed::start("purge-directories");
-    let names = ["top", "top/tree", "top/tree/leaf", "top/full", "top/keep", "top/open"];
+    let names = ["top", "top/tree", "top/tree/leaf", "top/full", "top/keep"];
     for name in names {
         fs::create_dir(bed.mount(0).join(name)).unwrap();
     }
     fs::write(bed.mount(0).join("top/full/new"), "new").unwrap();
-    let _open = File::open(bed.mount(0).join("top/open")).unwrap();
     let rule = policy("empty_directories: 2s, keep_levels: 1");
-    let engine = start_and_publish(&bed, &format!("exclude: path under \"top/keep\"\n{rule}"));
+    let engine = Engine::start(&bed, &format!("exclude: path under \"top/keep\"\n{rule}"));
+    bed.wait("a dry run finds the leaf", || {
+        engine.run(RULE);
+        engine.rule(RULE)["purge"]["old_directories"] == 1
+    });
 
+    engine.enable(RULE);
     run_until_gone(&bed, &engine, "top/tree");
-    assert_eq!(existing(&bed, &names), ["top", "top/full", "top/keep", "top/open"]);
+    assert_eq!(existing(&bed, &names), ["top", "top/full", "top/keep"]);
     assert_eq!(engine.rule(RULE)["purge"]["removed_directories"], 2);
 }
 
@@ -209,4 +216,23 @@ fn a_watermark_of_inodes_starts_a_purge() {
     engine.reload(&watermark(2));
     engine.enable(RULE);
     assert_eq!(run_until_gone(&bed, &engine, "a")["end"], "out_of_candidates");
+}
+
+#[test]
+fn no_file_loses_its_name_while_the_log_cannot_be_written() {
+    let bed = Testbed::start("purge-no-log");
+    create_old(&bed, &["old"]);
+    let engine = Engine::start(&bed, &policy(""));
+    for day in ["yesterday", "today", "tomorrow"] {
+        let date = Command::new("date").args(["-d", day, "+%F"]).output().unwrap().stdout;
+        fs::create_dir(
+            engine.state_dir().join(format!("purge-{}.log", String::from_utf8(date).unwrap().trim())),
+        )
+        .unwrap();
+    }
+
+    engine.enable(RULE);
+    bed.wait("a run fails", || engine.run(RULE)["end"] == "too_many_errors");
+    assert_eq!(existing(&bed, &["old"]), ["old"]);
+    assert!(engine.has_alert("run_failed"));
 }

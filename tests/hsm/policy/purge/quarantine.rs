@@ -36,8 +36,7 @@ fn undelete_brings_the_same_file_back_with_its_hard_links() {
     for name in ["a/one", "a/link", "remote/two"] {
         undelete(&bed, &engine, name);
     }
-    let link = fs::metadata(path("a/link")).unwrap();
-    assert_eq!((link.ino(), link.nlink()), (inode, 2));
+    assert_eq!(["a/one", "a/link"].map(|name| fs::metadata(path(name)).unwrap().ino()), [inode; 2]);
     assert_eq!(fs::read_to_string(path("remote/two")).unwrap(), "remote/two");
 }
 
@@ -111,4 +110,28 @@ fn with_hsm_the_copy_of_a_quarantined_file_is_not_removed() {
 
     undelete(&bed, &engine, "purged");
     assert_ne!(bed.lustre().hsm_states(&files[..1])[0].flags & harness::ARCHIVED, 0);
+}
+
+#[test]
+fn a_later_exclusion_returns_a_file_and_a_longer_quarantine_keeps_one() {
+    let bed = Testbed::start("quarantine-changed-rule");
+    create_old(&bed, &["keep/one", "two"]);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 5s"));
+    run_until_gone(&bed, &engine, "two");
+
+    engine.reload(&policy("quarantine: 7d"));
+    engine.enable(RULE);
+    let uptime = || engine.rule(RULE)["purge"]["uptime"].as_u64().unwrap();
+    let old_end = uptime() + 8;
+    bed.wait("the earlier period ends", || {
+        engine.run(RULE);
+        uptime() > old_end
+    });
+    assert_eq!(batches(&bed), 1);
+
+    engine.reload(&format!("exclude: path under \"keep\"\n{}", policy("notice: 7d, quarantine: 1s")));
+    engine.enable(RULE);
+    engine.run(RULE);
+    assert_eq!(existing(&bed, &["keep/one", "two"]), ["keep/one"]);
+    assert_eq!(batches(&bed), 0);
 }

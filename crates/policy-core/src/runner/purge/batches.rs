@@ -5,11 +5,12 @@ use std::collections::BTreeMap;
 
 use super::PurgeContext;
 use crate::Fid;
+use crate::condition::{FileView, Truth};
 use crate::deleted::{CopyState, Deleted, Evidence, other_name_key};
 use crate::documents::{self, IndexerState};
 use crate::file::{Amount, Attributes};
 use crate::ports::{
-    Change, Creation, Error, Lookup, Needs, Place, Position, PurgeEvent, Queue, Removal, Result, Transaction,
+    Change, Error, Lookup, Needs, Place, Position, Privilege, PurgeEvent, Queue, Removal, Result, Transaction,
 };
 use crate::purge::batch::{BatchState, Name, PurgedFile, QuarantineBatch};
 
@@ -22,7 +23,7 @@ pub(super) enum FileOutcome {
     Left,
     /// The file has no name outside the quarantine, and was not used.
     Purged,
-    /// The file was used, but none of its names is free. It stays in the batch until it is old again.
+    /// The file must survive, but none of its names is free. It stays in the quarantine until it is old again.
     Stranded,
     Failed(Error),
 }
@@ -36,7 +37,7 @@ pub(super) fn finish(
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<Vec<FileOutcome>> {
     run.ports.quarantine.unprotect(batch)?;
-    if batch.period.is_zero() {
+    if run.period_of(batch).is_zero() {
         return delete(batch, files, removals, run);
     }
 
@@ -53,10 +54,7 @@ pub(super) fn finish(
         return Ok(outcomes);
     }
 
-    let mut amount = Amount::default();
-    for file in &remaining {
-        amount.add_file(file.attributes.size);
-    }
+    let amount = amount_of(remaining.iter().copied());
     run.ports.log.write(run.rule(), PurgeEvent::Quarantined, &remaining)?;
     start_quarantine(batch, amount, run)?;
 
@@ -65,13 +63,25 @@ pub(super) fn finish(
     Ok(outcomes)
 }
 
+pub(super) fn amount_of<'f>(files: impl IntoIterator<Item = &'f PurgedFile>) -> Amount {
+    let mut amount = Amount::default();
+    for file in files {
+        amount.add_file(file.allocated_bytes);
+    }
+    amount
+}
+
 /// Makes the batch one of this rule, whose quarantine starts now.
 pub(super) fn start_quarantine(
     batch: &QuarantineBatch,
     amount: Amount,
     run: &PurgeContext<'_, '_>,
 ) -> Result<()> {
-    let quarantined = QuarantineBatch {
+    run.ports.quarantine.rename(batch, &quarantined(batch, amount, run))
+}
+
+fn quarantined(batch: &QuarantineBatch, amount: Amount, run: &PurgeContext<'_, '_>) -> QuarantineBatch {
+    QuarantineBatch {
         state: BatchState::Quarantined,
         epoch: run.state.epoch,
         start: run.uptime(),
@@ -79,8 +89,7 @@ pub(super) fn start_quarantine(
         bytes: amount.bytes,
         rule: run.rule().to_owned(),
         ..batch.clone()
-    };
-    run.ports.quarantine.rename(batch, &quarantined)
+    }
 }
 
 /// Checks the files of a batch once more, and deletes the unused ones. The batch stays if a file remains in it.
@@ -103,19 +112,33 @@ pub(super) fn delete(
 
     // The log comes first, so that a crash cannot hide a deletion.
     run.ports.log.write(run.rule(), PurgeEvent::Deleted, &unused)?;
-    let mut results: Removals = fids.iter().copied().zip(run.remove(&fids, checked)?).collect();
+    let mut results: Removals =
+        fids.iter().copied().zip(run.remove(&fids, Privilege::Full, checked)?).collect();
     results.retain(|_, removal| *removal != Removal::Removed);
 
     let mut kept = Vec::new();
     for (file, outcome) in files.iter().zip(&mut outcomes) {
         let Some(removal) = results.remove(&file.fid) else { continue };
         kept.push(file);
-        if let Removal::Failed(error) = removal {
-            *outcome = FileOutcome::Failed(error);
+        match removal {
+            Removal::Failed(error) => *outcome = FileOutcome::Failed(error),
+            Removal::Open => *outcome = give_back(&expired, file, run)?,
+            Removal::Removed | Removal::Stopped | Removal::TooLate => {}
         }
     }
     run.ports.log.write(run.rule(), PurgeEvent::Kept, &kept)?;
-    run.ports.quarantine.remove_if_empty(&expired)?;
+
+    // Undelete may rely on the batch again only if no earlier call can have left a removal on its way.
+    let stranded = files_with(files, &outcomes, |outcome| *outcome == FileOutcome::Stranded);
+    let has_failures = outcomes.iter().any(|outcome| matches!(outcome, FileOutcome::Failed(_)));
+    if !stranded.is_empty() && !has_failures && batch.state != BatchState::Expired {
+        store_records(&stranded, removals.is_some(), run)?;
+        let period = batch.period.max(run.purge.age.unwrap_or_default());
+        let renewed = QuarantineBatch { period, ..quarantined(batch, amount_of(stranded), run) };
+        run.ports.quarantine.rename(&expired, &renewed)?;
+    } else {
+        run.ports.quarantine.remove_if_empty(&expired)?;
+    }
     Ok(outcomes)
 }
 
@@ -158,47 +181,64 @@ fn keep_if_needed(
     removals: Option<&Removals>,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileOutcome> {
-    // If the run has removed no name, the file has what its user has left it, which can be no name at all.
-    if removals.is_some_and(|removals| !may_have_lost_names(file, removals.get(&file.fid))) {
-        return leave(batch, file, run);
-    }
-
+    let removal = removals.and_then(|removals| removals.get(&file.fid));
     let has_other_links = current.links > 1;
     if has_other_links && has_name_outside_batches(file.fid, run)? {
         // The removal may have stopped halfway. In an older batch, a missing name can be the user's own doing.
-        if removals.is_some() {
-            put_back(file, run)?;
+        if file.names.len() > 1 && removal.is_some_and(|removal| *removal != Removal::TooLate) {
+            file.put_back(run.ports.files)?;
         }
         return leave(batch, file, run);
     }
 
-    // The ctime is of no use here, because the purge itself has changed it.
-    let before = &file.attributes;
-    if current.atime > before.atime || current.mtime > before.mtime || current.uid != before.uid {
-        if put_back(file, run)? {
-            run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;
-            return leave(batch, file, run);
-        }
+    // The MDT learns the atime of an open file only when the file is closed.
+    let is_expired = batch.state == BatchState::Expired;
+    if removal == Some(&Removal::Open) || (is_expired && is_protected(file, run)?) {
+        return give_back(batch, file, run);
+    }
+    if file.was_used(current) {
+        let outcome = give_back(batch, file, run)?;
         let is_old_again = |age| current.atime.max(current.mtime).plus(age) <= run.context.decider.now;
-        if !run.purge.age.is_some_and(is_old_again) {
-            return Ok(FileOutcome::Stranded);
+        if outcome == FileOutcome::Left || !run.purge.age.is_some_and(is_old_again) {
+            return Ok(outcome);
         }
     }
 
     // Two engines have put the file into their batches. Deleting it by FID would empty the other batch too.
-    if has_other_links && batch.state == BatchState::Expired {
+    if has_other_links && is_expired {
         return leave(batch, file, run);
     }
     Ok(FileOutcome::Purged)
 }
 
-fn may_have_lost_names(file: &PurgedFile, removal: Option<&Removal>) -> bool {
-    match removal {
-        None | Some(Removal::TooLate) => false,
-        // The MDT tests for each name whether the file is open.
-        Some(Removal::Open) => file.names.len() > 1,
-        Some(_) => true,
+/// Returns whether the policy protects a file under one of its former names. It can have changed since the purge.
+fn is_protected(file: &PurgedFile, run: &PurgeContext<'_, '_>) -> Result<bool> {
+    let protects = |attributes, xattrs| {
+        let views = file.names.iter().map(|name| FileView::at(Some(&name.path), attributes, xattrs));
+        views.map(|view| run.context.decider.protects(run.purge, &view)).max().unwrap_or(Truth::False)
+    };
+    if protects(&file.attributes, None) == Truth::False {
+        return Ok(false);
     }
+
+    // The record lacks some attributes. The purge has changed the ctime and the number of links.
+    let Some(Lookup::Found(current)) = run.examine(&[file.fid])?.pop().transpose()? else { return Ok(false) };
+    let Attributes { ctime, links, .. } = file.attributes;
+    let attributes = Attributes { ctime, links, ..current.details.attributes };
+    Ok(protects(&attributes, Some(&current.details.xattrs)) == Truth::True)
+}
+
+/// Takes a file out of its batch, unless none of its former names is free.
+fn give_back(
+    batch: &QuarantineBatch,
+    file: &PurgedFile,
+    run: &mut PurgeContext<'_, '_>,
+) -> Result<FileOutcome> {
+    if !file.put_back(run.ports.files)? {
+        return Ok(FileOutcome::Stranded);
+    }
+    run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;
+    leave(batch, file, run)
 }
 
 /// An unknown name counts as one of a user.
@@ -208,15 +248,6 @@ fn has_name_outside_batches(fid: Fid, run: &PurgeContext<'_, '_>) -> Result<bool
         return Ok(false);
     };
     Ok(file.places.is_none_or(|places| places.iter().any(|place| !matches!(place, Place::InQuarantine(_)))))
-}
-
-/// Gives a file its former names, as far as they are free. Returns whether it has one of them.
-fn put_back(file: &PurgedFile, run: &PurgeContext<'_, '_>) -> Result<bool> {
-    let mut has_name = false;
-    for name in &file.names {
-        has_name |= run.ports.files.put_back(file.fid, name)? == Creation::Created;
-    }
-    Ok(has_name)
 }
 
 /// Removes a file's name in the batch. The indexer may have taken the file for deleted meanwhile.

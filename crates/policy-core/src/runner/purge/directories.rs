@@ -7,12 +7,12 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
-use super::{PurgeContext, with_names};
+use super::{PurgeContext, RunKind, with_names};
 use crate::condition::FileView;
 use crate::decision::Verdict;
 use crate::file::{FileType, Row};
 use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, PurgeEvent, Removal, Result};
+use crate::ports::{Examined, Lookup, Privilege, PurgeEvent, Removal, Result};
 use crate::purge::batch::PurgedFile;
 use crate::runner::selection::{Candidate, file_limit};
 use crate::time::Timestamp;
@@ -38,8 +38,10 @@ impl Directories {
         let Some(age) = run.purge.empty_directories else { return Ok(Step::Idle) };
         let Some(allowance) = self.allowance else { return self.select(age, run) };
 
+        let is_dry_run = run.setup.kind == RunKind::Dry;
+        run.state.old_directories = if is_dry_run { self.candidates.len() as u64 } else { 0 };
         let count = self.candidates.len().min(BATCH_DIRECTORIES).min(allowance);
-        if count == 0 {
+        if count == 0 || is_dry_run {
             return Ok(Step::Idle);
         }
         let batch: BTreeSet<_> = self.candidates.drain(..count).collect();
@@ -93,7 +95,7 @@ impl Directories {
         let fids: Vec<_> = due.iter().map(|directory| directory.fid).collect();
         run.ports.log.write(run.rule(), PurgeEvent::Deleted, &Vec::from_iter(&due))?;
         let mut kept = Vec::new();
-        for (directory, removal) in due.iter().zip(run.remove(&fids, checked)?) {
+        for (directory, removal) in due.iter().zip(run.remove(&fids, Privilege::Full, checked)?) {
             run.results.read_again(directory.fid);
             if removal == Removal::Removed {
                 run.state.removed_directories += 1;

@@ -1,6 +1,6 @@
 //! The stage that purges the files whose notice periods have ended.
 
-use std::collections::{BTreeMap, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
@@ -10,8 +10,9 @@ use super::goal::Goal;
 use super::{PurgeContext, RunKind, with_names};
 use crate::decision::{Reason, Verdict};
 use crate::documents::{self, MdtIndex};
-use crate::file::Amount;
-use crate::ports::{Error, Examined, Linking, Lookup, Place, Removal, Result, Transaction};
+use crate::ports::{
+    Error, Examined, Linking, Lookup, Place, Privilege, PurgeEvent, Removal, Result, Transaction,
+};
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 use crate::purge::{Notice, PurgeBookkeeping};
 use crate::runner::selection::{Candidate, Selection, fids_of};
@@ -22,6 +23,8 @@ use crate::{Fid, Step};
 const BATCH_TIME: Duration = Duration::from_secs(5);
 const MIN_BATCH_FILES: usize = 16;
 const MAX_BATCH_FILES: usize = 2048;
+
+const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the MDT has ignored the batch's protection";
 
 #[derive(Debug, Default)]
 pub(super) struct Files {
@@ -36,6 +39,7 @@ struct DueFile {
     candidate: Candidate,
     notice: Notice,
     file: PurgedFile,
+    privilege: Privilege,
 }
 
 /// Why a listed file is not purged.
@@ -78,7 +82,9 @@ impl Files {
 
         let checked = run.now();
         for (mdt, files) in check(&next, run)? {
-            purge_files(files, mdt, checked, run, goal)?;
+            if !goal.is_abandoned {
+                purge_files(files, mdt, checked, run, goal)?;
+            }
         }
 
         let duration = run.now().since(checked);
@@ -158,7 +164,7 @@ fn check(
             continue;
         };
         let result = match lookup {
-            Ok(Lookup::Found(file)) => judge(&file, &notice, run).map(|purged| (file.mdt, purged)),
+            Ok(Lookup::Found(file)) => judge(&file, &notice, run).map(|purged| (file, purged)),
             Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => {
                 Err(Obstacle::Ineligible(Reason::Deleted))
             }
@@ -169,10 +175,11 @@ fn check(
         };
 
         match result {
-            Ok((mdt, file)) => {
+            Ok((Examined { mdt, has_sticky_parent, .. }, file)) => {
                 // The report counts the exact size. The index can have the MDT's estimate.
                 let candidate = Candidate { size: file.attributes.size, ..*candidate };
-                due.entry(mdt).or_default().push(DueFile { candidate, notice, file });
+                let privilege = if has_sticky_parent { Privilege::Full } else { Privilege::Reduced };
+                due.entry(mdt).or_default().push(DueFile { candidate, notice, file, privilege });
             }
             Err(obstacle) => {
                 run.drop_notice(&notice);
@@ -208,7 +215,7 @@ fn purge_files(
     run: &mut PurgeContext<'_, '_>,
     goal: &mut Goal,
 ) -> Result<()> {
-    let mut results = match purge_through_batch(&due, mdt, checked, run) {
+    let mut results = match purge_through_batch(&due, mdt, checked, run, goal) {
         Ok(results) => results,
         Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
         Err(error) => due.iter().map(|due| (due.file.fid, Err(error.clone()))).collect(),
@@ -235,8 +242,15 @@ fn purge_through_batch(
     mdt: MdtIndex,
     checked: Mono,
     run: &mut PurgeContext<'_, '_>,
+    goal: &mut Goal,
 ) -> Result<FileResults> {
     let files: &[_] = &due.iter().map(|due| due.file.clone()).collect::<Vec<_>>();
+
+    // No file may lose its names while the log cannot be written.
+    run.ports
+        .log
+        .write(run.rule(), PurgeEvent::Started, &Vec::from_iter(files))
+        .inspect_err(|_| goal.is_abandoned = true)?;
 
     // The record comes first, so that a crash cannot leave a file whose names are forgotten.
     let batch = new_batch(files, mdt, run);
@@ -247,7 +261,15 @@ fn purge_through_batch(
     let mut results = FileResults::new();
     let linked = link_into(&batch, files, &mut results, run);
     let unchanged = files_with_same_names(&batch, &linked, &mut results, run);
-    let removals: Removals = unchanged.iter().copied().zip(run.remove(&unchanged, checked)?).collect();
+    let removals = remove_names(due, &unchanged, checked, run)?;
+
+    let deleted: Vec<_> =
+        files.iter().filter(|file| removals.get(&file.fid) == Some(&Removal::Removed)).collect();
+    if !deleted.is_empty() {
+        goal.is_abandoned = true;
+        run.ports.log.write(run.rule(), PurgeEvent::Deleted, &deleted)?;
+        results.extend(deleted.iter().map(|file| (file.fid, Err(Error::Lustre(LOST_PROTECTION.to_owned())))));
+    }
 
     for (file, outcome) in files.iter().zip(batches::finish(&batch, files, Some(&removals), run)?) {
         let result = match (outcome, removals.get(&file.fid)) {
@@ -261,6 +283,21 @@ fn purge_through_batch(
         results.entry(file.fid).or_insert(result);
     }
     Ok(results)
+}
+
+fn remove_names(
+    due: &[DueFile],
+    fids: &BTreeSet<Fid>,
+    checked: Mono,
+    run: &PurgeContext<'_, '_>,
+) -> Result<Removals> {
+    let mut removals = Removals::new();
+    for privilege in [Privilege::Reduced, Privilege::Full] {
+        let group = due.iter().filter(|due| due.privilege == privilege && fids.contains(&due.file.fid));
+        let group: Vec<_> = group.map(|due| due.file.fid).collect();
+        removals.extend(group.iter().copied().zip(run.remove(&group, privilege, checked)?));
+    }
+    Ok(removals)
 }
 
 /// Drops the notices at once. If they outlived a crash, an undeleted file could be purged again without a notice.
@@ -279,10 +316,7 @@ fn use_up_notices(due: &[DueFile], run: &mut PurgeContext<'_, '_>) -> Result<()>
 }
 
 fn new_batch(files: &[PurgedFile], mdt: MdtIndex, run: &PurgeContext<'_, '_>) -> QuarantineBatch {
-    let mut amount = Amount::default();
-    for file in files {
-        amount.add_file(file.attributes.size);
-    }
+    let amount = batches::amount_of(files);
     QuarantineBatch {
         state: BatchState::Unfinished,
         epoch: run.state.epoch,
@@ -326,14 +360,14 @@ fn files_with_same_names(
     files: &[&PurgedFile],
     results: &mut FileResults,
     run: &PurgeContext<'_, '_>,
-) -> Vec<Fid> {
+) -> BTreeSet<Fid> {
     let counts: Vec<_> = files.iter().map(|file| (file.fid, file.names.len() + 1)).collect();
-    let mut unchanged = Vec::new();
+    let mut unchanged = BTreeSet::new();
     for (file, places) in files.iter().zip(run.ports.files.first_places(&counts)) {
         let checked = file.names.iter().map(|name| Place::Visible(name.path.clone()));
         let expected: Vec<_> = checked.chain([Place::InQuarantine(batch.clone())]).collect();
         match places {
-            Ok(Some(places)) if places == expected => unchanged.push(file.fid),
+            Ok(Some(places)) if places == expected => unchanged.extend([file.fid]),
             Ok(_) => {}
             Err(error) => drop(results.insert(file.fid, Err(error))),
         }

@@ -19,6 +19,8 @@ pub(super) struct Goal {
     /// The inodes that the run has yet to free. Present if the rule has a watermark of inodes.
     inodes: Option<u64>,
     is_above_watermark: bool,
+    /// After some errors, the run must not start another batch.
+    pub is_abandoned: bool,
     /// How the run ends if it uses up its candidates. `None` until it has selected them.
     pub end_if_exhausted: Option<RunEnd>,
 }
@@ -51,7 +53,7 @@ impl Goal {
             space,
             inodes,
             is_above_watermark: has_too_many_inodes || has_full_osts,
-            end_if_exhausted: None,
+            ..Self::default()
         })
     }
 

@@ -23,8 +23,8 @@ use super::results::StepResults;
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
 use crate::documents::{self, RunEnd};
-use crate::ports::{Error, Examined, Lookup, Needs, PurgePorts, Removal, Result};
-use crate::purge::batch::{Name, PurgedFile};
+use crate::ports::{Error, Examined, Lookup, Needs, Privilege, PurgePorts, Removal, Result};
+use crate::purge::batch::{Name, PurgedFile, QuarantineBatch};
 use crate::purge::{Notice, Purge, PurgeBookkeeping, PurgeState};
 use crate::time::Uptime;
 use crate::{Fid, Step};
@@ -111,11 +111,12 @@ impl PurgeRun {
         let review = Stage::Review(Review::default());
         let publishing = Stage::Publishing(Publishing::default());
         let files = Stage::Files(Box::default());
+        let directories = Stage::Directories(Directories::default());
         let stages = match setup.kind {
             RunKind::Sweep => vec![Stage::Sweep(Sweep::default())],
             // The notices of the earlier definition are deleted, so this only empties its lists.
-            RunKind::Dry if state.lists_outdated => vec![review, publishing, files],
-            RunKind::Dry => vec![files],
+            RunKind::Dry if state.lists_outdated => vec![review, publishing, files, directories],
+            RunKind::Dry => vec![files, directories],
             // Lists are published before the deletions, which can take long or fail, and again after them.
             RunKind::Scheduled | RunKind::Requested => vec![
                 Stage::Sweep(Sweep::default()),
@@ -123,7 +124,7 @@ impl PurgeRun {
                 Stage::Addition(Addition::new(setup.clock.uptime(context.ports.clock.now().mono))),
                 publishing,
                 files,
-                Stage::Directories(Directories::default()),
+                directories,
                 Stage::Publishing(Publishing::default()),
             ],
         };
@@ -142,7 +143,7 @@ impl PurgeRun {
         results: &mut StepResults<'_>,
     ) -> Result<Progress> {
         let (purge, ports) = settings_and_ports(context)?;
-        if results.has_too_many_errors() {
+        if results.has_too_many_errors() || self.goal.is_abandoned {
             return Ok(Progress::Ended(RunEnd::TooManyErrors));
         }
         let Some(stage) = self.stages.front_mut() else {
@@ -209,6 +210,11 @@ impl PurgeContext<'_, '_> {
         self.uptime().plus(period).plus(Duration::from_secs(1))
     }
 
+    /// A longer quarantine also applies to the files that are already in it.
+    fn period_of(&self, batch: &QuarantineBatch) -> Duration {
+        batch.period.max(self.purge.quarantine)
+    }
+
     fn confirm_still_active(&self) -> Result<()> {
         self.context.ports.actions.confirm_still_active()
     }
@@ -230,12 +236,12 @@ impl PurgeContext<'_, '_> {
     }
 
     /// Removes the names of files whose check began at `checked`, unless that is too long ago.
-    fn remove(&self, fids: &[Fid], checked: Mono) -> Result<Vec<Removal>> {
+    fn remove(&self, fids: &[Fid], privilege: Privilege, checked: Mono) -> Result<Vec<Removal>> {
         if fids.is_empty() {
             return Ok(Vec::new());
         }
         self.confirm_still_active()?;
-        self.ports.files.remove(fids, MAX_GAP.saturating_sub(self.now().since(checked)))
+        self.ports.files.remove(fids, privilege, MAX_GAP.saturating_sub(self.now().since(checked)))
     }
 
     /// Returns this rule's notice of each file.
@@ -263,6 +269,7 @@ fn with_names(file: &Examined) -> Option<PurgedFile> {
     Some(PurgedFile {
         fid: file.details.fid,
         attributes: file.details.attributes.clone(),
+        allocated_bytes: file.details.allocated_bytes.unwrap_or(file.details.attributes.size),
         names: names.collect(),
     })
 }

@@ -59,18 +59,12 @@ fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<QuarantineBatch>> 
     let first_seen = std::mem::take(&mut run.bookkeeping.unfinished_batches);
     let mut total = Amount::default();
     for batch in &batches {
-        match batch.state {
-            BatchState::Unfinished => {
-                run.bookkeeping
-                    .unfinished_batches
-                    .insert(batch.serial, first_seen.get(&batch.serial).copied().unwrap_or(now));
-            }
-            BatchState::Quarantined => {
-                total.files = total.files.saturating_add(batch.files);
-                total.bytes = total.bytes.saturating_add(batch.bytes);
-            }
-            BatchState::Expired => {}
+        if batch.state == BatchState::Unfinished {
+            let seen = first_seen.get(&batch.serial).copied().unwrap_or(now);
+            run.bookkeeping.unfinished_batches.insert(batch.serial, seen);
         }
+        total.files = total.files.saturating_add(batch.files);
+        total.bytes = total.bytes.saturating_add(batch.bytes);
     }
     run.state.quarantined = total;
     Ok(batches)
@@ -84,7 +78,7 @@ fn needs_work(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
             .unfinished_batches
             .get(&batch.serial)
             .is_some_and(|seen| now.since(*seen) > UNFINISHED_BATCH_WAIT),
-        BatchState::Quarantined => is_foreign(batch, run) || now.since(batch.start) > batch.period,
+        BatchState::Quarantined => is_foreign(batch, run) || now.since(batch.start) > run.period_of(batch),
         BatchState::Expired => true,
     }
 }
@@ -111,11 +105,13 @@ fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Resul
     for (file, outcome) in files.iter().zip(outcomes) {
         match outcome {
             FileOutcome::Failed(error) => return Err(error),
-            FileOutcome::Stranded => tracing::warn!(
-                rule = run.rule(),
-                "{} was used during its purge, and its names are taken; it stays in the batch {batch}",
-                file.fid
-            ),
+            FileOutcome::Stranded => {
+                let path =
+                    file.names.first().map(|name| name.path.escape_ascii().to_string()).unwrap_or_default();
+                return Err(Error::Lustre(format!(
+                    "{path} must be kept, but its name is taken or its directory is gone; undelete it with --to"
+                )));
+            }
             FileOutcome::Left | FileOutcome::Purged => {}
         }
     }

@@ -45,7 +45,7 @@ impl PurgeLog for DeletionLog<'_> {
         let engine = self.0;
         let time = engine.clock.now().into();
         let mut text = String::new();
-        for PurgedFile { fid, attributes, names } in files {
+        for PurgedFile { fid, attributes, names, .. } in files {
             for name in names {
                 text += &json(&Line {
                     time,
