@@ -13,8 +13,8 @@ use super::site::is_at_or_below;
 use super::user::Requester;
 
 impl Search<'_> {
-    /// Tests the announced files of the requester, or of all owners for an administrator. A file whose path is
-    /// unknown or hidden is in no directory, so only a search of the whole file system finds it.
+    /// Tests the announced files of the requester, or of all owners for an administrator. A file whose path
+    /// is unknown or hidden is in no directory, so only a search of the whole file system finds it.
     pub(super) fn test_purge_list(&mut self) -> Result<()> {
         let site = self.site;
         let start = self.query.start_directory.as_slice();

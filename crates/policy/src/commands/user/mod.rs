@@ -116,8 +116,8 @@ impl Requester {
         Ok(relative)
     }
 
-    /// Fails if a directory above `start`, which need not exist, is closed to the user. Otherwise the duration
-    /// of a search would show whether the index has that path.
+    /// Fails if a directory above `start`, which need not exist, is closed to the user. Otherwise the
+    /// duration of a search would show whether the index has that path.
     pub(super) fn check_may_reach(&self, site: &Site, start: &[u8]) -> Result<()> {
         match deepest_directory_above(&mut self.view.lock(), start)? {
             Some(_) => Ok(()),
