@@ -121,7 +121,7 @@ impl Users {
 
         let cancelled: Vec<Fid> = report.examples.iter().map(|request| request.key.fid).collect();
         for fid in &cancelled {
-            tracing::info!(target: NOTICE, event = "user_cancel", uid, %fid, "an owner has cancelled a restore");
+            tracing::info!(target: NOTICE, event = "user_cancel", uid, %fid, "cancelled a restore");
         }
         Ok(cancelled)
     }
