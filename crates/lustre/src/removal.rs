@@ -10,8 +10,8 @@ use rustix::io::Errno;
 use super::mount::Mount;
 use super::sys;
 
-/// Removes all names of each file, like `lfs rmfid`, and returns one result per FID. The MDT stops at a file's
-/// first name that it cannot remove, and returns EBUSY while the file is open (`mdt_rmfid_one`).
+/// Removes all names of each file, like `lfs rmfid`, and returns one result per FID. The MDT stops at a
+/// file's first name that it cannot remove, and returns EBUSY while the file is open (`mdt_rmfid_one`).
 ///
 /// Takes at most 4096 FIDs. A FID that no MDT serves can be reported as removed (`lmv_rmfid`).
 pub fn remove(mount: &Mount, fids: &[Fid]) -> io::Result<Vec<Result<(), Errno>>> {

@@ -47,8 +47,8 @@ impl<'a> Names<'a> {
 
     /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
     /// it. The root has an empty name. A stripe is `Internal`, like a file that belongs to Lustre or
-    /// coordinatool. A file whose only names are in the quarantine is `Unlinked`, and for any other file, such
-    /// names are subtracted from its links.
+    /// coordinatool. A file whose only names are in the quarantine is `Unlinked`, and for any other file,
+    /// such names are subtracted from its links.
     pub(crate) fn look_up_name(&self, file: &mut FileInfo) -> io::Result<Lookup<Link>> {
         if file.fid == self.lustre.root {
             return Ok(Lookup::Found(Link::default()));
@@ -94,7 +94,8 @@ impl<'a> Names<'a> {
         ))
     }
 
-    /// Removes the names in the batches of the quarantine from `links`, and returns how many of them are current.
+    /// Removes the names in the batches of the quarantine from `links`, and returns how many of them are
+    /// current.
     fn remove_batch_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
         let mut current = 0;
         for link in links.extract_if(.., |link| batch::is_file_name(&link.name, fid)).collect::<Vec<_>>() {

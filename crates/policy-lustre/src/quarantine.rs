@@ -1,7 +1,7 @@
 //! Implements the port [`Quarantine`] in `.coordinatool-policy/quarantine`.
 //!
-//! A batch's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They need
-//! no OST, so a purge works when the OSTs are full.
+//! A batch's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They
+//! need no OST, so a purge works when the OSTs are full.
 
 use std::ffi::CString;
 use std::io;
@@ -27,8 +27,8 @@ use crate::names::is_internal;
 use crate::purge::names_in;
 
 const QUARANTINE: &str = "quarantine";
-/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so a batch belongs to `nobody`,
-/// who cannot enter the directories above it.
+/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so a batch belongs to
+/// `nobody`, who cannot enter the directories above it.
 const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
 /// The target of a symbolic link must fit in one block of ldiskfs.

@@ -392,8 +392,8 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
 
     if let Some(error) = &purge.list_error {
         let text = format!(
-            "rule {name} cannot publish a list, so its new files get no notice and are not purged: {error}; fix \
-             the cause, then run `ctool policy run {name}`"
+            "rule {name} cannot publish a list, so its new files get no notice and are not purged: \
+             {error}; fix the cause, then run `ctool policy run {name}`"
         );
         let action = SuggestedAction::RunRule { rule: name.clone() };
         alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
@@ -405,7 +405,8 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
     }
     if purge.quarantined.files > 0 && rule.mode != Mode::Active {
         let text = format!(
-            "rule {name} is paused or a dry run, so the {} in its quarantine are not deleted, and keep their space",
+            "rule {name} is paused or a dry run, so the {} in its quarantine are not deleted, and keep \
+             their space",
             count(purge.quarantined.files, "file")
         );
         alerts.push(AlertKind::QuarantineNotEmptied.warning(
@@ -419,8 +420,8 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
 
 fn abandoned_quarantine(files: u64) -> PolicyAlert {
     let text = format!(
-        "the policy has no purge rule, so the {} in the quarantine are not deleted, and keep their space; enable any \
-         purge rule until the quarantine is empty",
+        "the policy has no purge rule, so the {} in the quarantine are not deleted, and keep their space; \
+         enable any purge rule until the quarantine is empty",
         count(files, "file")
     );
     AlertKind::QuarantineNotEmptied.warning("", text, None)

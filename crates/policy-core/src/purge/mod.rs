@@ -7,8 +7,8 @@
 //! revokes its lock. No check before that call can therefore prove that a file is unused. So a purge has two
 //! steps:
 //!
-//! 1. The file gets a further name in a *batch*: a sticky, append-only directory that only root can reach. `rmfid`
-//!    removes the user's names, unless the file is open, and stops at the name in the batch.
+//! 1. The file gets a further name in a *batch*: a sticky, append-only directory that only root can reach.
+//!    `rmfid` removes the user's names, unless the file is open, and stops at the name in the batch.
 //! 2. The times are now final. A file that was used gets its names back. A second `rmfid` deletes the others,
 //!    at once or at the end of the quarantine.
 

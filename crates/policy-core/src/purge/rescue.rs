@@ -6,7 +6,8 @@ use crate::ports::{PurgeEvent, PurgePorts, Result};
 /// Can run at any time: a new name comes after the one in the batch, where a late removal stops.
 pub fn return_used_files(ports: PurgePorts<'_>) -> Result<()> {
     for batch in ports.quarantine.batches()?.iter().filter(|batch| batch.state == BatchState::Unfinished) {
-        // The batch may belong to a run in progress, which renames it. The rule's sweep reports lasting errors.
+        // The batch may belong to a run in progress, which renames it. The rule's sweep reports lasting
+        // errors.
         if let Err(error) = return_files_of(batch, ports) {
             tracing::debug!("{error}");
         }

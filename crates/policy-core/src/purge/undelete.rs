@@ -69,16 +69,16 @@ impl QuarantineUndeleter<'_> {
             return Ok(Some(Refusal::NameInUse));
         }
 
-        // The engine marks a batch as expired before its last check. If the batch is not marked yet, that check
-        // will see the new name. Otherwise, or if the file has left its batch, a request to delete the file
-        // with all its names may be on its way.
+        // The engine marks a batch as expired before its last check. If the batch is not marked yet, that
+        // check will see the new name. Otherwise, or if the file has left its batch, a request to delete the
+        // file with all its names may be on its way.
         let batches = self.quarantine.batches_of(fid)?;
         if batches.is_empty() || is_any_expired(&batches) {
             return Ok(Some(Refusal::QuarantineEnded));
         }
         for batch in batches.iter().filter(|batch| batch.state == BatchState::Quarantined) {
-            // This fails if the engine has just renamed the batch. The engine then removes the name itself, as
-            // it does in an unfinished batch.
+            // This fails if the engine has just renamed the batch. The engine then removes the name itself,
+            // as it does in an unfinished batch.
             if let Err(error) = self.quarantine.unlink(batch, fid) {
                 tracing::debug!("{error}");
             }

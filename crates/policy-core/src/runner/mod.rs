@@ -394,8 +394,8 @@ impl Runner {
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
     }
 
-    /// Without a changelog, a clock that is far ahead looks like a long downtime. A purge rule then waits for a
-    /// `ctool policy run` from after that moment.
+    /// Without a changelog, a clock that is far ahead looks like a long downtime. A purge rule then waits for
+    /// a `ctool policy run` from after that moment.
     fn is_clock_unconfirmed(&mut self, now: Timestamp, run_requests: u64) -> bool {
         let Some(purge) = &mut self.state.purge else { return false };
         if self.mdts.is_empty() && purge.last_seen.is_some_and(|seen| now.since(seen) > MAX_UNSEEN_TIME) {

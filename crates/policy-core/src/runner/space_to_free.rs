@@ -133,7 +133,8 @@ impl SpaceToFree {
         self.count_as_freed(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
     }
 
-    /// Counts space that will be freed later, and whose OSTs are unknown. Each group gets a share by its size.
+    /// Counts space that will be freed later, and whose OSTs are unknown. Each group gets a share by its
+    /// size.
     pub(super) fn count_as_pending(&mut self, bytes: u64) {
         let capacity: f64 = self.groups.iter().map(|group| group.capacity as f64).sum();
         for group in &mut self.groups {

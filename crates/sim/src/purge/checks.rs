@@ -9,10 +9,11 @@ crate::coverage::checks! {
     CheckIsRecent: Common,
     /// At the check, the file matched the rule under each of its names, and was old enough.
     FileMatches: Common,
-    /// At the check, the owner's list had shown the file under this definition for the whole notice period, and
-    /// its date had passed.
+    /// At the check, the owner's list had shown the file under this definition for the whole notice period,
+    /// and its date had passed.
     NoticeHasEnded: Common,
-    /// A name is removed only if it was checked, and only while a batch has the file and a record of the name.
+    /// A name is removed only if it was checked, and only while a batch has the file and a record of the
+    /// name.
     RemovalIsReversible: Common,
     /// A file that leaves its batch has been offered each name that the run has removed.
     NamesReturn: Common,
@@ -34,6 +35,7 @@ crate::coverage::checks! {
     ErrorHasFault: Common,
     /// Without faults, the index has a record of each quarantined file, so that undelete can find it.
     QuarantineIsRecorded: Common,
-    /// Without faults, all old files and directories are purged, and the lists and the quarantine become empty.
+    /// Without faults, all old files and directories are purged, and the lists and the quarantine become
+    /// empty.
     PurgeCompletes: Common,
 }

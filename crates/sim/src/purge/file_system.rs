@@ -147,8 +147,8 @@ impl Thread<'_> {
         })?;
         let Some(evidence) = evidence else { return Ok(Removal::TooLate) };
 
-        // The MDT locks each name separately, so users can act between two names. It executes a request again if
-        // its reply is lost, or if it crashes before the commit.
+        // The MDT locks each name separately, so users can act between two names. It executes a request again
+        // if its reply is lost, or if it crashes before the commit.
         let site = &mut *self.world.site();
         loop {
             match site.remove_first_name(fid, &evidence) {

@@ -1,7 +1,7 @@
 //! The purge simulator: the shipped reader, indexer, runner and undelete, with a purge rule and without HSM.
 //!
-//! As in [`crate::policy`], any call of a port can first let users, faults and other workers act, and can fail or
-//! crash before or after it takes effect.
+//! As in [`crate::policy`], any call of a port can first let users, faults and other workers act, and can
+//! fail or crash before or after it takes effect.
 
 mod checker;
 mod checks;

@@ -30,7 +30,8 @@ pub struct Inode {
     pub names: Vec<Name>,
     /// A process has the file open, and has read it.
     pub is_open: bool,
-    /// The time of a read whose close a client has cached. The MDT learns of it when it revokes the open lock.
+    /// The time of a read whose close a client has cached. The MDT learns of it when it revokes the open
+    /// lock.
     pub cached_read: Option<Timestamp>,
     pub is_pinned: bool,
     pub history: History,

@@ -17,7 +17,8 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Each of the two hosts has an index of its own, as with SQLite.
     pub has_local_indexes: bool,
-    /// The MDT forgets the append-only flag, as after a failover of ldiskfs. No directory of a user is then sticky.
+    /// The MDT forgets the append-only flag, as after a failover of ldiskfs. No directory of a user is then
+    /// sticky.
     pub loses_flags: bool,
     pub interrupt_odds: u64,
     pub error_odds: u64,

@@ -49,7 +49,8 @@ pub struct Site {
     pub processes: BTreeSet<ProcessId>,
     /// The engine that has last claimed the file system.
     pub claimant: ProcessId,
-    /// Removals that wait for an MDT although their calls have failed, with the time at which they are executed.
+    /// Removals that wait for an MDT although their calls have failed, with the time at which they are
+    /// executed.
     pub late_removals: Vec<(u64, Fid, Evidence)>,
     /// The file that the engine has handled last. Users prefer it.
     pub last_handled: Fid,

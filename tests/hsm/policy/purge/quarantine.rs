@@ -8,7 +8,7 @@ use harness::policy::Engine;
 
 use super::super::{start_hsm, tiers};
 use super::{
-    RULE, batches, create_old, existing, logged, make_old, policy, run_until_gone, start_and_publish,
+    RULE, batches, create_old, existing, listed, logged, make_old, policy, run_until_gone, start_and_publish,
 };
 
 /// Repeats `ctool undelete` until the engine has recorded the deletion.
@@ -28,6 +28,7 @@ fn undelete_brings_the_same_file_back_with_its_hard_links() {
     fs::hard_link(path("a/one"), path("a/link")).unwrap();
     let inode = fs::metadata(path("a/one")).unwrap().ino();
     let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    assert_eq!(listed(&bed), ["a/link", "a/one", "a/stays", "remote/two"]);
 
     run_until_gone(&bed, &engine, "a/one");
     assert!(existing(&bed, &["a/one", "a/link", "remote/two", "a/stays"]).is_empty());

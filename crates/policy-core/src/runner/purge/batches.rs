@@ -23,13 +23,15 @@ pub(super) enum FileOutcome {
     Left,
     /// The file has no name outside the quarantine, and was not used.
     Purged,
-    /// The file must survive, but none of its names is free. It stays in the quarantine until it is old again.
+    /// The file must survive, but none of its names is free. It stays in the quarantine until it is old
+    /// again.
     Stranded,
     Failed(Error),
 }
 
 /// Finishes a batch from whose files no engine removes names any more: starts its quarantine, or deletes its
-/// files if it has none. Returns the outcome of each file. If one has failed, the batch stays for a later sweep.
+/// files if it has none. Returns the outcome of each file. If one has failed, the batch stays for a later
+/// sweep.
 pub(super) fn finish(
     batch: &QuarantineBatch,
     files: &[PurgedFile],
@@ -92,7 +94,8 @@ fn quarantined(batch: &QuarantineBatch, amount: Amount, run: &PurgeContext<'_, '
     }
 }
 
-/// Checks the files of a batch once more, and deletes the unused ones. The batch stays if a file remains in it.
+/// Checks the files of a batch once more, and deletes the unused ones. The batch stays if a file remains in
+/// it.
 pub(super) fn delete(
     batch: &QuarantineBatch,
     files: &[PurgedFile],
@@ -184,7 +187,8 @@ fn keep_if_needed(
     let removal = removals.and_then(|removals| removals.get(&file.fid));
     let has_other_links = current.links > 1;
     if has_other_links && has_name_outside_batches(file.fid, run)? {
-        // The removal may have stopped halfway. In an older batch, a missing name can be the user's own doing.
+        // The removal may have stopped halfway. In an older batch, a missing name can be the user's own
+        // doing.
         if file.names.len() > 1 && removal.is_some_and(|removal| *removal != Removal::TooLate) {
             file.put_back(run.ports.files)?;
         }
@@ -211,7 +215,8 @@ fn keep_if_needed(
     Ok(FileOutcome::Purged)
 }
 
-/// Returns whether the policy protects a file under one of its former names. It can have changed since the purge.
+/// Returns whether the policy protects a file under one of its former names. It can have changed since the
+/// purge.
 fn is_protected(file: &PurgedFile, run: &PurgeContext<'_, '_>) -> Result<bool> {
     let protects = |attributes, xattrs| {
         let views = file.names.iter().map(|name| FileView::at(Some(&name.path), attributes, xattrs));

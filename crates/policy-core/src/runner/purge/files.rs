@@ -24,7 +24,8 @@ const BATCH_TIME: Duration = Duration::from_secs(5);
 const MIN_BATCH_FILES: usize = 16;
 const MAX_BATCH_FILES: usize = 2048;
 
-const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the MDT has ignored the batch's protection";
+const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the MDT has \
+     ignored the batch's protection";
 
 #[derive(Debug, Default)]
 pub(super) struct Files {
@@ -206,8 +207,8 @@ fn judge(
     }
 }
 
-/// Purges files of one MDT through a new batch, and records the result of each. An error of Lustre counts as a
-/// failure of all files, and can leave the batch to a later sweep.
+/// Purges files of one MDT through a new batch, and records the result of each. An error of Lustre counts as
+/// a failure of all files, and can leave the batch to a later sweep.
 fn purge_files(
     due: Vec<DueFile>,
     mdt: MdtIndex,
@@ -300,7 +301,8 @@ fn remove_names(
     Ok(removals)
 }
 
-/// Drops the notices at once. If they outlived a crash, an undeleted file could be purged again without a notice.
+/// Drops the notices at once. If they outlived a crash, an undeleted file could be purged again without a
+/// notice.
 fn use_up_notices(due: &[DueFile], run: &mut PurgeContext<'_, '_>) -> Result<()> {
     let mut transaction = Transaction::default();
     for DueFile { notice, .. } in due {
@@ -353,8 +355,8 @@ fn link_into<'f>(
     linked
 }
 
-/// Returns the files whose names before the one in the batch are exactly those of the check. A name that a user
-/// creates from now on comes after the one in the batch, where the removal stops.
+/// Returns the files whose names before the one in the batch are exactly those of the check. A name that a
+/// user creates from now on comes after the one in the batch, where the removal stops.
 fn files_with_same_names(
     batch: &QuarantineBatch,
     files: &[&PurgedFile],

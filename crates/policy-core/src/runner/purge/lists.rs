@@ -2,9 +2,9 @@
 
 use super::PurgeContext;
 use crate::documents;
-use crate::file::Amount;
+use crate::file::{Amount, Entry};
 use crate::paths::Paths;
-use crate::ports::{Draft, Error, Result};
+use crate::ports::{Draft, Error, Lookup, Needs, Result};
 use crate::purge::notifications::Announcement;
 use crate::purge::{Notice, Publication};
 use crate::time::Timestamp;
@@ -84,16 +84,28 @@ impl Publishing {
             }
 
             let due = notice.publication.map_or(list.due, |publication| publication.due);
-            let path = match row {
-                Some(row) => self.paths.of(&row.entry, index)?.map(<[u8]>::to_vec),
-                None => None,
+            let paths = match row {
+                Some(row) => self.paths_of(&row.entry, run)?,
+                None => vec![None],
             };
-            files.push((notice.listed_as_due(due), path));
+            files.extend(paths.into_iter().map(|path| (notice.listed_as_due(due), path)));
         }
 
         run.ports.lists.append(&list.draft, &files)?;
         self.list = Some(list);
         Ok(())
+    }
+
+    /// The purge removes all names of a file, and the index has only one.
+    fn paths_of(&mut self, file: &Entry, run: &PurgeContext<'_, '_>) -> Result<Vec<Option<Vec<u8>>>> {
+        if file.attributes.links > 1
+            && let Some(Ok(Lookup::Found(current))) =
+                run.ports.files.examine(&[file.fid], &Needs::default()).pop()
+            && let Some(paths) = current.details.paths
+        {
+            return Ok(paths.into_iter().map(Some).collect());
+        }
+        Ok(vec![self.paths.of(file, run.context.ports.index)?.map(<[u8]>::to_vec)])
     }
 
     fn publish(&mut self, list: List, run: &mut PurgeContext<'_, '_>) -> Result<()> {

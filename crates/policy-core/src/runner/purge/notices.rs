@@ -77,8 +77,8 @@ impl Review {
     }
 }
 
-/// Returns the rule's lists, with only the epochs of other indexes. A standby with an index of its own publishes
-/// other dates, so no earlier notice is valid after it.
+/// Returns the rule's lists, with only the epochs of other indexes. A standby with an index of its own
+/// publishes other dates, so no earlier notice is valid after it.
 ///
 /// This must come before any change of a notice. Until then, a late list of a replaced engine is right.
 fn take_over_lists(run: &mut PurgeContext<'_, '_>) -> Result<PublishedLists> {

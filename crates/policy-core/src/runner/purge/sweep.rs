@@ -10,8 +10,9 @@ use crate::file::Amount;
 use crate::ports::{Error, Result};
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 
-/// An unfinished batch stays protected for this long after it was first seen. Its engine may still be alive, or
-/// its request may wait for the failover of an MDT. A late removal then finds the name in the batch, and stops.
+/// An unfinished batch stays protected for this long after it was first seen. Its engine may still be alive,
+/// or its request may wait for the failover of an MDT. A late removal then finds the name in the batch, and
+/// stops.
 const UNFINISHED_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
@@ -45,8 +46,8 @@ impl Sweep {
     }
 }
 
-/// Returns the batches of this rule, and updates the state with them. The first purge rule also has the batches of
-/// the rules that the policy no longer has.
+/// Returns the batches of this rule, and updates the state with them. The first purge rule also has the
+/// batches of the rules that the policy no longer has.
 fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<QuarantineBatch>> {
     let rules: Vec<_> =
         run.context.decider.policy.purge_rules().map(|(rule, _)| rule.name.as_str()).collect();

@@ -50,8 +50,8 @@ impl<'a> Notifier<'a> {
         })
     }
 
-    /// Notifies one owner, and returns the delay before the next step. A failed delivery is returned only after
-    /// all other owners have had their turn. The next notifier then tries it again.
+    /// Notifies one owner, and returns the delay before the next step. A failed delivery is returned only
+    /// after all other owners have had their turn. The next notifier then tries it again.
     pub(in crate::service) fn step(&mut self) -> Result<Duration> {
         let Some(announcement) = self.queue.pop() else {
             self.error.take().map_or(Ok(()), Err)?;
