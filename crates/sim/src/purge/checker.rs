@@ -224,14 +224,6 @@ impl Site {
         );
     }
 
-    /// A user or undelete gives a file a name. If it had none, its purge was complete, and no name is owed to
-    /// it.
-    pub fn observe_new_link(&mut self, fid: Fid) {
-        if let Some(inode) = self.namespace.inodes.get_mut(&fid).filter(|inode| !inode.has_link()) {
-            inode.history.removed_names.clear();
-        }
-    }
-
     pub fn observe_put_back(&mut self, fid: Fid, link: &Link, creation: Creation) {
         let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return };
         inode.history.removed_names.retain(|removed| removed.link != *link);

@@ -238,7 +238,6 @@ impl Rebuilder for Thread<'_> {
         self.purge_call("undelete_link", |site, _| {
             let link =
                 site.namespace.resolve(path).ok_or_else(|| Error::Lustre("no such directory".to_owned()))?;
-            site.observe_new_link(fid);
             site.link(fid, link)
         })
     }

@@ -164,7 +164,6 @@ impl Site {
         let link = self.random_link();
         if self.namespace.is_free(&link) && !self.namespace.inodes[&fid].is_directory() {
             self.note(format_args!("{fid} is linked to {}", self.namespace.path(&link).escape_ascii()));
-            self.observe_new_link(fid);
             self.add_name(fid, Name::OfUser(link));
         }
     }

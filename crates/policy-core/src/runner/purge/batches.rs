@@ -189,7 +189,7 @@ fn keep_if_needed(
     if has_other_links && has_name_outside_batches(file.fid, run)? {
         // The removal may have stopped halfway. In an older batch, a missing name can be the user's own
         // doing.
-        if file.names.len() > 1 && removal.is_some_and(|removal| *removal != Removal::TooLate) {
+        if removal.is_some_and(|removal| *removal != Removal::TooLate) {
             file.put_back(run.ports.files)?;
         }
         return leave(batch, file, run);
