@@ -147,8 +147,8 @@ impl Thread<'_> {
         })?;
         let Some(evidence) = evidence else { return Ok(Removal::TooLate) };
 
-        // The MDT locks each name separately, so users can act between two names. It executes a request again if
-        // its reply is lost, or if it crashes before the commit.
+        // The MDT locks each name separately, so users can act between two names. It executes a request again
+        // if its reply is lost, or if it crashes before the commit.
         let site = &mut *self.world.site();
         loop {
             match site.remove_first_name(fid, &evidence) {
@@ -238,7 +238,6 @@ impl Rebuilder for Thread<'_> {
         self.purge_call("undelete_link", |site, _| {
             let link =
                 site.namespace.resolve(path).ok_or_else(|| Error::Lustre("no such directory".to_owned()))?;
-            site.observe_new_link(fid);
             site.link(fid, link)
         })
     }
