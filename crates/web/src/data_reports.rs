@@ -7,6 +7,7 @@ use coordinatool_policy_core::replies::RulePreview;
 use coordinatool_policy_core::survey::history::DailyUsage;
 use coordinatool_policy_core::survey::report::{OwnerKind, Profiles};
 use coordinatool_policy_core::survey::totals::{LargeFile, Totals, age_class_name, size_class_name};
+use coordinatool_policy_core::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 
@@ -112,6 +113,6 @@ pub(crate) fn path_or_fid(file: &LargeFile) -> String {
 }
 
 /// Returns the date in UTC, by which the engine divides its history into days.
-pub(crate) fn date(day: &DailyUsage) -> String {
-    jiff::Timestamp::from_second(day.time.0).unwrap_or_default().strftime("%Y-%m-%d").to_string()
+pub(crate) fn date(time: Timestamp) -> String {
+    jiff::Timestamp::from_second(time.0).unwrap_or_default().strftime("%Y-%m-%d").to_string()
 }

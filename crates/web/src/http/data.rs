@@ -82,7 +82,7 @@ pub(crate) async fn history_csv(request: UserRequest) -> HandlerResult {
     let (query, days) = load_history(&request).await?;
     let rows = history::rows(query, &days).map(|(day, id, DailySum { files, bytes, allocated_bytes })| {
         let owner = id.map_or_else(|| "(other)".to_owned(), |id| id.to_string());
-        [date(day), owner, files.to_string(), bytes.to_string(), optional(allocated_bytes)]
+        [date(day.time), owner, files.to_string(), bytes.to_string(), optional(allocated_bytes)]
     });
     csv(["date", query.kind.name(), "files", "bytes", "allocated_bytes"].map(cell), rows)
 }

@@ -8,7 +8,7 @@ use maud::{Markup, html};
 
 use super::{back_button, number, share_cell, time, unix_time};
 use crate::actions::ActionScope;
-use crate::data_reports::{owner_label, path_or_fid};
+use crate::data_reports::{date, owner_label, path_or_fid};
 use crate::pages::cell::Cell;
 use crate::pages::parts::{badge, message};
 use crate::pages::{Page, View};
@@ -30,7 +30,7 @@ pub(crate) fn largest(view: &View<'_>, files: &[LargeFile]) -> Page {
                 share_cell(file.size, total_bytes),
                 Cell::size(file.allocated_bytes.map(|bytes| bytes as f64)),
                 Cell::unbroken(owner(file)),
-                Cell::time(unix_time(file.last_access)),
+                Cell::unbroken(date(file.last_access)),
             ]
         },
     );

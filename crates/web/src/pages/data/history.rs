@@ -49,8 +49,8 @@ pub(crate) fn page(view: &View<'_>, query: HistoryQuery, all_days: &[DailyUsage]
     Page::new(format!("Usage history of {}", view.url.get("name")), content)
 }
 
-/// Returns the owners of each day, and then the sum of the others without an id. The history of a single owner
-/// leaves that sum out.
+/// Returns the owners of each day, and then the sum of the others without an id. The history of a single
+/// owner leaves that sum out.
 pub(crate) fn rows(
     query: HistoryQuery,
     days: &[DailyUsage],
@@ -91,6 +91,15 @@ fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
         "files" => (Unit::Count, |sum| Some(sum.files)),
         _ => (Unit::Bytes, |sum| Some(sum.bytes)),
     };
+    let point_of = |day: &DailyUsage| day_number(day).wrapping_sub(first_day) as usize;
+
+    // An owner who is missing on a day has no files, or is counted among the others.
+    let mut empty_series = vec![f32::NAN; grid.points];
+    for day in days {
+        if let Some(value) = empty_series.get_mut(point_of(day)) {
+            *value = 0.0;
+        }
+    }
 
     // The series are in the order of the last day.
     let mut series: Vec<(Option<u32>, Vec<f32>)> = Vec::new();
@@ -98,10 +107,9 @@ fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
         for (day, id, sum) in rows(query, day) {
             let position = series.iter().position(|(known, _)| *known == id).unwrap_or(series.len());
             if position == series.len() {
-                series.push((id, vec![f32::NAN; grid.points]));
+                series.push((id, empty_series.clone()));
             }
-            if let Some(value) = series[position].1.get_mut(day_number(day).wrapping_sub(first_day) as usize)
-            {
+            if let Some(value) = series[position].1.get_mut(point_of(day)) {
                 *value = measure(sum).map_or(f32::NAN, |number| number as f32);
             }
         }
@@ -115,10 +123,10 @@ fn table(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
     let newest_first = days.chunks(1).rev().flat_map(|day| rows(query, day));
     view.table("days", "Days", &["Date", "Owner", "#Files", "#Size", "#Allocated"]).render(
         newest_first,
-        |(day, id, _)| format!("{} {}", date(day), label(view, query, *id)),
+        |(day, id, _)| format!("{} {}", date(day.time), label(view, query, *id)),
         |(day, id, sum)| {
             vec![
-                Cell::header(date(day)),
+                Cell::header(date(day.time)),
                 Cell::plain(label(view, query, *id)),
                 Cell::count(sum.files),
                 Cell::size(sum.bytes as f64),

@@ -41,7 +41,7 @@ pub(crate) fn result(action: &Action, result: &UndeleteResult) -> Page {
         }
         @if !result.files.is_empty() {
             section.card #files {
-                div.scroll {
+                div.scroll tabindex="0" {
                     table {
                         thead { tr { th { "Path" } th { "Result" } } }
                         tbody {

@@ -37,15 +37,11 @@ pub(crate) fn tables(view: &View<'_>, fsname: &str, usage: &Usage) -> Markup {
     let groups = owner_rows(view, fsname, OwnerKind::Group, &usage.by_group);
     let projects = owner_rows(view, fsname, OwnerKind::Project, &usage.by_project);
     html! {
-        div.grid.wide {
+        div.grid.wider {
             (tally_table(view, usage, "age", "Last access", ages))
             (tally_table(view, usage, "size", "File size", sizes))
-        }
-        div.grid.wide {
             (tally_table(view, usage, "user", "User", users))
             (tally_table(view, usage, "group", "Group", groups))
-        }
-        div.grid.wide {
             (tally_table(view, usage, "project", "Project", projects))
             (states(view, usage))
         }
