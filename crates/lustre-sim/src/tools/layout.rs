@@ -18,7 +18,11 @@ pub(super) const COMMANDS: &[Command] = &[
     Command { name: "setstripe", usage: "setstripe [-p POOL] [-i OST] {DIRECTORY | NEW_FILE}", run: set },
     Command { name: "mkdir", usage: "mkdir -i MDT [-c 1] DIRECTORY", run: make_directory },
     Command { name: "getstripe", usage: "getstripe [-p | -i | -N] FILE", run: show },
-    Command { name: "migrate", usage: "migrate [--non-block] [-p POOL] [-i OST | -o OSTS] FILE", run: migrate },
+    Command {
+        name: "migrate",
+        usage: "migrate [--non-block] [-p POOL] [-i OST | -o OSTS] FILE",
+        run: migrate,
+    },
     Command {
         name: "mirror",
         usage: "mirror {extend -N [-p POOL] [-i OST] | resync | split --mirror-id ID -d} FILE",
