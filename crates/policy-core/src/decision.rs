@@ -51,6 +51,8 @@ pub enum Reason {
     UnknownLayout,
     #[error("the rule would not change the file's layout")]
     Placed,
+    #[error("the file has mirrors, which this rule does not move")]
+    Mirrored,
     #[error("the file is not deleted")]
     NotDeleted,
     #[error("the file is deleted")]
@@ -219,10 +221,15 @@ pub fn obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
 }
 
 fn layout_obstacle(action: &Action, file: &Attributes) -> Option<Reason> {
-    match &file.layout {
-        None => Some(Reason::UnknownLayout),
-        Some(layout) if placement::next_operation(action, layout).is_none() => Some(Reason::Placed),
-        Some(_) => None,
+    let Some(layout) = &file.layout else { return Some(Reason::UnknownLayout) };
+    if placement::next_operation(action, layout).is_some() {
+        return None;
+    }
+
+    let is_left_behind = |osts| layout.mirrors.iter().any(|mirror| mirror.has_data_on(osts));
+    match action {
+        Action::Evacuate { osts, .. } if is_left_behind(osts) => Some(Reason::Mirrored),
+        _ => Some(Reason::Placed),
     }
 }
 

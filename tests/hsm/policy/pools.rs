@@ -37,6 +37,28 @@ fn a_full_pool_loses_the_mirrors_of_its_least_recently_used_files() {
 }
 
 #[test]
+fn a_file_that_was_read_since_indexing_keeps_its_mirror() {
+    let bed = tiers::start("mirror-read");
+    let files = create(&bed, "flash", &[2, 9, 1, 8, 3]);
+    for days in [2, 9, 1, 8, 3] {
+        lfs(&bed, &format!("mirror extend -N -p disk flash/{days}"));
+    }
+    let policy = "rules:
+  - {name: cool, action: mirror, pools: [disk], drop_others: true, quiet: 0s,
+     watermark: {pool: flash, high: 85%, low: 75%}}";
+    let engine = Engine::start(&bed, policy);
+    assert_eq!(engine.run("cool")["end"], "below_watermark");
+
+    fs::read(&files[1]).unwrap();
+    let filled = OstSettings { other_bytes: Some(4 * FILE_BYTES), ..OstSettings::default() };
+    bed.lustre().client().set_ost(0, filled).unwrap();
+    engine.enable("cool");
+    bed.wait("the pool is below its watermark", || engine.run("cool")["end"] == "below_watermark");
+    let layouts: Vec<_> = files.iter().map(|file| mirrors(&bed, file)).collect();
+    assert_eq!(layouts, ["flash disk", "flash disk", "flash disk", "disk", "disk"]);
+}
+
+#[test]
 fn an_ost_is_emptied_into_the_rest_of_its_pool() {
     let bed = tiers::start_with(TestbedSettings::new("evacuate").argument("--osts=3"));
     let mut files = create(&bed, "disk", &[1, 2, 3]);
@@ -52,6 +74,23 @@ fn an_ost_is_emptied_into_the_rest_of_its_pool() {
         assert_eq!(mirrors(&bed, file), "disk");
     }
     assert!(fs::read(&files[0]).unwrap() == content(&files[0]));
+}
+
+#[test]
+fn check_and_explain_tell_why_an_ost_would_not_be_emptied() {
+    let bed = tiers::start("evacuate-obstacles");
+    let files = create(&bed, "flash", &[1]);
+    lfs(&bed, "mirror extend -N -p disk flash/1");
+    let engine = Engine::start(&bed, "rules: [{name: retire, action: migrate, from_osts: [0, 1, 9]}]");
+    let output_of = |arguments: &[&str]| {
+        let output = engine.ctool(arguments);
+        String::from_utf8([output.stdout, output.stderr].concat()).unwrap()
+    };
+
+    let findings = output_of(&["policy", "check"]);
+    assert!(findings.contains("has no OST 9") && findings.contains("no OST remains"), "{findings}");
+    let explanation = output_of(&["policy", "explain", files[0].to_str().unwrap()]);
+    assert!(explanation.contains("the file has mirrors"), "{explanation}");
 }
 
 #[test]

@@ -2,7 +2,8 @@
 
 use coordinatool_policy_core::config::{ChangelogUser, Config};
 use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
-use coordinatool_policy_core::ports::Result;
+use coordinatool_policy_core::policy::Action;
+use coordinatool_policy_core::ports::{FileSystem, Result};
 use coordinatool_policy_core::protections;
 use coordinatool_policy_lustre::{Lustre, Prober};
 
@@ -28,6 +29,8 @@ pub(super) fn check(config: &Config, is_draft: bool, findings: &mut Findings<'_>
 /// the parameters of each MDT. For an MDT on another host, the parameters are reported as unchecked, and the
 /// changelog is tested by creating and deleting a few files.
 fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+    check_osts_to_empty(config, lustre, findings)?;
+
     // A mistyped path or pool in `exclude` or `unless` would silently protect no file.
     for protection in protections::find_empty(&config.policy, lustre)? {
         let key_in_file = protection.rule.as_deref().unwrap_or("exclude");
@@ -62,6 +65,23 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
              describes",
             remote_mdts.join(", ")
         ));
+    }
+    Ok(())
+}
+
+/// With a mistyped index, a rule would complete at once, as if the OST were empty.
+fn check_osts_to_empty(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+    for rule in &config.policy.rules {
+        let Action::Evacuate { osts: leaving, .. } = &rule.action else { continue };
+        let osts = lustre.osts()?;
+        for index in leaving {
+            if !osts.iter().any(|ost| ost.index == *index) {
+                findings.warning(&rule.name, format!("from_osts: the file system has no OST {}", index.0));
+            }
+        }
+        if osts.iter().all(|ost| leaving.contains(&ost.index)) {
+            findings.warning(&rule.name, "from_osts: no OST remains to take the files".to_owned());
+        }
     }
     Ok(())
 }

@@ -30,9 +30,17 @@ struct Findings<'a> {
 impl Findings<'_> {
     /// Reports an error at the first line that contains `near`.
     fn error(&mut self, near: &str, message: String) {
+        self.errors.push(self.problem(near, message));
+    }
+
+    fn warning(&mut self, near: &str, message: String) {
+        self.warnings.push(self.problem(near, message));
+    }
+
+    fn problem(&self, near: &str, message: String) -> Problem {
         let position =
             self.text.lines().position(|line| !line.trim_start().starts_with('#') && line.contains(near));
-        self.errors.push(Problem { line: position.unwrap_or(0) + 1, message });
+        Problem { line: position.unwrap_or(0) + 1, message }
     }
 }
 

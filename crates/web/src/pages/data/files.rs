@@ -6,7 +6,7 @@ use coordinatool_policy_core::survey::report::OwnerKind;
 use coordinatool_policy_core::survey::totals::LargeFile;
 use maud::{Markup, html};
 
-use super::{back_button, number, share_cell, time, unix_time};
+use super::{back_button, number, share_cell, time};
 use crate::actions::ActionScope;
 use crate::data_reports::{date, owner_label, path_or_fid};
 use crate::pages::cell::Cell;
