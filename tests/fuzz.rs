@@ -173,7 +173,6 @@ targets! {
     policy_condition
     policy_file
     policy_hints
-    purge_batch
     robinhood_config
     cltab
     pacemaker
@@ -199,6 +198,7 @@ targets! {
     redis_stamp
     s3_text
     index_values
+    purge_batch
     deleted_journal
     catalog
     postgres_url
