@@ -31,7 +31,8 @@ pub(crate) const CREATE: Dialects = Dialects {
 pub(crate) fn has_table(connection: &mut dyn Connection) -> Result<bool> {
     let sql = connection.choose(Dialects {
         sqlite: "SELECT count(*) FROM sqlite_schema WHERE name = 'notices'",
-        postgresql: "SELECT count(*) FROM pg_tables WHERE schemaname = current_schema() AND tablename = 'notices'",
+        postgresql: "SELECT count(*) FROM pg_tables
+            WHERE schemaname = current_schema() AND tablename = 'notices'",
     });
     Ok(connection.integer(sql, &[])? > 0)
 }
@@ -62,15 +63,18 @@ pub(crate) fn change(connection: &mut dyn Connection, transaction: &Transaction)
 
     let sql = Dialects {
         sqlite: "DELETE FROM notices WHERE rule = $1 AND fid = $2",
-        postgresql: "DELETE FROM notices WHERE (rule, fid) IN (SELECT * FROM unnest($1::bytea[], $2::bytea[]))",
+        postgresql: "DELETE FROM notices
+            WHERE (rule, fid) IN (SELECT * FROM unnest($1::bytea[], $2::bytea[]))",
     };
     let keys = transaction.drop_notices.iter().map(|(rule, fid)| [rule.as_bytes().to_vec(), fid.encode()]);
     execute_all(connection, sql, keys)?;
 
     let sql = Dialects {
         sqlite: "INSERT OR REPLACE INTO notices VALUES ($1, $2, $3, $4)",
-        postgresql: "INSERT INTO notices SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
-            ON CONFLICT (fid) DO UPDATE SET rule = excluded.rule, owner = excluded.owner, data = excluded.data",
+        postgresql: "INSERT INTO notices
+            SELECT * FROM unnest($1::bytea[], $2::bytea[], $3::bytea[], $4::bytea[])
+            ON CONFLICT (fid) DO UPDATE
+            SET rule = excluded.rule, owner = excluded.owner, data = excluded.data",
     };
     let notices = last_per_key(&transaction.put_notices, |notice| notice.fid);
     execute_all(connection, sql, notices.into_iter().map(encode))

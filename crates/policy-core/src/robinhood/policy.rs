@@ -348,7 +348,8 @@ impl Policy<'_> {
         }
     }
 
-    /// Returns a rule's condition without its lower bounds on the [`purge::age_criteria`], and the highest bound.
+    /// Returns a rule's condition without its lower bounds on the [`purge::age_criteria`], and the highest
+    /// bound.
     fn split_off_age(&self, condition: &Item) -> Result<(Formula, Duration)> {
         let criteria = purge::age_criteria(self.kind);
         let mut highest = Duration::ZERO;

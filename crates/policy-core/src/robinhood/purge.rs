@@ -52,8 +52,8 @@ pub(super) fn settings(
 }
 
 const FILE_NOTES: [&str; 3] = [
-    "unlike robinhood, the rule adds a notice: a file is deleted only after it has been on its owner's list for \
-     7 days; see `notice` and `notify`",
+    "unlike robinhood, the rule adds a notice: a file is deleted only after it has been on its owner's \
+     list for 7 days; see `notice` and `notify`",
     "the age counts from the latest of atime, mtime and ctime; for robinhood's `last_access`, set \
      `ignore_ctime: true`",
     "only regular files are purged; to include symbolic links, add `type in (file, symlink)` to `when`",

@@ -242,7 +242,7 @@ impl Site {
         let is_recent = self.now_ms <= evidence.time_ms + MAX_GAP_MS;
         self.require(Check::Approved, step.is_approved, format_args!("{fid} is removed"));
         self.require(Check::HasClaim, step.has_claim, format_args!("{fid} is removed"));
-        self.require(Check::CheckIsRecent, is_recent, format_args!("{fid} is removed with {evidence:?}"));
+        self.require(Check::RemovalIsPrompt, is_recent, format_args!("{fid} is removed with {evidence:?}"));
         Evidence { is_logged: step.logged_deletions.contains(&fid), privilege: Some(privilege), ..evidence }
     }
 

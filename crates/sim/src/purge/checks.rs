@@ -6,7 +6,7 @@ crate::coverage::checks! {
     /// The engine has confirmed its claim since it has checked the file.
     HasClaim: Common,
     /// A removal is sent at most a minute after the check of its file.
-    CheckIsRecent: Common,
+    RemovalIsPrompt: Common,
     /// At the check, the file matched the rule under each of its names, and was old enough.
     FileMatches: Common,
     /// At the check, the owner's list had shown the file under this definition for the whole notice period,
@@ -23,9 +23,8 @@ crate::coverage::checks! {
     DeletedFileHasNoName: Common,
     OpenFileKeepsName: Rare,
     DeletedFileIsUnprotected: Common,
-    /// A deleted file was not used, and got no other owner, since it appeared in the list.
-    /// A used file whose names
-    /// were all taken by others must have become old again.
+    /// A deleted file was not used, and got no other owner, since it appeared in the list. A used file whose
+    /// names were all taken by others must have become old again.
     DeletedFileIsUnused: Common,
     QuarantineHasEnded: Common,
     DeletionIsLogged: Common,

@@ -42,7 +42,10 @@ impl PurgeLists for Thread<'_> {
     }
 
     fn withdraw(&self, rule: &str) -> Result<()> {
-        self.call("withdraw", Error::Lustre, |site, _| Ok(drop(site.lists.remove(rule))))
+        self.call("withdraw", Error::Lustre, |site, _| {
+            site.lists.remove(rule);
+            Ok(())
+        })
     }
 
     fn discard_drafts(&self, rule: &str) -> Result<PublishedLists> {

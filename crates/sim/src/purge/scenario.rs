@@ -68,7 +68,8 @@ impl Rule {
         let quarantine = if *quarantine == 0 { String::new() } else { format!("quarantine: {quarantine}s,") };
         let text = format!(
             "mount: /m\nchangelog_user: cl1\nexclude: path under \"{EXCLUDED_DIRECTORY}\"\n\
-             rules: [{{name: {name}, action: purge, age: {age}s, notice: {notice}s, {quarantine} every: 5min, \
+             rules: [{{name: {name}, action: purge, age: {age}s, notice: {notice}s, {quarantine} \
+             every: 5min, \
              empty_directories: {directory_age}s, keep_levels: {KEEP_LEVELS}, ignore_ctime: {ignore_ctime}, \
              unless: xattr.{PIN_XATTR} == \"yes\", exemptions: [{{when: owner == {EXEMPT_OWNER}}}], \
              limits: {{max_share: 100%}}}}]"

@@ -24,8 +24,8 @@ const BATCH_TIME: Duration = Duration::from_secs(5);
 const MIN_BATCH_FILES: usize = 16;
 const MAX_BATCH_FILES: usize = 2048;
 
-const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the MDT has \
-     ignored the batch's protection";
+const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the \
+     MDT has ignored the batch's protection";
 
 #[derive(Debug, Default)]
 pub(super) struct Files {

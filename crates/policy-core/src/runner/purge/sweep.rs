@@ -110,7 +110,8 @@ fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Resul
                 let path =
                     file.names.first().map(|name| name.path.escape_ascii().to_string()).unwrap_or_default();
                 return Err(Error::Lustre(format!(
-                    "{path} must be kept, but its name is taken or its directory is gone; undelete it with --to"
+                    "{path} must be kept, but its name is taken or its directory is gone; \
+                     undelete it with --to"
                 )));
             }
             FileOutcome::Left | FileOutcome::Purged => {}

@@ -22,8 +22,8 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
         findings.warning("mount", format!("mount: {}", crate::setup::NO_ATIME_WARNING));
     }
     findings.unchecked.push(
-        "the mounts of other clients; a purge rule does not see reads on a client that is mounted with `noatime` \
-         or read-only"
+        "the mounts of other clients; a purge rule does not see reads on a client that is mounted with \
+         `noatime` or read-only"
             .to_owned(),
     );
 
@@ -32,8 +32,8 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
         match get(&format!("mdd.{name}.atime_diff")).and_then(|value| value.trim().parse().ok()) {
             Some(seconds) if Duration::from_secs(seconds) > age / MAX_ATIME_DIFF_DIVISOR => {
                 let message = format!(
-                    "age: {name} stores a read only if the last one was {} ago, so files can be purged that much \
-                     too early; lower `mdd.{name}.atime_diff`",
+                    "age: {name} stores a read only if the last one was {} ago, so files can be purged \
+                     that much too early; lower `mdd.{name}.atime_diff`",
                     span(Duration::from_secs(seconds))
                 );
                 findings.warning("age", message);

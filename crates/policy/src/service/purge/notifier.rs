@@ -107,7 +107,8 @@ impl<'a> Notifier<'a> {
         Letter {
             subject: format!("[{}] {files} of yours can be deleted from {date}", lustre.fsname()),
             body: format!(
-                "The purge of {mount} has found {files} of yours ({}) that you have not used for a long time.\n\
+                "The purge of {mount} has found {files} of yours ({}) that you have not used for a long \
+                 time.\n\
                  They can be deleted from {date}. Copy the files that you need to another place.\n\n\
                  Your list now has {} ({}). To read it, run:\n\n    cat {}\n",
                 size(new.bytes),

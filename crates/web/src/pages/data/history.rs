@@ -75,7 +75,10 @@ fn label(view: &View<'_>, query: HistoryQuery, id: Option<u32>) -> String {
 
 fn owner_form(view: &View<'_>, query: HistoryQuery) -> Markup {
     let fields = html! {
-        label { "Only the id " input name="id" size="8" inputmode="numeric" pattern="[0-9]*" value=[query.id]; }
+        label {
+            "Only the id "
+            input name="id" size="8" inputmode="numeric" pattern="[0-9]*" value=[query.id];
+        }
         button { "Show" }
     };
     get_form(&view.url.without(&["id"]), fields)
