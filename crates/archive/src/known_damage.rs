@@ -12,26 +12,34 @@ use crate::{CopyInfo, Error, Fid, Result};
 const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Default)]
-pub(crate) struct KnownDamage(Mutex<BTreeMap<Fid, (CopyInfo, Error)>>);
+pub(crate) struct KnownDamage(Mutex<BTreeMap<Fid, DamagedCopy>>);
+
+#[derive(Debug, Clone)]
+pub(crate) struct DamagedCopy {
+    /// The index of the destination. The good copy in the other destination can have an equal description.
+    pub destination: usize,
+    pub copy: CopyInfo,
+    pub error: Error,
+}
 
 impl KnownDamage {
     /// Replaces the candidate that is known to be damaged with its error, unless it is the only one.
     pub(crate) fn rule_out(&self, candidates: &mut [Result<Candidate>]) {
         let [Ok(first), Ok(_)] = candidates else { return };
-        let Some((damaged, error)) = self.0.lock().get(&first.copy.fid).cloned() else { return };
-        if let Some(candidate) =
-            candidates.iter_mut().find(|one| one.as_ref().is_ok_and(|one| one.copy == damaged))
+        let Some(damaged) = self.0.lock().get(&first.copy.fid).cloned() else { return };
+        if let Some(candidate) = candidates.get_mut(damaged.destination)
+            && candidate.as_ref().is_ok_and(|candidate| candidate.copy == damaged.copy)
         {
-            *candidate = Err(error);
+            *candidate = Err(damaged.error);
         }
     }
 
-    pub(crate) fn remember(&self, copy: CopyInfo, error: Error) {
+    pub(crate) fn remember(&self, damaged: DamagedCopy) {
         let mut files = self.0.lock();
         if files.len() >= MAX_FILES {
             files.pop_first();
         }
-        files.insert(copy.fid, (copy, error));
+        files.insert(damaged.copy.fid, damaged);
     }
 
     pub(crate) fn forget(&self, fid: Fid) {

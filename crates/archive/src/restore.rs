@@ -3,6 +3,7 @@
 use std::fs::File;
 
 use crate::error::overall_error;
+use crate::known_damage::DamagedCopy;
 use crate::selection::{self, Candidate, judge_copies};
 use crate::{
     Archive, Checksum, Control, CopyInfo, Destination, Error, Expected, Generation, Metadata, NewCopy,
@@ -104,7 +105,8 @@ impl<'a> RestoreSources<'a> {
                     if matches!(error, Error::Damaged(_)) {
                         // This copy may be the better one after all, so the next attempt reads both.
                         self.archive.known_damage.forget(candidate.copy.fid);
-                        damage = Some((candidate.copy.clone(), error.clone()));
+                        let copy = candidate.copy.clone();
+                        damage = Some(DamagedCopy { destination: index, copy, error: error.clone() });
                     }
                     self.candidates[index] = Err(error);
                 }
@@ -114,11 +116,14 @@ impl<'a> RestoreSources<'a> {
         }
 
         // The caller sees only the cold copy.
-        if let Some((copy, error)) = damage
+        if let Some(damaged) = damage
             && matches!(overall_error(&self.candidates), Error::Cold(_))
         {
-            tracing::error!("{error}; the restore waits for the other copy, which is in cold storage");
-            self.archive.known_damage.remember(copy, error);
+            tracing::error!(
+                "{}; the restore waits for the other copy, which is in cold storage",
+                damaged.error
+            );
+            self.archive.known_damage.remember(damaged);
         }
         self.restore_from_trash(target, control)
     }
