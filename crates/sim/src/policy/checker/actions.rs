@@ -10,7 +10,7 @@ use super::runs::usage_percent;
 use super::{Intent, Watch};
 use crate::policy::Check;
 use crate::policy::namespace::Inode;
-use crate::policy::scenario::PINNED_PROJECT;
+use crate::policy::scenario::{PINNED_PROJECT, Placement};
 use crate::policy::site::{ProcessId, Site};
 
 /// The true state of a file when a runner inspected it.
@@ -48,8 +48,13 @@ impl Site {
             Some("its names are unknown")
         } else if !inode.hides_paths && inode.links.iter().any(|link| self.is_protected_name(link)) {
             Some("one of its names is excluded")
+        } else if inode.has(HS_RELEASED) {
+            Some("it has no data in Lustre")
+        } else if inode.attributes.size == 0 && !matches!(self.rules.placement, Placement::Evacuate) {
+            // An empty file must leave an evacuated OST too, because it has an object there.
+            Some("it is empty")
         } else {
-            (inode.attributes.size == 0 || inode.has(HS_RELEASED)).then_some("it has no data in Lustre")
+            None
         }
     }
 
@@ -61,6 +66,8 @@ impl Site {
             Some("its project is unknown")
         } else if !inode.has(HS_ARCHIVED) || inode.has(HS_DIRTY | HS_LOST) {
             Some("it is not archived")
+        } else if inode.attributes.size == 0 {
+            Some("it is empty")
         } else {
             self.layout_objection(inode)
         }
