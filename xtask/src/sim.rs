@@ -35,7 +35,7 @@ const FULL_RUNS: [FullRun; 7] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0xe81e20717d82cdb2",
+        fingerprint: "0x97e2a53f4dafef2",
         new_seeds: 10_000,
     },
     FullRun {
@@ -63,21 +63,21 @@ const FULL_RUNS: [FullRun; 7] = [
         simulator: "policy",
         models_hsm: true,
         fixed_seeds: 10_000,
-        fingerprint: "0xa50daf73c0d4cf",
+        fingerprint: "0x4328c0e3b5d99468",
         new_seeds: 20_000,
     },
     FullRun {
         simulator: "purge",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0x0",
+        fingerprint: "0xdbdf57ef0d5cd958",
         new_seeds: 20_000,
     },
     FullRun {
         simulator: "archive",
         models_hsm: true,
         fixed_seeds: 20_000,
-        fingerprint: "0x4f062fd1f2b4ece",
+        fingerprint: "0xcec7b1419c3f01",
         new_seeds: 80_000,
     },
 ];
