@@ -1,6 +1,6 @@
 //! coordinatool: a Lustre HSM coordinator in user space, and high availability for Lustre servers.
 //!
-//! This package holds the programs. Their code is in the internal crates below `crates/`, which `docs/dev/architecture.md`
+//! This package holds the programs. Their code is in the internal crates below `crates/`, which `docs/internals/architecture.md`
 //! describes.
 //!
 //! # As a library

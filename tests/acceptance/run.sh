@@ -1,6 +1,6 @@
 #!/bin/bash
 # Runs user-level scenarios against a mounted Lustre, through the installed programs and systemd units.
-# Use a TEST file system: the scenarios stop HSM coordinators, change MDT parameters and move targets. See docs/dev/acceptance.md.
+# Use a TEST file system: the scenarios stop HSM coordinators, change MDT parameters and move targets. See docs/internals/acceptance.md.
 #
 #   tests/acceptance/run.sh --mount DIR --second-mount DIR --server HOST... [OPTION...] [SCENARIO...]
 #

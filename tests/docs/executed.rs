@@ -39,10 +39,10 @@ macro_rules! page_tests {
 page_tests! {
     hsm_install: run_on_lustre("docs/hsm/install.md");
     hsm_operations: run_on_lustre("docs/hsm/operations.md");
-    hsm_durability: run_on_lustre("docs/hsm/durability.md");
+    hsm_durability: run_on_lustre("docs/internals/hsm-durability.md");
     api: run_and_check_api_routes("docs/reference/api.md");
-    security: run_without_services("docs/reference/security.md");
-    embedded_lustre: run_with_built_programs("docs/dev/embedded-lustre.md");
+    security: run_without_services("docs/site/security.md");
+    embedded_lustre: run_with_built_programs("docs/internals/embedded-lustre.md");
     ha_install_and_operations: run_on_cluster("docs/ha/install.md", "docs/ha/operations.md");
 }
 

@@ -1,4 +1,4 @@
-//! Runs the project's tests, simulators and checks. `docs/dev/testing.md` describes them.
+//! Runs the project's tests, simulators and checks. `docs/internals/testing.md` describes them.
 
 mod actionlint;
 mod architecture;

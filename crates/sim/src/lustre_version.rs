@@ -1,4 +1,4 @@
-//! The Lustre versions that the simulators can model. `docs/dev/embedded-lustre.md` lists their differences.
+//! The Lustre versions that the simulators can model. `docs/internals/embedded-lustre.md` lists their differences.
 
 use std::fmt;
 

@@ -1,4 +1,4 @@
-//! Tests whole file systems, with real managers and agents on a mock site (`docs/dev/embedded-lustre.md`).
+//! Tests whole file systems, with real managers and agents on a mock site (`docs/internals/embedded-lustre.md`).
 //!
 //! ```ignore
 //! let mut cluster = Cluster::with_site(Shape::hosts(2));          // h0 and h1, and a host `client`

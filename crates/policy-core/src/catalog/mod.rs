@@ -1,5 +1,5 @@
 //! The *catalog*: a description of the whole namespace, stored in each destination of the archive, from which
-//! a lost file system can be rebuilt. `docs/reference/catalog-format.md` describes the stored files.
+//! a lost file system can be rebuilt. `docs/internals/catalog-format.md` describes the stored files.
 //!
 //! To read one, choose an id from [`list`], open the [`Catalog`], and read its [`Tree`]. The engine runs one
 //! [`Writer`] per destination, and [`trim_queue`].

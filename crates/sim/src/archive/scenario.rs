@@ -21,7 +21,7 @@ const LATE_CALLS: [&str; 4] =
 /// What users do to mtimes.
 ///
 /// The mtime is the only evidence for another tool's copy without a record, so the last two would deceive a
-/// restore in a seed with such copies. See "Limits" in `docs/hsm/archive-format.md`.
+/// restore in a seed with such copies. See "Limits" in `docs/internals/archive-format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mtimes {
     /// A write sets a new mtime or keeps the old one. A released file can get a new one.

@@ -1,4 +1,4 @@
-//! The invariants of the purge simulator. `docs/policy/safety.md` has them as rules.
+//! The invariants of the purge simulator. `docs/internals/policy-safety.md` has them as rules.
 
 crate::coverage::checks! {
     /// The administrator has approved this definition of the rule, and has not paused it.

@@ -1,4 +1,4 @@
-//! A mock site (`docs/dev/embedded-lustre.md`): hosts with shared disks and mocks of Lustre's server
+//! A mock site (`docs/internals/embedded-lustre.md`): hosts with shared disks and mocks of Lustre's server
 //! programs.
 
 use std::collections::BTreeMap;
