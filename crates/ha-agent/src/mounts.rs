@@ -14,7 +14,8 @@ pub struct Mount {
     pub device: String,
     /// The file system type.
     pub kind: String,
-    options: String,
+    /// The options of the superblock, separated by commas.
+    pub(crate) options: String,
 }
 
 impl Mount {

@@ -1,5 +1,7 @@
 //! The probe script of `discover`, and parsers for its output and for `ldev.conf`.
 
+use coordinatool_ha_model::config::mount_options_to_copy;
+
 use super::disks::Links;
 
 /// The result of probing one host.
@@ -66,7 +68,7 @@ pub struct Ldev {
     pub lines: Vec<LdevLine>,
     /// Warnings about invalid lines and unsupported features.
     pub warnings: Vec<String>,
-    /// True if a line could not be parsed, so a target may be missing.
+    /// True if a line is invalid, or its target needs an md array or a journal, which get no resource.
     pub incomplete: bool,
 }
 
@@ -108,7 +110,7 @@ pub fn output(text: &str) -> Result<Found, String> {
                 "the probe did not run as root, so unmounted targets may be missing; log in as root"
                     .to_owned(),
             ),
-            "mount" => found.mounts.extend(mount(line)),
+            "mount" => found.add_mount(line),
             "zpool" => found.pools.extend(pool(line)),
             "zfs" => found.datasets.extend(dataset(line)),
             "blkid" => found.devices.extend(device(line)),
@@ -134,6 +136,21 @@ pub fn output(text: &str) -> Result<Found, String> {
 }
 
 impl Found {
+    /// Adds the target of a line of `mount -t lustre`, with a warning if it has options of its own.
+    fn add_mount(&mut self, line: &str) {
+        let Some(mount) = mount(line) else { return };
+        let shown = line.rsplit_once(" (").map_or("", |(_, options)| options.trim_end_matches(')'));
+        let options = mount_options_to_copy(shown).join(",");
+        if !options.is_empty() {
+            self.warnings.push(format!(
+                "{} is mounted with options; to keep them, add `mountoptions: -o {options}` to the \
+                 parameters of its resource",
+                mount.label
+            ));
+        }
+        self.mounts.push(mount);
+    }
+
     fn mark_incomplete(&mut self, warning: String) {
         self.warnings.push(warning);
         self.incomplete = true;
@@ -256,11 +273,9 @@ pub(crate) fn parse_ldev_conf(text: &str, prefix: &str) -> Ldev {
                 ldev.lines.push(parsed);
                 unsupported
             }
-            Err(problem) => {
-                ldev.incomplete = true;
-                vec![problem]
-            }
+            Err(problem) => vec![problem],
         };
+        ldev.incomplete |= !problems.is_empty();
         ldev.warnings.extend(problems.iter().map(|problem| format!("{prefix}{number}: {problem}: {line:?}")));
     }
     ldev
@@ -398,6 +413,21 @@ mod tests {
                 "F:7: the third field is not a Lustre target label: \"a b c d\"",
             ]
         );
+    }
+
+    #[test]
+    fn a_target_that_needs_an_array_or_a_journal_makes_the_result_incomplete() {
+        for (line, is_incomplete) in
+            [("a b MGS md:/dev/md0", true), ("a b MGS /dev/x /dev/j", true), ("a b MGS /dev/x -", false)]
+        {
+            assert_eq!(ldev_conf(line, "F").incomplete, is_incomplete, "{line}");
+        }
+    }
+
+    #[test]
+    fn mount_options_are_not_dropped_silently() {
+        let text = "=====mount\np/o on /m type lustre (ro,svname=l-OST0000,noscrub,osd=osd-zfs)\n=====end\n";
+        assert!(output(text).unwrap().warnings[0].contains("`mountoptions: -o noscrub`"));
     }
 
     #[test]

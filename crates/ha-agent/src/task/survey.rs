@@ -4,7 +4,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
-use coordinatool_ha_model::file_system::device::{Device, Survey};
+use coordinatool_ha_model::file_system::device::{DetailedSurvey, Device, Survey};
 use tokio::sync::Semaphore;
 
 use super::devices::Devices;
@@ -16,18 +16,18 @@ const MAX_CONCURRENT_READS: usize = 16;
 const LCTL_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Surveys this server. Devices are opened only if `signatures` is set.
-pub(super) async fn survey(root: &Root, signatures: bool) -> Result<Survey> {
+pub(super) async fn survey(root: &Root, signatures: bool) -> Result<DetailedSurvey> {
     let pool_disks = zfs::disks_of_imported_pools(root).await?;
     describe(root, Devices::read(root)?.with_pools(&pool_disks), signatures).await
 }
 
 /// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of
 /// pools then appear unused, so no guard may rely on the result.
-pub(super) async fn survey_without_pools(root: &Root, signatures: bool) -> Result<Survey> {
+pub(super) async fn survey_without_pools(root: &Root, signatures: bool) -> Result<DetailedSurvey> {
     describe(root, Devices::read(root)?, signatures).await
 }
 
-async fn describe(root: &Root, all: Devices<'_>, signatures: bool) -> Result<Survey> {
+async fn describe(root: &Root, all: Devices<'_>, signatures: bool) -> Result<DetailedSurvey> {
     let mut devices = all.listed();
     if signatures {
         root.program("blkid")?;
@@ -38,7 +38,8 @@ async fn describe(root: &Root, all: Devices<'_>, signatures: bool) -> Result<Sur
         tokio::join!(lctl(root, &["list_nids"]), lctl(root, &["get_param", "-n", "version"]));
     // Before Lustre 2.8, the output is `lustre: 2.7.0` followed by more lines.
     let version = version.first().map(|line| line.trim_start_matches("lustre: ").to_owned());
-    Ok(Survey { devices, targets: all.targets(), nids, version })
+    let survey = Survey { devices, targets: all.targets(), nids, version };
+    Ok(DetailedSurvey { survey, mount_options: Some(all.target_mount_options()) })
 }
 
 async fn read_signatures(root: &Root, devices: &mut [Device]) -> Result {

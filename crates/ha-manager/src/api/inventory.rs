@@ -17,7 +17,7 @@ use coordinatool_base::error::Result;
 use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::FileSystem;
-use coordinatool_ha_model::file_system::device::{HostSurvey, Survey, Surveys};
+use coordinatool_ha_model::file_system::device::{DetailedSurvey, HostSurvey, MountOptions, Surveys};
 use coordinatool_ha_model::file_system::draft::{PoolLayout, Registered};
 use coordinatool_ha_model::file_system::names::check_fsname;
 use coordinatool_ha_model::file_system::site::Site;
@@ -183,8 +183,8 @@ pub(super) async fn draft(
 
     // Signatures show which devices are free. An import needs only the mounted targets.
     let is_import = query.from == Source::Mounted;
-    let read_signatures = !is_import;
-    let surveys = surveys(manager, &active, read_signatures, QUERY_TIME).await;
+    let survey_query = Query::Survey { signatures: !is_import }.into();
+    let (surveys, mount_options) = run_surveys(manager, &active, &survey_query, QUERY_TIME).await;
 
     // The MGS also lists targets that are not mounted. Their indexes are taken, and an import warns of them.
     let site = Site { config: &config, surveys: &surveys };
@@ -194,7 +194,7 @@ pub(super) async fn draft(
     };
 
     let draft = match &layout {
-        _ if is_import => draft::from_mounted(site, &name, &registered),
+        _ if is_import => draft::from_mounted_with_options(site, &name, &registered, &mount_options),
         Some(layout) => draft::from_devices_on_zfs(site, &name, &hosts, &registered, layout),
         None => draft::from_devices(site, &name, &hosts, &registered),
     };
@@ -235,7 +235,7 @@ async fn listing(context: &Context, sent: FilesFromStandby) -> Result<Listing, P
     // Skip the pools: `zpool` blocks while a pool is being imported, as in a failover, and a listing is most
     // needed then. The disks of pools then look unused, but a listing does not show which devices are in use.
     let query = AgentQuery::Listing(ListingQuery::Survey { signatures: false, skip_pools: true });
-    let (merged, surveys) = tokio::join!(
+    let (merged, (surveys, _)) = tokio::join!(
         merge_files_into_active_config(context, sent, &active),
         run_surveys(manager, &active, &query, LISTING_TIMEOUT)
     );
@@ -343,25 +343,31 @@ pub(super) async fn surveys(
     signatures: bool,
     timeout: Duration,
 ) -> Vec<HostSurvey> {
-    run_surveys(manager, config, &Query::Survey { signatures }.into(), timeout).await
+    run_surveys(manager, config, &Query::Survey { signatures }.into(), timeout).await.0
 }
 
+/// Also returns the mount options of the hosts whose agents report them.
 async fn run_surveys(
     manager: &Manager,
     config: &Config,
     query: &AgentQuery,
     timeout: Duration,
-) -> Vec<HostSurvey> {
+) -> (Vec<HostSurvey>, BTreeMap<HostId, MountOptions>) {
     let mut hosts: Vec<_> = config.hosts.values().collect();
     hosts.sort_by_key(|host| host.position);
     let hosts = hosts.into_iter().map(|host| host.id.clone());
-    let results = manager.query_all_within::<Survey>(hosts, query, timeout).await;
+    let results = manager.query_all_within::<DetailedSurvey>(hosts, query, timeout).await;
 
-    results
-        .into_iter()
-        .map(|(host, result)| match result {
-            Ok(survey) => HostSurvey { host, survey: Some(survey), error: None },
+    let mut surveys = Vec::new();
+    let mut options_by_host = BTreeMap::new();
+    for (host, result) in results {
+        surveys.push(match result {
+            Ok(DetailedSurvey { survey, mount_options }) => {
+                options_by_host.extend(mount_options.map(|options| (host.clone(), options)));
+                HostSurvey { host, survey: Some(survey), error: None }
+            }
             Err(denied) => HostSurvey { host, survey: None, error: Some(denied.message) },
-        })
-        .collect()
+        });
+    }
+    (surveys, options_by_host)
 }

@@ -31,6 +31,7 @@ mod storage_names;
 use coordinatool_yaml as yaml;
 
 pub use difference::difference;
+pub use file_systems::mount_options::mount_options_to_copy;
 pub use host::DEFAULT_PORT;
 pub use load::{File, Loaded, load, load_with};
 pub use model::*;

@@ -1,5 +1,7 @@
 //! Surveys: a server's report of its block devices and its Lustre state.
 
+use std::collections::BTreeMap;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -34,6 +36,18 @@ pub struct Survey {
     /// The Lustre version, if the modules are loaded.
     pub version: Option<String>,
 }
+
+/// An agent's response to a survey. Readers that need no mount options parse it as a [`Survey`].
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub struct DetailedSurvey {
+    #[serde(flatten)]
+    pub survey: Survey,
+    /// `None` from an agent of an earlier release.
+    pub mount_options: Option<MountOptions>,
+}
+
+/// The options that the kernel shows for each mounted target of a server, by mount point.
+pub type MountOptions = BTreeMap<String, String>;
 
 /// A block device on one server.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]

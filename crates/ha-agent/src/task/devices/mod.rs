@@ -10,7 +10,7 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
-use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountedTarget};
+use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountOptions, MountedTarget};
 use coordinatool_system::block::{SECTOR, entries, text};
 
 use crate::mounts::{Mount, unescape};
@@ -247,6 +247,11 @@ impl<'a> Devices<'a> {
             targets.push(target);
         }
         targets
+    }
+
+    pub(crate) fn target_mount_options(&self) -> MountOptions {
+        let targets = self.mounts.iter().map(|(mount, _)| mount).filter(|mount| mount.target().is_some());
+        targets.map(|mount| (mount.point.clone(), mount.options.clone())).collect()
     }
 
     /// Returns the device at `path`. Fails unless it has the expected `serial`.

@@ -92,7 +92,7 @@ async fn import(step: &Step<'_>, pool: &NewPool) -> Result {
         return Ok(());
     }
 
-    let devices = survey::survey(root, false).await?.devices;
+    let devices = survey::survey(root, false).await?.survey.devices;
     let mut arguments = vec!["import", "-N", "-o", "cachefile=none"];
     for disk in &pool.disks {
         let partitions = devices.iter().filter(|device| device.is_partition_of(&disk.serial));
@@ -145,7 +145,7 @@ async fn check_name_is_free(step: &Step<'_>, pool: &NewPool) -> Result {
         return Err(format!("a pool named {name} is already imported").into());
     }
 
-    for device in survey::survey(root, false).await?.devices {
+    for device in survey::survey(root, false).await?.survey.devices {
         let mut serials = pool.disks.iter().map(|disk| &disk.serial);
         let is_member =
             serials.any(|serial| device.serial.as_ref() == Some(serial) || device.is_partition_of(serial));

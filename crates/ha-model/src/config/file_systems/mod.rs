@@ -8,7 +8,7 @@
 
 mod format_options;
 mod hsm;
-mod mount_options;
+pub(super) mod mount_options;
 mod target;
 mod zpool;
 

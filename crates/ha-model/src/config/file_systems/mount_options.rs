@@ -8,6 +8,37 @@ use super::super::read::{Field, Reader};
 /// agent.
 const ONE_TIME_OPTIONS: [&str; 7] = ["loop", "noclient", "nomgs", "nosvc", "remount", "virgin", "writeconf"];
 
+/// Options that the kernel shows for a mounted target (`server_show_options` in `lustre/target/tgt_mount.c`),
+/// and that the next mount does not need. mount.lustre reads most from the disk, where mkfs.lustre stores the
+/// last two by default. `abort_recov` and `rdonly_dev` are for repairs.
+const NOT_COPIED: [&str; 10] = [
+    "ro",
+    "rw",
+    "svname",
+    "mgs",
+    "mgsnode",
+    "osd",
+    "abort_recov",
+    "rdonly_dev",
+    "user_xattr",
+    "errors=remount-ro",
+];
+
+/// Returns the options that a target needs in its configuration to be mounted as it is now. `shown` has the
+/// options of its line in the mount table.
+pub fn mount_options_to_copy(shown: &str) -> Vec<&str> {
+    let mut copied = Vec::new();
+    for option in shown.split(',') {
+        // The value of `mgsnode` is a list with commas, so each further NID looks like an option.
+        let name = option.split_once('=').map_or(option, |(name, _)| name);
+        let is_implied = NOT_COPIED.contains(&name) || NOT_COPIED.contains(&option) || name.contains('@');
+        if !is_implied && check(option).is_ok() && !copied.contains(&option) {
+            copied.push(option);
+        }
+    }
+    copied
+}
+
 /// Returns the valid options and reports the others. An item can contain several comma-separated options.
 pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Vec<String> {
     let mut options = Vec::new();

@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use crate::config::Config;
 use crate::file_system::device::{Device, Signature};
 use crate::file_system::site::Site;
-use crate::ids::HostId;
+use crate::ids::{HostId, StorageName};
 use crate::storage;
 
 /// `ldiskfs_make_lustre` in `lustre/utils/libmount_utils_ldiskfs.c` rejects smaller devices.
@@ -61,19 +61,34 @@ pub(super) fn find<'a>(
         if let Some(reason) = obstacle {
             skipped.add(&views, &reason);
         } else if let Some(found) = choose_path(serial, views) {
-            // A later device with the same path, on other hosts, is skipped.
-            path_owners.insert(&found.device.path, format!("the device {serial}"));
+            let owner = PathOwner { name: format!("the device {serial}"), hosts: found.hosts.clone() };
+            path_owners.entry(&found.device.path).or_default().push(owner);
             free.push(found);
         }
     }
     (free, skipped.into_lines())
 }
 
-/// Describes the owner of one of a device's paths. In the configuration, a path identifies one resource on
-/// all hosts, so a second device cannot have it.
-fn path_conflict(views: &DeviceViews<'_>, path_owners: &BTreeMap<&str, String>) -> Option<String> {
-    let owner = views.iter().find_map(|(_, device)| path_owners.get(device.path.as_str()))?;
-    Some(format!("its path is taken by {owner}"))
+/// A resource or a free device that has a path.
+struct PathOwner<'a> {
+    name: String,
+    hosts: Vec<&'a HostId>,
+}
+
+type PathOwners<'a> = BTreeMap<&'a str, Vec<PathOwner<'a>>>;
+
+/// Describes the owner of one of a device's paths. A path such as `/dev/mapper/mpatha` is another disk on
+/// each server, so it is taken only on its owner's hosts. A path that is made from a disk's id is taken on
+/// all hosts.
+fn path_conflict(views: &DeviceViews<'_>, path_owners: &PathOwners<'_>) -> Option<String> {
+    for (host, device) in views {
+        let is_host_local = StorageName::of_device(&device.path).is_host_local();
+        let mut owners = path_owners.get(device.path.as_str()).into_iter().flatten();
+        if let Some(owner) = owners.find(|owner| !is_host_local || owner.hosts.contains(host)) {
+            return Some(format!("its path is taken by {}", owner.name));
+        }
+    }
+    None
 }
 
 /// The hosts on which a device was skipped, by the device's path and the reason.
@@ -113,11 +128,15 @@ fn serial_owners(config: &Config) -> BTreeMap<String, String> {
     owners
 }
 
-/// Returns the resource that each device path in the configuration belongs to. A path identifies one
-/// resource, regardless of the host.
-fn path_owners(config: &Config) -> BTreeMap<&str, String> {
-    let specs = config.resources.values().map(|resource| &resource.spec);
-    specs.filter_map(|spec| Some((storage::device(spec)?, spec.id.to_string()))).collect()
+/// Returns the resources that each device path in the configuration belongs to.
+fn path_owners(config: &Config) -> PathOwners<'_> {
+    let mut owners = PathOwners::new();
+    for resource in config.resources.values() {
+        let Some(path) = storage::device(&resource.spec) else { continue };
+        let hosts = config.hosts_of(resource).collect();
+        owners.entry(path).or_default().push(PathOwner { name: resource.spec.id.to_string(), hosts });
+    }
+    owners
 }
 
 /// Returns the reason why a device cannot be formatted, based on the reports of all hosts that see it.

@@ -5,8 +5,9 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use super::text::Text;
 use super::{Draft, Registered};
-use crate::config::Resource;
+use crate::config::{Resource, mount_options_to_copy};
 use crate::file_system::Role;
+use crate::file_system::device::MountOptions;
 use crate::file_system::names::{contains_nid, short_name};
 use crate::file_system::service_nodes::ServiceNodes;
 use crate::file_system::site::{Mount, Site};
@@ -15,12 +16,25 @@ use crate::ids::HostId;
 use crate::multi_mount::Disk;
 use crate::storage;
 
+/// Like [`from_mounted_with_options`], if no host has reported its mount options.
+///
+/// # Errors
+/// Returns the reasons why no draft is possible, one per line.
+pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Result<Draft, Vec<String>> {
+    from_mounted_with_options(site, name, registered, &BTreeMap::new())
+}
+
 /// Drafts a file system that is mounted but not configured. `registered` are the targets that the MGS lists.
 /// Those that are not mounted get a warning and are left out.
 ///
 /// # Errors
 /// Returns the reasons why no draft is possible, one per line.
-pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Result<Draft, Vec<String>> {
+pub fn from_mounted_with_options(
+    site: Site<'_>,
+    name: &str,
+    registered: &Registered,
+    mount_options: &BTreeMap<HostId, MountOptions>,
+) -> Result<Draft, Vec<String>> {
     if site.config.file_systems.contains_key(name) {
         return Err(vec![format!("{name} is already in the configuration")]);
     }
@@ -48,12 +62,15 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
     }
     let pools = pools_to_define(site, name, &mounts, &nodes);
     warnings.extend(pools.iter().map(|(pool, hosts)| pool_warning(pool, hosts)));
+    warnings.extend(unknown_options_warning(site, &mounts, mount_options));
 
     let mut text = Text::default();
     text.comments([
         &format!("Generated from the mounted targets of {name}. Each target's first host is its home host."),
         "Only the HA manager may mount these targets. Run `ctool ha validate --host-checks` on each server \
          to verify that.",
+        "Lustre does not show all mount options. If you mount with recovery_time_soft, recovery_time_hard \
+         or skpath, add them to `mount_options`.",
     ]);
     text.comments(&warnings);
     text.top_level_key("name", name);
@@ -77,9 +94,31 @@ pub fn from_mounted(site: Site<'_>, name: &str, registered: &Registered) -> Resu
 
     text.line("targets:");
     for mount in &mounts {
-        write_target(&mut text, site, name, mount, &nodes);
+        let shown = mount_options.get(mount.host).and_then(|of_host| of_host.get(&mount.target.mountpoint));
+        let options = shown.map(|shown| mount_options_to_copy(shown)).unwrap_or_default();
+        write_target(&mut text, site, name, mount, &nodes, &options);
     }
     Ok(Draft { text: text.0, warnings, extends: false })
+}
+
+/// Returns a warning if the mount options of a target that needs a new resource are unknown.
+fn unknown_options_warning(
+    site: Site<'_>,
+    mounts: &[Mount<'_>],
+    mount_options: &BTreeMap<HostId, MountOptions>,
+) -> Option<String> {
+    let hosts: BTreeSet<&str> = mounts
+        .iter()
+        .filter(|mount| site.configured_resource(mount).is_none() && !mount_options.contains_key(mount.host))
+        .map(|mount| mount.host.as_str())
+        .collect();
+    if hosts.is_empty() {
+        return None;
+    }
+    Some(format!(
+        "the agents on {} are too old to report mount options; add them as `mount_options`",
+        Vec::from_iter(hosts).join(", ")
+    ))
 }
 
 /// Returns every host that may run one of the mounted targets, its pool or its MGS.
@@ -115,7 +154,14 @@ fn remove_double_mounts(mounts: &mut Vec<Mount<'_>>, system: &str, warnings: &mu
     });
 }
 
-fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>, nodes: &ServiceNodes) {
+fn write_target(
+    text: &mut Text,
+    site: Site<'_>,
+    system: &str,
+    mount: &Mount<'_>,
+    nodes: &ServiceNodes,
+    mount_options: &[&str],
+) {
     text.begin_target(&short_name(mount.role, mount.index), None, mount.is_mgs() && mount.role == Role::Mdt);
 
     if let Some(resource) = site.configured_resource(mount) {
@@ -129,6 +175,7 @@ fn write_target(text: &mut Text, site: Site<'_>, system: &str, mount: &Mount<'_>
         }
         text.key_of_entry("device", &mount.target.device);
         text.key_of_entry("mountpoint", &mount.target.mountpoint);
+        text.mount_options(mount_options);
     }
 
     if let Some(serial) = &mount.target.serial {

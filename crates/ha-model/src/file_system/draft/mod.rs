@@ -14,7 +14,7 @@ use std::collections::BTreeMap;
 pub use append::{FlowStyleError, append};
 pub use free::why_not_free;
 pub use from_devices::{from_devices, from_devices_on_zfs};
-pub use from_mounted::from_mounted;
+pub use from_mounted::{from_mounted, from_mounted_with_options};
 pub use pools::{InvalidLayout, PoolLayout};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

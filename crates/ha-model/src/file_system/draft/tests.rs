@@ -120,13 +120,16 @@ fn free_devices_become_a_file_system_that_loads() {
             "MDT0000 cannot fail over to c, where its device is named /dev/sdb",
         ),
         (&[], "fs", "a 1 path=/dev/sda; a 1; b 1", "", "fs-MDT0000=1!@ab."),
+        (&[], "fs", "a 1 path=/dev/vdb; b 2 path=/dev/vdb", "", "fs-MDT0000=1!@a fs-OST0000=2!@b."),
         (
             &[],
             "fs",
-            "a 1 path=/dev/vdb; b 2 path=/dev/vdb",
+            "a 1 path=/dev/disk/by-label/x; b 2 path=/dev/disk/by-label/x",
             "",
-            "/dev/vdb on b: its path is taken by the device 1",
+            "/dev/disk/by-label/x on b: its path is taken by the device 1",
         ),
+        (&[OLD], "fs", "bc gone", "", "fs-MDT0000=gone!@bc."),
+        (&[OLD], "fs", "ab gone", "b", "its path is taken by old-OST0001"),
         (&[], "fs", "ab loop:x", "", "fail over only if x is the same file"),
         (&[], "fs", "ab 1; ab 2 label=MGS", "", "a already runs an MGS, and a server can run only one"),
         (
@@ -265,6 +268,25 @@ fn mounted_targets_become_a_file_system_that_loads() {
         let found = outcome(files, "fs", from_mounted(site, "fs", &registered));
         assert!(found.contains(expected), "{more}: {expected}:\n{found}");
     }
+}
+
+#[test]
+fn an_import_copies_the_mount_options_that_every_start_needs() {
+    let surveys = surveys("a 1 label=fs-MDT0000 mgs; b 2 label=fs-OST0000; c 3 label=fs-OST0001");
+    let site = Site { config: &config(&[]), surveys: &surveys };
+    let mdt = "ro,svname=fs-MDT0000,mgs,osd=osd-ldiskfs,user_xattr,errors=remount-ro";
+    let ost = "rw,svname=fs-OST0000,abort_recov,nomgs,noscrub,mgsnode=1@tcp,fd00::2@tcp:3@o2ib,\
+               osd=osd-ldiskfs,errors=panic,max_sectors_kb=4096";
+    let options = [("a", "/fs-MDT0000", mdt), ("b", "/fs-OST0000", ost)]
+        .map(|(host, mountpoint, shown)| (host.into(), [(mountpoint.to_owned(), shown.to_owned())].into()));
+
+    let draft = from_mounted_with_options(site, "fs", &Registered::new(), &options.into()).unwrap();
+
+    let config = config(&[&draft.text]);
+    let targets = &config.file_systems["fs"].targets;
+    let copied: Vec<String> = targets.iter().map(|target| target.mount_options.join(",")).collect();
+    assert_eq!(copied, ["", "noscrub,errors=panic,max_sectors_kb=4096", ""]);
+    assert!(draft.warnings.iter().any(|line| line.contains("the agents on c are too old")), "{draft:?}");
 }
 
 #[test]

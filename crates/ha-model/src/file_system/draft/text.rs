@@ -64,6 +64,12 @@ impl Text {
         self.line(&format!("  {key}: {}", scalar(value)));
     }
 
+    pub(super) fn mount_options(&mut self, options: &[&str]) {
+        if !options.is_empty() {
+            self.line(&format!("  mount_options: {}", list(options.iter().copied())));
+        }
+    }
+
     pub(super) fn hosts(&mut self, hosts: &[HostId]) {
         self.line(&format!("  hosts: {}", list(hosts.iter().map(HostId::as_str))));
     }
