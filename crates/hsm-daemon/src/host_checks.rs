@@ -39,7 +39,16 @@ fn warning_finding(key: &'static str, text: impl Into<String>) -> Finding {
 pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
     let mut findings = check_ports(settings);
 
-    let hosts: Vec<String> = settings.host.split(',').map(|name| check_host(name, &mut findings)).collect();
+    // With standbys, all nodes have the same list, and each listens on the entry that is its own.
+    let names: Vec<&str> = settings.host.split(',').collect();
+    if names.iter().all(|name| is_other_host(name)) {
+        let text = format!(
+            "`{}` is not an address of this host; the daemon cannot start here until it is",
+            names.join("` or `")
+        );
+        findings.push(warning_finding("host", text));
+    }
+    let hosts: Vec<String> = names.iter().map(|name| check_host(name, &mut findings)).collect();
     settings.host = hosts.join(",");
 
     findings.extend(check_redis(settings));
@@ -133,18 +142,7 @@ fn check_restore_ahead_program(settings: &Settings) -> Option<Finding> {
 
 /// Checks one name from the `host` key, and returns the name that the daemon would listen on.
 fn check_host(name: &str, findings: &mut Vec<Finding>) -> String {
-    let error = match listener::look_up(name, None, listener::Retry::Never) {
-        Ok(addresses) => {
-            if !addresses.iter().any(is_local_address) {
-                let text = format!(
-                    "`{name}` is not an address of this host; the daemon cannot start here until it is"
-                );
-                findings.push(warning_finding("host", text));
-            }
-            return name.to_owned();
-        }
-        Err(error) => error,
-    };
+    let Err(error) = listener::look_up(name, None, listener::Retry::Never) else { return name.to_owned() };
 
     // Only the default name has a fallback, which is the loopback address.
     if let Some(fallback) = fallback_host(name, error.error_num()) {
@@ -162,6 +160,12 @@ fn check_host(name: &str, findings: &mut Vec<Finding>) -> String {
         unresolved_finding("host", name, "port", &error)
     });
     name.to_owned()
+}
+
+/// Returns whether `name` resolves, but to no address of this host.
+fn is_other_host(name: &str) -> bool {
+    let addresses = listener::look_up(name, None, listener::Retry::Never);
+    addresses.is_ok_and(|addresses| !addresses.iter().any(is_local_address))
 }
 
 /// Returns whether `address` is local. Binds an ephemeral UDP port, so the configured port is not occupied.
@@ -268,6 +272,8 @@ mod tests {
         assert_eq!(findings_after(|s| s.port = "no-such-service".into()), [("port", false)]);
         assert_eq!(findings_after(|s| s.host = "127.0.0.1:5123".into()), [("host", false)]);
         assert_eq!(findings_after(|s| s.host = "192.0.2.1".into()), [("host", true)]);
+        assert_eq!(findings_after(|s| s.host = "192.0.2.1,192.0.2.2".into()), [("host", true)]);
+        assert_eq!(findings_after(|s| s.host = "192.0.2.1,127.0.0.1".into()), []);
         assert_eq!(findings_after(|s| s.api_group = Some("no-such-group".into())), [("api_group", false)]);
         assert_eq!(findings_after(|s| s.metrics_listen = Some("[::1:1".into())), [("metrics_listen", false)]);
         let redis = |s: &mut Settings| {

@@ -148,6 +148,11 @@ fn describe(failure: Failure) -> String {
         _ if failure.kind == Some(ErrorKind::UnknownPath) => {
             "the HSM daemon is too old for the policy engine; upgrade and restart it".to_owned()
         }
+        ApiError::Refused { .. } if failure.kind == Some(ErrorKind::Standby) => {
+            "only a standby HSM daemon responds; if this lasts, set `api_listen` for each daemon, and list \
+             them all in `hsm_daemon` of the policy file, with `tls_ca`, `tls_cert` and `tls_key`"
+                .to_owned()
+        }
         ApiError::NoManager { socket, why } | ApiError::Forbidden { socket, why } => format!(
             "cannot connect to the HSM daemon at {}: {why}; start it, or set `hsm_daemon` in the policy file",
             socket.display()

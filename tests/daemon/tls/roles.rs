@@ -42,6 +42,8 @@ fn certificates_and_keys_have_roles() {
     let daemon = site.daemon("role boss admin\nrole stolen none\nrole mgs2 read_only\n");
     let port = tls_port(&daemon);
     let foreign = |name: &str| without_role(&site, name, &[name.to_owned()]);
+    let [authority, certificate, key] = ["ca.crt", "mgmt.crt", "mgmt.key"].map(|name| site.path(name));
+    let own = Credentials::Certificate { authority, certificate, key };
     let table: Vec<(&str, Credentials, &str, [bool; 4])> = vec![
         ("mover", site.certificate("m0", Role::Mover), "m0", [true, true, false, false]),
         (
@@ -52,7 +54,8 @@ fn certificates_and_keys_have_roles() {
         ),
         ("mover, another mover's id", site.certificate("m2", Role::Mover), "m0", [true, false, false, false]),
         ("admin", site.certificate("root", Role::Admin), "m3", [true, true, true, true]),
-        ("server", site.certificate("mgmt2", Role::Server), "m4", [true, true, true, true]),
+        ("the daemon's own", own, "m4", [true, true, true, true]),
+        ("another service's", site.certificate("mgmt2", Role::Server), "m8", [true, false, false, false]),
         ("read-only", site.certificate("guest", Role::ReadOnly), "guest", [true, false, false, false]),
         ("role assigned by name", foreign("boss"), "m5", [true, true, true, true]),
         (

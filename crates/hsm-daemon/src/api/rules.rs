@@ -23,7 +23,8 @@ pub(super) struct DaemonRules {
 
 impl Rules for DaemonRules {
     async fn decide(&self, peer: &Peer) -> Decision {
-        grant(peer, &self.credentials.policy(), &self.fsname).map_err(|denied| denied.to_string()).into()
+        let peer = self.credentials.with_effective_role(peer.clone());
+        grant(&peer, &self.credentials.policy(), &self.fsname).map_err(|denied| denied.to_string()).into()
     }
 }
 
@@ -61,8 +62,8 @@ mod tests {
             let peer = Peer { names: ["p".to_owned()].into(), role: Some(role), ..Peer::default() };
             let permission = |policy| grant(&peer, &policy, "fs").ok().map(|grant| grant.permission());
             let expected = match role {
-                Role::Admin | Role::Server => Some(Permission::Administer),
-                Role::ReadOnly | Role::Web | Role::Manager => Some(Permission::Read),
+                Role::Admin => Some(Permission::Administer),
+                Role::ReadOnly | Role::Web | Role::Manager | Role::Server => Some(Permission::Read),
                 Role::Agent | Role::Mover => None,
             };
             assert_eq!(permission(Policy::default()), expected, "{role}");

@@ -10,13 +10,13 @@ use coordinatool_tls::mover::files::FileVersion;
 use coordinatool_tls::mover::handshake::OnlyThisKey;
 use coordinatool_tls::mover::{ALPN_CERTIFICATE, FileError, Psk, files};
 use coordinatool_tls::pki::peer::Facts;
-use coordinatool_tls::pki::{Identity, Paths, Peer, no_resumption};
+use coordinatool_tls::pki::{Identity, Paths, Peer, Role, no_resumption};
 use parking_lot::{Mutex, MutexGuard};
 use rustls::ServerConfig;
 use rustls::pki_types::CertificateDer;
 use rustls::server::AlwaysResolvesServerRawPublicKeys;
 
-use super::policy::{Policy, Principal};
+use super::policy::{Policy, Principal, is_daemon_certificate};
 
 /// Paths of the credential files.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
@@ -80,6 +80,8 @@ struct State {
     file_versions: Vec<FileVersion>,
     loaded: Loaded,
     policy: Arc<Policy>,
+    /// The value of `host`, which names this daemon and its standbys.
+    daemon_hosts: String,
     /// The TLS configuration for each ALPN protocol name. Rebuilt after every change.
     configs: BTreeMap<Vec<u8>, Arc<ServerConfig>>,
 }
@@ -93,10 +95,32 @@ impl Credentials {
         // Take the versions before reading, so that a concurrent change is detected by the next refresh.
         let file_versions = sources.file_versions();
         let loaded = Loaded::read(&sources)?;
-        let mut state =
-            State { sources, file_versions, loaded, policy: Arc::new(policy), configs: BTreeMap::new() };
+        let mut state = State {
+            sources,
+            file_versions,
+            loaded,
+            policy: Arc::new(policy),
+            daemon_hosts: String::new(),
+            configs: BTreeMap::new(),
+        };
         state.rebuild_configs()?;
         Ok(Self(Arc::new(Mutex::new(state))))
+    }
+
+    pub(crate) fn set_daemon_hosts(&self, hosts: &str) {
+        hosts.clone_into(&mut self.state().daemon_hosts);
+    }
+
+    /// Gives the role `admin` to the certificates of this daemon and its standbys. Clients and movers on
+    /// their hosts present them, if they share the daemon's configuration file.
+    pub(crate) fn with_effective_role(&self, mut peer: Peer) -> Peer {
+        let state = self.state();
+        if let Some(own) = &state.loaded.certificate
+            && is_daemon_certificate(&peer, own.peer(), &state.daemon_hosts)
+        {
+            peer.role = Some(Role::Admin);
+        }
+        peer
     }
 
     /// Returns the current access policy.
@@ -188,7 +212,8 @@ impl Credentials {
         if let Some(id) = key.and_then(|name| name.strip_prefix(coordinatool_tls::mover::ALPN_PSK)) {
             return Ok(Principal::Key { id: id.to_owned() });
         }
-        Ok(Principal::Certificate(Box::new(Facts::parse(shown).map_err(|error| error.to_string())?.peer)))
+        let peer = Facts::parse(shown).map_err(|error| error.to_string())?.peer;
+        Ok(Principal::Certificate(Box::new(self.with_effective_role(peer))))
     }
 
     fn state(&self) -> MutexGuard<'_, State> {

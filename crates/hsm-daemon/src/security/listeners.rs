@@ -101,6 +101,7 @@ impl Listeners {
     ) -> Result<Self, ListenError> {
         let security = &settings.security;
         let credentials = Credentials::open(security.sources(), security.policy.clone())?;
+        credentials.set_daemon_hosts(&settings.host);
         for warning in credentials.warnings(SystemTime::now()) {
             tracing::warn!("TLS: {warning}");
         }

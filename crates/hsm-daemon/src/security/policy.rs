@@ -105,9 +105,11 @@ impl Policy {
         }
 
         match peer.role {
-            Some(Role::Admin | Role::Server) => Ok(Access::Admin),
+            Some(Role::Admin) => Ok(Access::Admin),
             Some(Role::Mover) => Ok(Access::Mover),
-            Some(Role::ReadOnly | Role::Web) => Ok(Access::ReadOnly),
+            // This is the certificate of another service, such as the policy engine. The daemon's own has
+            // become an administrator's in `Credentials::with_effective_role`.
+            Some(Role::ReadOnly | Role::Web | Role::Server) => Ok(Access::ReadOnly),
             Some(role @ (Role::Agent | Role::Manager)) => {
                 Err(AccessDenied::HaRole { peer: Box::new(peer.clone()), role })
             }
@@ -142,6 +144,21 @@ impl Policy {
         }
         Ok(())
     }
+}
+
+/// Returns whether `peer` has the server certificate of this daemon or of one of its standbys. `own` is the
+/// daemon's certificate, and `hosts` the value of `host`.
+///
+/// A server certificate with one of these names could also pose as the daemon to its movers.
+pub(super) fn is_daemon_certificate(peer: &Peer, own: &Peer, hosts: &str) -> bool {
+    let is_listed = |host: &str| match host.parse() {
+        Ok(address) => peer.addresses.contains(&address),
+        Err(_) => peer.dns_names.contains(&host.to_ascii_lowercase()),
+    };
+    // `localhost` is another host in each certificate.
+    let shares_a_name = peer.dns_names.intersection(&own.dns_names).any(|name| name != "localhost");
+    peer.role == Some(Role::Server)
+        && (peer == own || shares_a_name || hosts.split(',').map(str::trim).any(is_listed))
 }
 
 /// Returns whether a mover may use this id. It must be a name in the certificate, or the part of such a name
@@ -268,7 +285,7 @@ mod tests {
         let table: [Row; 13] = [
             (&["mover0"], Some(Role::Mover), Ok(Access::Mover)),
             (&["a"], Some(Role::Admin), Ok(Access::Admin)),
-            (&["a"], Some(Role::Server), Ok(Access::Admin)),
+            (&["a"], Some(Role::Server), Ok(Access::ReadOnly)),
             (&["a"], Some(Role::ReadOnly), Ok(Access::ReadOnly)),
             (&["oss1"], Some(Role::Agent), Err("is for the role agent")),
             (&["mgs"], Some(Role::Manager), Err("is for the role manager")),
@@ -286,6 +303,27 @@ mod tests {
                 (Err(why), Err(want)) => assert!(why.contains(want), "{names:?}: {why}"),
                 (got, want) => panic!("{names:?} {role:?}: {got:?}, not {want:?}"),
             }
+        }
+    }
+
+    #[test]
+    fn only_a_server_certificate_with_a_name_of_the_daemons_is_theirs() {
+        let certificate = |names: &[&str], role| Peer {
+            dns_names: names.iter().map(|name| (*name).to_owned()).collect(),
+            role: Some(role),
+            ..Peer::default()
+        };
+        let own = certificate(&["hsm1", "hsm", "localhost"], Role::Server);
+        let addresses = ["10.0.0.3".parse().unwrap()].into();
+        for (peer, expected) in [
+            (own.clone(), true),
+            (certificate(&["hsm2"], Role::Server), true),
+            (certificate(&["hsm9", "hsm"], Role::Server), true),
+            (Peer { addresses, ..certificate(&["hsm3"], Role::Server) }, true),
+            (certificate(&["api", "mgmt1", "localhost"], Role::Server), false),
+            (certificate(&["hsm1"], Role::Mover), false),
+        ] {
+            assert_eq!(is_daemon_certificate(&peer, &own, "hsm1,HSM2,10.0.0.3"), expected, "{peer}");
         }
     }
 
