@@ -7,7 +7,7 @@ use axum::extract::{ConnectInfo, Path, Query, State};
 use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_ha_model::command::{Accepted, Command, PowerCommand, Progress};
-use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_model::ids::{CommandId, GroupId};
 use coordinatool_http::envelope::{Problem, envelope, no_such_verb, success, written};
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
@@ -181,11 +181,20 @@ pub(super) async fn group(
     bytes: Bytes,
 ) -> ApiResult {
     let body = Body::parse(&bytes)?;
-    let group = id.as_str().into();
+    let group: GroupId = id.as_str().into();
     let command = match verb.as_str() {
         "manage" => Command::Manage { group },
         "unmanage" => Command::Unmanage { group },
-        "move" => Command::Move { group, to: body.to.as_deref().map(Into::into) },
+        "move" => {
+            // Operators name the target that they want to move, which is not the root of a pool's group.
+            let config = operator.0.manager.config().await?;
+            let owner = config.resources.get(id.as_str()).map(|resource| &resource.group);
+            let group = match owner {
+                Some(owner) if !config.groups.contains_key(&group) => owner.clone(),
+                _ => group,
+            };
+            Command::Move { group, to: body.to.as_deref().map(Into::into) }
+        }
         "start" => Command::Start { target: id },
         "stop" => Command::Stop { target: id },
         "clear" => Command::Clear { target: Some(id) },
