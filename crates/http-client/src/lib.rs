@@ -11,6 +11,7 @@
 pub mod address;
 mod connection;
 mod error_response;
+pub mod service_list;
 
 pub use connection::{Connection, Error, Stream, connect_tcp, connect_tls, read_body};
 pub use error_response::ErrorResponse;

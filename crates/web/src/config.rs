@@ -4,22 +4,19 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::net::SocketAddr;
 use std::num::NonZeroU32;
 use std::path::{Path, PathBuf};
-use std::{fmt, fs, io};
+use std::{fs, io};
 
-use coordinatool_base::config::nodeset::NodeSet;
 use coordinatool_base::config::{LineKind, decode, lines, parse_switch};
 use coordinatool_base::sockets::POLICY_PORT;
-use coordinatool_http_client::address::{self, HA_PORT, HSM_PORT};
+use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
+pub(crate) use coordinatool_http_client::service_list::{HostPort, OBSERVER_PORT};
+use coordinatool_http_client::service_list::{ListError, add_observers, parse_groups};
 
 use crate::auth::{Role, UnknownRole};
 use crate::files::at;
 
 pub(crate) const KEYS: &str = "observe, observe_tls, reverse_dns, storm_rate, ha, hsm, policy, certificate, \
      notify, public_url, listen, https_certificate, https_key, proxy_socket, proxy_role";
-/// The default port of the observer, which is also that of lustrefs-exporter.
-pub(crate) const OBSERVER_PORT: u16 = 32221;
-/// Maximum number of servers in all `observe` lines together.
-const MAX_SERVERS: usize = 10_000;
 
 /// The reason why `web.conf` is invalid.
 #[derive(Debug, thiserror::Error)]
@@ -47,8 +44,8 @@ pub enum LineError {
     NoValue { key: String },
     #[error("unknown key {0:?}; the valid keys are {KEYS}")]
     UnknownKey(String),
-    #[error("{0:?} is not HOST or HOST:PORT")]
-    InvalidHost(String),
+    #[error(transparent)]
+    InvalidList(#[from] ListError),
     #[error("{0:?} is not ADDRESS:PORT")]
     InvalidListenAddress(String),
     #[error("{0:?} is not a positive number of operations per second")]
@@ -59,43 +56,10 @@ pub enum LineError {
     InvalidSwitch(coordinatool_base::error::Error),
     #[error(transparent)]
     InvalidRole(#[from] UnknownRole),
-    #[error("invalid node set {hosts:?}: {source}")]
-    InvalidNodeSet { hosts: String, source: coordinatool_base::error::Error },
-    #[error("too many servers; the limit is {MAX_SERVERS}")]
-    TooManyServers,
-}
-
-/// The address of an observer, manager or daemon.
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
-pub(crate) struct HostPort {
-    pub host: String,
-    pub port: u16,
-}
-
-impl HostPort {
-    pub(crate) fn parse(text: &str, usual_port: u16) -> Result<Self, LineError> {
-        let (host, port) =
-            address::split(text, usual_port).ok_or_else(|| LineError::InvalidHost(text.to_owned()))?;
-        Ok(Self { host: host.to_str().into_owned(), port })
-    }
-}
-
-/// Parses a list of groups. A group is the managers of one cluster, or the daemons or policy engines of one
-/// file system, joined with `+`.
-fn parse_groups(value: &str, usual_port: u16) -> Result<Vec<Vec<HostPort>>, LineError> {
-    let groups = value.split([' ', '\t', ',']).filter(|group| !group.is_empty());
-    groups.map(|group| group.split('+').map(|peer| HostPort::parse(peer, usual_port)).collect()).collect()
 }
 
 fn switch(value: &str) -> Result<bool, LineError> {
     parse_switch(value).map_err(|error| LineError::InvalidSwitch(error.into()))
-}
-
-impl fmt::Display for HostPort {
-    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        let Self { host, port } = self;
-        if host.contains(':') { write!(f, "[{host}]:{port}") } else { write!(f, "{host}:{port}") }
-    }
 }
 
 /// The contents of `web.conf`. coordinatool-web(8) describes each key.
@@ -178,11 +142,7 @@ impl Config {
     fn set(&mut self, key: &str, value: &str, path: &Path) -> Result<(), LineError> {
         match key {
             // What to monitor, and the client certificate for those connections.
-            "observe" => {
-                for word in value.split_whitespace() {
-                    self.add_servers(word.trim_matches(','))?;
-                }
-            }
+            "observe" => add_observers(value, &mut self.observe)?,
             "observe_tls" => self.observe_tls = switch(value)?,
             "ha" => self.ha.extend(parse_groups(value, HA_PORT)?),
             "hsm" => self.hsm.extend(parse_groups(value, HSM_PORT)?),
@@ -209,27 +169,6 @@ impl Config {
             "proxy_role" => self.proxy_role = Some(value.parse()?),
 
             _ => return Err(LineError::UnknownKey(key.to_owned())),
-        }
-        Ok(())
-    }
-
-    /// Adds the observers in one word of an `observe` line: `NODESET[:PORT]` or `NAME=HOST[:PORT]`.
-    fn add_servers(&mut self, word: &str) -> Result<(), LineError> {
-        if let Some((name, address)) = word.split_once('=').filter(|(name, _)| !name.is_empty()) {
-            self.observe.insert(name.to_owned(), HostPort::parse(address, OBSERVER_PORT)?);
-            return Ok(());
-        }
-
-        let (hosts, port) = word.split_at(word.find(':').unwrap_or(word.len()));
-        let node_set = hosts
-            .parse::<NodeSet>()
-            .map_err(|error| LineError::InvalidNodeSet { hosts: hosts.to_owned(), source: error.into() })?;
-        for name in node_set.names() {
-            if self.observe.len() >= MAX_SERVERS {
-                return Err(LineError::TooManyServers);
-            }
-            let address = HostPort::parse(&format!("{name}{port}"), OBSERVER_PORT)?;
-            self.observe.insert(name, address);
         }
         Ok(())
     }

@@ -4,9 +4,10 @@ use std::collections::BTreeMap;
 use std::fmt::Display;
 
 use axum::Json;
-use axum::http::StatusCode;
+use axum::http::{StatusCode, header};
 use axum::response::{IntoResponse, Response};
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_base::prometheus::{self, Kind, Page};
 use coordinatool_http::document::{self, Operation, read};
 use schemars::JsonSchema;
 use serde::Serialize;
@@ -28,6 +29,7 @@ const OPERATIONS: &[Operation] = &[
     read("/api/v1/site", "Get the alerts, incidents, checks, planned work and targets of the site", &[])
         .returns::<SiteStatus<'static>>(),
     read("/api/v1/openapi.json", "Get this OpenAPI document", &[]),
+    read("/metrics", "Get metrics in the Prometheus text format", &[]),
 ];
 
 /// Wraps a result in the same JSON envelope that the manager and daemon APIs use.
@@ -153,6 +155,27 @@ pub(crate) async fn site(request: UserRequest) -> HandlerResult {
     request.respond_blocking(|request, _| Ok(success(SiteStatus::new(&request.snapshot)))).await
 }
 
+/// Handles `GET /metrics`.
+pub(crate) async fn metrics(request: UserRequest) -> Response {
+    ([(header::CONTENT_TYPE, prometheus::CONTENT_TYPE)], render_metrics(&request.snapshot)).into_response()
+}
+
+fn render_metrics(snapshot: &Snapshot) -> String {
+    let needs_attention = |incident: &&Incident| {
+        !incident.alerts.is_planned() && incident.alerts.iter().any(|alert| alert.silence.is_none())
+    };
+
+    let mut page = Page::default();
+    let help = "Open incidents that are neither planned, acknowledged nor muted, by severity.";
+    page.family("coordinatool_web_incidents", Kind::Gauge, help);
+    for (severity, label) in [(Severity::Critical, "critical"), (Severity::Warning, "warning")] {
+        let incidents = snapshot.incidents.open.iter().filter(needs_attention);
+        let count = incidents.filter(|incident| incident.alerts.severity() == severity).count();
+        page.value(&[("severity", label)], count);
+    }
+    page.finish()
+}
+
 /// Handles `GET /api/v1/openapi.json`.
 pub(crate) async fn document(_: UserRequest) -> Json<Value> {
     Json(openapi_document())
@@ -181,6 +204,20 @@ mod tests {
     use crate::alerts::rules;
     use crate::incidents::{IncidentJournal, group};
     use crate::site::tests::{ost, receive_targets};
+
+    #[test]
+    fn the_metrics_count_the_open_incidents() {
+        let count = |snapshot: &Snapshot| -> usize {
+            let text = render_metrics(snapshot);
+            text.lines().filter_map(|line| line.split_once("} ")?.1.parse::<usize>().ok()).sum()
+        };
+        let mut snapshot = Snapshot::default();
+        assert_eq!(count(&snapshot), 0);
+
+        receive_targets(&mut snapshot.site, "x", 100, 100, ost(0));
+        snapshot.incidents = IncidentJournal::default().update(group(rules::find(&snapshot.site)), true, 100);
+        assert_eq!(count(&snapshot), 1);
+    }
 
     #[test]
     fn the_document_describes_all_fields_of_the_response() {

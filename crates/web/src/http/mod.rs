@@ -139,6 +139,7 @@ fn router(app: Arc<App>) -> Router {
         .route("/widget.csv", get(export::widget))
         .route("/api/v1/site", get(api::site))
         .route("/api/v1/openapi.json", get(api::document))
+        .route("/metrics", get(api::metrics))
         .route(concat!(env!("ASSETS"), "/{name}"), get(assets::file))
         .fallback(|_: guard::UserRequest| async { ErrorPage::not_found() })
         .layer(from_fn(keep_range_in_redirect))
