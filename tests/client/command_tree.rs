@@ -77,7 +77,7 @@ fn each_old_hsm_verb_parses_to_its_new_command() {
         ("forget --all", "request forget --all"),
         ("--server h movers", "--server h mover list"),
         ("drain m --wait", "mover drain m --wait --allow-absent"),
-        ("undrain m", "mover undrain m"),
+        ("undrain m", "mover undrain m --allow-absent"),
         ("limit m off", "mover limit m off"),
         ("release m", "mover unquarantine m"),
         ("status -w", "hsm status -w"),
@@ -217,10 +217,7 @@ fn the_top_level_help_fits_one_screen_and_lists_every_noun() {
 #[test]
 fn every_example_in_the_help_parses() {
     let root = tree::command(Program::Ctool);
-    let overview = run(program("ctool")).out;
-    let mut examples: String =
-        overview.split_inclusive('\n').filter(|line| line.starts_with("  ctool ")).collect();
-    assert!(!examples.is_empty(), "{overview}");
+    let mut examples = String::new();
     let mut commands = vec![&root];
     while let Some(command) = commands.pop() {
         examples += &format!("{}\n", command.get_after_help().cloned().unwrap_or_default());
@@ -259,12 +256,15 @@ fn typos_get_suggestions() {
 }
 
 #[test]
-fn waiting_for_an_absent_mover_fails_unless_it_is_allowed() {
+fn a_command_for_an_absent_mover_fails_unless_it_is_allowed() {
     for (line, code) in [
         ("ctool mover drain typo --wait", 3),
         ("ctool mover drain typo --wait --allow-absent", 0),
         ("ctool mover drain typo", 0),
         ("coordinatool-client drain typo --wait", 0),
+        ("ctool mover undrain typo", 3),
+        ("ctool mover undrain typo --allow-absent", 0),
+        ("coordinatool-client undrain typo", 0),
     ] {
         let result = run_on(&site(), line);
         assert_eq!(result.code, Some(code), "{line}: {result:?}");

@@ -6,11 +6,14 @@ use std::time::Duration;
 
 use clap::Args;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT, split};
+use coordinatool_http_client::service_list::HostPort;
 use coordinatool_http_client::{connect_tcp, connect_tls};
 use coordinatool_tls::pki::{self, Identity, Paths};
 use rustls::pki_types::ServerName;
 use tokio::net::TcpStream;
 use tokio_rustls::client::TlsStream;
+
+use crate::services::server_option;
 
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
@@ -31,6 +34,11 @@ pub struct RemoteOptions {
 }
 
 impl RemoteOptions {
+    /// Returns the options that select a group of `services.conf`.
+    pub fn for_group(group: &[HostPort], certificate: Option<&Path>) -> Self {
+        Self { server: Some(server_option(group)), certificate: certificate.map(Path::to_owned) }
+    }
+
     /// Returns the server given with `--server`, if any. `port` is the default port.
     ///
     /// # Errors
@@ -53,14 +61,18 @@ impl RemoteOptions {
     "{0}; create a client certificate with `ctool cert issue NAME --role admin` and pass it with \
      --certificate FILE"
 )]
-pub(crate) struct NoCertificate(#[from] pki::Error);
+pub struct NoCertificate(#[from] pki::Error);
 
-/// Loads the client certificate given with `--certificate`, or else the default one.
-pub(crate) fn load_identity(given: Option<&Path>) -> Result<Identity, NoCertificate> {
+/// Returns the files of the client certificate given with `--certificate`, or else of the default one.
+pub fn client_files(given: Option<&Path>) -> Paths {
     let configured =
         given.map(Path::to_owned).or_else(|| std::env::var_os("COORDINATOOL_CERTIFICATE").map(PathBuf::from));
-    let certificate = configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into());
-    Ok(Identity::load(&Paths::beside(&certificate))?)
+    Paths::beside(&configured.unwrap_or_else(|| "/etc/coordinatool/tls/client.crt".into()))
+}
+
+/// Loads the [`client_files`].
+pub fn load_identity(given: Option<&Path>) -> Result<Identity, NoCertificate> {
+    Ok(Identity::load(&client_files(given))?)
 }
 
 /// The addresses of a remote API, and the certificate to present to it.

@@ -1,19 +1,21 @@
 //! Calls the code of a parsed command.
 
+use std::ffi::OsString;
 use std::process::ExitCode;
 
+use coordinatool_cli_common::policy::DataCommand;
 #[cfg(feature = "ha")]
 use coordinatool_cli_ha as ha;
 
 use crate::options::tree::{Command, CopyVerb};
 use crate::outcome::exit_code;
-use crate::{complete, doctor, external, files, hsm, psk, status, users};
+use crate::{complete, doctor, external, files, hsm, policy_engines, psk, status, users};
 
 /// Runs the command, prints any error, and returns the exit code. For the commands of the mover and the
-/// policy engine, `external::exec` replaces this process with that program, and returns only if it cannot.
-pub(crate) fn run(command: Command) -> ExitCode {
+/// policy engine, this process is replaced with that program, which gets `args`, the command's arguments.
+pub(crate) fn run(command: Command, args: &[OsString]) -> ExitCode {
     match command {
-        Command::Status(options) => exit_code(status::run(&options)),
+        Command::Status(options) => status::run(&options),
         Command::Doctor(options) => doctor::run(&options),
         Command::File(args) => exit_code(files::run(args.command, &args.daemon)),
         Command::Request(args) => exit_code(hsm::run_request_verb(args.command, &args.daemon)),
@@ -22,10 +24,13 @@ pub(crate) fn run(command: Command) -> ExitCode {
         Command::Psk(command) => psk::run(&command),
         Command::Completion(options) => complete::run(&options),
 
-        Command::Copy(CopyVerb::Mover(_)) => external::exec(external::MOVER),
-        Command::Copy(CopyVerb::PolicyEngine(_)) => external::exec(external::POLICY_ENGINE),
+        Command::Copy(CopyVerb::Mover(_)) => external::exec_with(external::MOVER, args),
+        Command::Copy(CopyVerb::PolicyEngine(_)) => external::exec_with(external::POLICY_ENGINE, args),
+        Command::Data(DataCommand::Policy(verb)) => exit_code(policy_engines::exec(&verb, args)),
         Command::Data(command) => users::policy::run(command),
 
+        #[cfg(feature = "ha")]
+        Command::SupportBundle(options) => exit_code(crate::support_bundle::run(&options)),
         #[cfg(feature = "ha")]
         Command::Ha(options) => ha::run(options, complete::script),
         #[cfg(feature = "ha")]

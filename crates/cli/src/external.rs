@@ -1,5 +1,6 @@
 //! The commands that other programs run, so that `ctool` does not contain the archive, S3 and database code.
 
+use std::ffi::OsString;
 use std::os::unix::process::CommandExt;
 use std::path::PathBuf;
 use std::process::{Command, ExitCode};
@@ -21,7 +22,12 @@ pub(crate) fn path(name: &str) -> PathBuf {
 
 /// Replaces this process with the program `name`, which gets the same arguments.
 pub(crate) fn exec(name: &str) -> ExitCode {
-    let error = Command::new(path(name)).args(std::env::args_os().skip(1)).exec();
+    exec_with(name, &Vec::from_iter(std::env::args_os().skip(1)))
+}
+
+/// Replaces this process with the program `name`, which gets `args`.
+pub(crate) fn exec_with(name: &str, args: &[OsString]) -> ExitCode {
+    let error = Command::new(path(name)).args(args).exec();
     print_error(&format!("cannot run {name}: {error}; use this command on a node where {name} is installed"));
     ExitCode::FAILURE
 }

@@ -10,6 +10,7 @@ use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};
 use std::os::unix::net::UnixStream;
 use std::path::{Path, PathBuf};
 
+use coordinatool_base::host_name::short_name;
 use coordinatool_base::sockets::DIRECTORY;
 use coordinatool_cli_common::daemons::{ENABLED, Only, only};
 use coordinatool_tls::mover::PREFIX;
@@ -90,6 +91,11 @@ pub(crate) fn includes_this_host(list: &str) -> bool {
     let resolve = |name: &str| (name, 0).to_socket_addrs().into_iter().flatten().collect::<Vec<_>>();
     let mut addresses = hosts(list).into_iter().flat_map(resolve);
     list.starts_with('/') || addresses.any(|address| is_own(&address.ip()))
+}
+
+/// Returns the name of this host, without its domain.
+pub(crate) fn this_host() -> String {
+    short_name(&dns_lookup::get_hostname().unwrap_or_else(|_| "localhost".to_owned())).to_owned()
 }
 
 /// Returns whether an address belongs to this host. Only local addresses can be bound.

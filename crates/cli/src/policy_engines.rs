@@ -1,13 +1,19 @@
-//! Finds the policy engines on this host, for `ctool status` and `ctool doctor`.
+//! Finds the policy engines that a command uses.
 
+use std::ffi::OsString;
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::sockets::{DIRECTORY, POLICY_PREFIX};
 use coordinatool_cli_common::daemons::{ENABLED, enabled_units, sockets};
+use coordinatool_cli_common::policy::{EngineOptions, PolicyCommand};
+use coordinatool_cli_common::services::only_group;
+use coordinatool_http_client::service_list::HostPort;
+use coordinatool_policy_core::config::{DEFAULT_PATH, PATH_ENV};
 
+use crate::external::{POLICY_ENGINE, exec_with};
 use crate::options::common::{DaemonOptions, PolicyEngineOptions};
-
-pub(crate) const STATUS_PATH: &str = "/api/v1/policy/status";
+use crate::outcome::{CommandError, CommandResult, Outcome, runtime};
+use crate::site;
 
 /// More policy engines are enabled in systemd than have a socket.
 #[derive(Debug, thiserror::Error)]
@@ -35,6 +41,53 @@ impl PolicyEngineOptions {
             None => find(Path::new(DIRECTORY), Path::new(ENABLED), fsname),
         }
     }
+}
+
+/// Replaces this process with `coordinatool-policy`, which runs the verb. On a host without an engine, a verb
+/// that needs one goes to the active engine in `services.conf`.
+pub(crate) fn exec(verb: &PolicyCommand, args: &[OsString]) -> CommandResult {
+    let mut args = args.to_vec();
+    if let Some(options) = engine_options(verb)
+        && let Some(engine) = listed_engine(options)?
+    {
+        let end_of_options = args.iter().position(|word| word == "--").unwrap_or(args.len());
+        args.insert(end_of_options, format!("--server={engine}").into());
+    }
+
+    // This returns only after it has printed an error.
+    exec_with(POLICY_ENGINE, &args);
+    Ok(Outcome::Failed)
+}
+
+fn engine_options(verb: &PolicyCommand) -> Option<&EngineOptions> {
+    match verb {
+        PolicyCommand::Status(options) => Some(options),
+        PolicyCommand::Run(options) => Some(&options.rules.engine),
+        PolicyCommand::Scan(options) => Some(&options.engine),
+        PolicyCommand::Pause(options) | PolicyCommand::Resume(options) => Some(&options.engine),
+        PolicyCommand::Enable(options) | PolicyCommand::Disable(options) => Some(&options.engine),
+        PolicyCommand::Check(_)
+        | PolicyCommand::Preview(_)
+        | PolicyCommand::Explain(_)
+        | PolicyCommand::Import(_) => None,
+    }
+}
+
+fn listed_engine(options: &EngineOptions) -> Result<Option<HostPort>, CommandError> {
+    let is_selected = options.remote.server.is_some()
+        || options.socket.is_some()
+        || options.common.policy.is_some()
+        || std::env::var_os(PATH_ENV).is_some();
+    let runs_here =
+        Path::new(DEFAULT_PATH).exists() || !sockets(Path::new(DIRECTORY), POLICY_PREFIX).is_empty();
+    if is_selected || runs_here {
+        return Ok(None);
+    }
+
+    let group =
+        only_group(|services| &services.policy).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let Some(group) = group else { return Ok(None) };
+    Ok(runtime()?.block_on(site::active_engine(&group, options.remote.certificate.as_deref())))
 }
 
 fn find(directory: &Path, enabled: &Path, fsname: Option<&str>) -> Vec<Result<PathBuf, MissingSocket>> {

@@ -12,7 +12,7 @@ use crate::options::aliases;
 use crate::options::common::WithDaemon;
 use crate::options::files::{FileAction, FileCommand};
 use crate::options::program::Program;
-use crate::options::tree::{Command, PskCommand};
+use crate::options::tree::{Command, Parsed, PskCommand};
 use crate::outcome::CommandResult;
 use crate::{complete, dispatch, files, router};
 
@@ -23,7 +23,8 @@ pub use crate::settings::SettingsSource as Surroundings;
 /// Runs an older HSM verb. `args` starts with the program name.
 pub fn hsm_main(args: impl Iterator<Item = OsString>) -> ExitCode {
     let args: Vec<OsString> = args.skip(1).collect();
-    aliases::parse_hsm_verb(Program::Client, &args).map_or_else(|error| usage(&error), dispatch::run)
+    let run = |parsed: Parsed| dispatch::run(parsed.command, &args);
+    aliases::parse_hsm_verb(Program::Client, &args).map_or_else(|error| usage(&error), run)
 }
 
 /// Runs `coordinatool-client ha`. The first of `args` is ignored.

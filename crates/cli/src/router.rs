@@ -8,7 +8,7 @@
 //! | none | prints help | prints the status as JSON, like the C client |
 //! | `status` | shows HSM and HA | shows HSM |
 //! | `--help`, `--version` | describe the tree | use the C client's format |
-//! | an unknown word or option | clap's error, exit code 2 | the C client's exit code 1 |
+//! | an unknown word or option | the command that was meant, or exit code 2 | the C client's exit code 1 |
 
 use std::ffi::OsString;
 use std::path::Path;
@@ -16,11 +16,15 @@ use std::process::ExitCode;
 
 use clap::error::ErrorKind;
 use coordinatool_cli_common::console::{PROGRAM, print_error, usage};
+use coordinatool_cli_common::prompt;
 
+use crate::guesses::Guess;
 pub use crate::options::program::Program;
 use crate::options::time::age_warnings;
+use crate::options::tree::Parsed;
 use crate::options::{aliases, args, tree};
-use crate::{c_client, complete, dispatch};
+use crate::outcome::Outcome;
+use crate::{c_client, complete, destructive, dispatch, guesses, nagios};
 
 /// The result of routing a command line.
 #[derive(Debug)]
@@ -62,21 +66,70 @@ pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
         return complete::answer(complete::tree_of(program), args.into_iter().skip(1));
     }
 
-    let is_psk = first_word(&args) == "psk";
-    let warnings = age_warnings(&args);
-    match route(program, args) {
-        Ok(Invocation::Command(command)) => {
-            for warning in &warnings {
-                print_error(warning);
+    let normalized = normalize(program, args.clone());
+    let error = match parse(program, &normalized) {
+        Ok(Some(parsed)) => return execute(parsed, &args),
+        Ok(None) => return c_client::main(normalized),
+        Err(error) => error,
+    };
+    if !error.use_stderr() {
+        return usage(&error);
+    }
+
+    // To a monitoring system, the usual code 2 would mean that the site is in a critical state.
+    if args.iter().any(|word| word == "--nagios") {
+        usage(&error);
+        return nagios::report_unknown("invalid arguments");
+    }
+    // `psk` was released with exit code 1 for usage errors.
+    if first_word(&args) == "psk" {
+        usage(&error);
+        return ExitCode::FAILURE;
+    }
+    match program {
+        Program::Ctool => run_what_was_meant(&normalized, &error),
+        Program::Client => usage(&error),
+    }
+}
+
+fn execute(Parsed { command, is_confirmed }: Parsed, args: &[OsString]) -> ExitCode {
+    for warning in age_warnings(args) {
+        print_error(&warning);
+    }
+    if !is_confirmed
+        && let Some(question) = destructive::question(&command)
+        && prompt::is_interactive()
+        && !prompt::confirm(&question)
+    {
+        return Outcome::Usage.into();
+    }
+    dispatch::run(command, args)
+}
+
+/// Handles a command line that does not parse. Runs the command that it means, prints the commands that it
+/// may mean, or else prints `error`.
+fn run_what_was_meant(args: &[OsString], error: &clap::Error) -> ExitCode {
+    let words: Vec<OsString> = guesses::leading_words(args).into_iter().map(Into::into).collect();
+    let has_only_wrong_options = parse(Program::Ctool, &words).is_ok();
+
+    match guesses::interpret(args) {
+        Some(Guess::Synonym { name, args }) => {
+            let result = tree::parse(Program::Ctool, &args);
+            // If the typed command exists, the error in its own arguments is the one to fix.
+            if result.as_ref().is_err_and(clap::Error::use_stderr)
+                && error.kind() != ErrorKind::InvalidSubcommand
+            {
+                return usage(error);
             }
-            dispatch::run(*command)
+
+            print_error(&format!("this command is called `ctool {name}`"));
+            result.map_or_else(|error| usage(&error), |parsed| execute(parsed, &args))
         }
-        Ok(Invocation::CClient(args)) => c_client::main(args),
-        Err(error) => {
-            let code = usage(&error);
-            // `psk` was released with exit code 1 for usage errors.
-            if is_psk && error.use_stderr() { ExitCode::FAILURE } else { code }
+        Some(Guess::Advice(text)) if !has_only_wrong_options => {
+            print_error(&text);
+            Outcome::Usage.into()
         }
+        _ => usage(error),
     }
 }
 
@@ -84,27 +137,40 @@ pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
 ///
 /// # Errors
 /// Returns clap's error for invalid arguments, and also for `--help` and `--version`.
-pub fn route(program: Program, mut args: Vec<OsString>) -> Result<Invocation, clap::Error> {
+pub fn route(program: Program, args: Vec<OsString>) -> Result<Invocation, clap::Error> {
+    let args = normalize(program, args);
+    Ok(match parse(program, &args)? {
+        Some(parsed) => Invocation::Command(Box::new(parsed.command)),
+        None => Invocation::CClient(args),
+    })
+}
+
+/// Puts the command first, and turns `ctool help COMMAND` into `ctool COMMAND --help`.
+fn normalize(program: Program, mut args: Vec<OsString>) -> Vec<OsString> {
     move_command_first(&mut args);
     if program == Program::Ctool && (args.is_empty() || first_word(&args) == "help") {
-        args = args.into_iter().skip(1).chain(["--help".into()]).collect();
+        return args.into_iter().skip(1).chain(["--help".into()]).collect();
     }
+    args
+}
 
-    let command = match first_word(&args) {
-        "status" if program == Program::Ctool => tree::parse(program, &args)?,
+/// Parses normalized arguments. Returns `None` if they are for the C-compatible client.
+fn parse(program: Program, args: &[OsString]) -> Result<Option<Parsed>, clap::Error> {
+    let parsed = match first_word(args) {
+        "status" if program == Program::Ctool => tree::parse(program, args)?,
         // The alias also accepts, and ignores, the options that select a daemon.
-        "completion" => match tree::parse(program, &args) {
+        "completion" => match tree::parse(program, args) {
             Err(error) if error.kind() == ErrorKind::UnknownArgument => {
-                aliases::parse_hsm_verb(program, &args)?
+                aliases::parse_hsm_verb(program, args)?
             }
             result => result?,
         },
-        word if aliases::is_hsm_verb(word.as_ref()) => aliases::parse_hsm_verb(program, &args)?,
-        word if aliases::HA_VERBS.contains(&word) => aliases::parse_ha_verb(program, &args)?,
-        _ if is_for_c_client(program, &args) => return Ok(Invocation::CClient(args)),
-        _ => tree::parse(program, &args)?,
+        word if aliases::is_hsm_verb(word.as_ref()) => aliases::parse_hsm_verb(program, args)?,
+        word if aliases::HA_VERBS.contains(&word) => aliases::parse_ha_verb(program, args)?,
+        _ if is_for_c_client(program, args) => return Ok(None),
+        _ => tree::parse(program, args)?,
     };
-    Ok(Invocation::Command(Box::new(command)))
+    Ok(Some(parsed))
 }
 
 fn is_for_c_client(program: Program, args: &[OsString]) -> bool {

@@ -10,7 +10,7 @@ use std::time::Duration;
 use coordinatool_base::duration::{ago, span};
 use coordinatool_base::text::one_line;
 use coordinatool_hsm_api::{
-    AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport,
+    AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport, Mover,
 };
 
 /// The maximum number of characters of request data in a table cell.
@@ -21,6 +21,19 @@ pub fn errno(number: i32) -> String {
     match number {
         0 => "ok".to_owned(),
         _ => nix::errno::Errno::from_raw(number).to_string(),
+    }
+}
+
+/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`, because it also
+/// waits for more work while it runs some.
+pub fn mover_state(mover: &Mover) -> &'static str {
+    let is_restricted = mover.quarantined.is_some() || mover.drained || mover.on_probation || mover.limited;
+    if !mover.connected || is_restricted {
+        mover.state()
+    } else if mover.running.sum() > 0 {
+        "busy"
+    } else {
+        "idle"
     }
 }
 

@@ -1,9 +1,10 @@
 //! Confirmation prompts for dangerous commands.
 
-use std::io::{self, BufRead, IsTerminal, Write};
+use std::io::{self, IsTerminal};
 
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::print_error;
+use coordinatool_cli_common::prompt::{confirm, read_reply};
 use coordinatool_cli_common::text::one_line;
 
 use crate::commands::submit::{CommandRequest, submit_and_wait, submit_dry_run};
@@ -78,24 +79,8 @@ pub(crate) async fn prompt_and_submit(
     confirm_and_submit(api, request, confirm_options, YES_HINT, prompt_to_continue).await
 }
 
-/// Prompts with `question` and returns whether the reply is in `accepted`. Prints `otherwise` if it is not.
-fn read_reply(question: &str, accepted: &[&str], otherwise: &str) -> bool {
-    // Prompt on standard error, because standard output may be redirected. If the write fails, the operator
-    // sees no question and will not confirm.
-    let _ = write!(io::stderr(), "{question}");
-    let mut answer = String::new();
-    if io::stdin().lock().read_line(&mut answer).is_err() {
-        return false;
-    }
-    let is_accepted = accepted.contains(&answer.trim());
-    if !is_accepted {
-        print_error(otherwise);
-    }
-    is_accepted
-}
-
 fn prompt_to_continue() -> bool {
-    read_reply("Continue? [y/N] ", &["y", "Y", "yes"], "aborted; no changes were made")
+    confirm("Continue?")
 }
 
 /// Prompts for confirmation. Returns false if there is no terminal.

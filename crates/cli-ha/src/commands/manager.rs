@@ -6,9 +6,10 @@ use std::process::ExitCode;
 use clap::Subcommand;
 use coordinatool_base::sockets::HA_SOCKET;
 use coordinatool_cli_common::api::Api;
-use coordinatool_cli_common::console::run_async;
+use coordinatool_cli_common::console::{print_error, run_async};
 use coordinatool_cli_common::daemons::ENABLED;
 use coordinatool_cli_common::remote::RemoteOptions;
+use coordinatool_cli_common::services::only_group;
 use coordinatool_http_client::address::HA_PORT;
 
 use crate::options::WithManager;
@@ -21,13 +22,21 @@ const SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
 impl<C: Subcommand> WithManager<C> {
     /// Runs the verb with `run`, and returns the exit code.
     pub fn run(self, run: impl AsyncFnOnce(&Api, C) -> Outcome) -> ExitCode {
-        let api = match self.remote.open(HA_PORT) {
-            Ok(Some(remote)) => Api::remote(remote),
-            Ok(None) => Api::new(&manager_socket(self.socket)),
+        let api = match configured_manager(self.socket, &self.remote) {
+            Ok(Some(api)) => api,
+            Ok(None) => listed_managers(&self.remote).unwrap_or_else(|| Api::new(Path::new(HA_SOCKET))),
             Err(error) => return Outcome::usage(&error).into(),
         };
         run_async(run(&api, self.command))
     }
+}
+
+/// Returns a client for the managers in `services.conf`. An error is only printed, because some commands need
+/// no manager.
+fn listed_managers(options: &RemoteOptions) -> Option<Api> {
+    let group = only_group(|services| &services.ha).inspect_err(|error| print_error(&error.to_string()));
+    let options = RemoteOptions::for_group(&group.ok()??, options.certificate.as_deref());
+    options.open(HA_PORT).inspect_err(|error| print_error(error)).ok()?.map(Api::remote)
 }
 
 /// Returns a client for the manager that the options select, or for the local one if this host is set up to

@@ -158,7 +158,7 @@ fn main_file_of(path: PathBuf) -> PathBuf {
 }
 
 /// Returns the configuration file to use if none is given.
-pub(crate) fn default_file() -> Option<PathBuf> {
+pub fn default_file() -> Option<PathBuf> {
     let from_environment = std::env::var_os("HALO_CONFIG").filter(|path| !path.is_empty()).map(PathBuf::from);
     from_environment.or_else(|| DEFAULT_FILES.iter().map(PathBuf::from).find(|path| path.exists()))
 }

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Parser, Subcommand};
 use coordinatool_cli_common::console::examples;
+use coordinatool_cli_common::prompt::yes_option;
 
 use super::cert::CertCommand;
 use super::common::{COMMON, ChangeOptions, ConfirmOptions, PowerAction};
@@ -102,7 +103,7 @@ pub enum Command {
     /// Power hosts off and start their resource groups elsewhere
     ///
     /// The groups start only after the fence devices have confirmed that the host is off.
-    #[command(after_help = examples(&[
+    #[command(arg = yes_option(), after_help = examples(&[
         ("Fail over from a hung server", "ctool ha fence oss3"),
         (
             "After the repair, return its groups",
@@ -121,6 +122,7 @@ pub enum Command {
     /// Power hosts on or off, or query their power state
     ///
     /// The command goes through the manager, which records the new state.
+    #[command(arg = yes_option())]
     Power {
         /// Action to request from the fence devices
         action: PowerAction,
@@ -145,7 +147,7 @@ pub enum Command {
         ("Move a group to a specific host", "ctool ha move ost0 --to oss2"),
     ]))]
     Move {
-        /// Resource group to move
+        /// Resource group to move, or any resource in it
         group: String,
         /// Destination host [default: the best other host]
         #[arg(long, value_name = "HOST")]
@@ -156,6 +158,7 @@ pub enum Command {
     /// Start a resource group, or a resource and its dependencies
     Start(Target),
     /// Stop a resource group, or a resource and its dependents, until it is started again
+    #[command(arg = yes_option())]
     Stop(Target),
     /// Clear recorded failures, so that the manager tries again
     Clear(OptionalTarget),

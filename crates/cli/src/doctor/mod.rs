@@ -19,6 +19,7 @@ use coordinatool_base::error::Result;
 use coordinatool_cli_common::console::{print, print_error, run_async};
 
 use self::report::{Exit, Report};
+use crate::nagios;
 use crate::options::doctor::{DoctorOptions, Part};
 
 /// Runs the checks, prints the findings and returns the exit code.
@@ -28,22 +29,26 @@ pub(crate) fn run(options: &DoctorOptions) -> ExitCode {
     }
     run_async(async {
         examine(options).await.unwrap_or_else(|error| {
+            if options.nagios {
+                return nagios::report_unknown(&error.to_string());
+            }
             print_error(&error.to_string());
-            Exit::Usage
+            Exit::Usage.into()
         })
     })
 }
 
 /// Runs all checks and prints the report. With `--round-trip`, it then archives, restores and deletes a
 /// scratch file, even if other checks have failed.
-async fn examine(options: &DoctorOptions) -> Result<Exit> {
+async fn examine(options: &DoctorOptions) -> Result<ExitCode> {
     if options.round_trip.is_some() && !options.includes(Part::Hsm) {
         return Err("cannot combine --round-trip with --only ha: the round trip is an HSM check".into());
     }
 
     // The round trip can take minutes, so the other findings are printed first.
+    let prints_lines = !options.json && !options.nagios;
     let mut findings = checks::all(&facts::gather(options).await?);
-    if !options.json {
+    if prints_lines {
         print(&report::lines(&findings));
     }
 
@@ -52,17 +57,21 @@ async fn examine(options: &DoctorOptions) -> Result<Exit> {
         let outcome = round_trip::run_in_child(directory, options).await;
         interrupted = outcome.interrupted;
         let round_trip_findings = checks::round_trip::findings(&outcome);
-        if !options.json {
+        if prints_lines {
             print(&report::lines(&round_trip_findings));
         }
         findings.extend(round_trip_findings);
     }
 
     let report = Report::new(findings);
-    if options.json {
+    if options.nagios && interrupted {
+        return Ok(nagios::report_unknown("the round trip was interrupted"));
+    } else if options.nagios {
+        return Ok(nagios::report(report.problems(), &report.summary.to_string()));
+    } else if options.json {
         print(&format!("{}\n", serde_json::to_string_pretty(&report)?));
     } else {
         print(&format!("\n{}\n", report.summary));
     }
-    Ok(if interrupted { Exit::Interrupted } else { report.summary.exit(options.strict) })
+    Ok(if interrupted { Exit::Interrupted } else { report.summary.exit(options.strict) }.into())
 }

@@ -6,6 +6,8 @@ use std::process::ExitCode;
 use coordinatool_cli_common::text::{count, fold};
 use serde::Serialize;
 
+use crate::nagios::State;
+
 const STATUS_WIDTH: usize = 13;
 const CHECK_WIDTH: usize = 24;
 
@@ -61,6 +63,10 @@ pub(super) enum Check {
     FenceDevices,
     HaAlerts,
     ImperativeRecovery,
+    /// The daemons, engines and managers in `services.conf`.
+    Services,
+    Observers,
+    WebUi,
     Certificates,
     RoundTrip,
     Cleanup,
@@ -95,6 +101,10 @@ impl Check {
             Self::FenceDevices => "fence devices",
             Self::HaAlerts => "HA alerts",
             Self::ImperativeRecovery => "imperative recovery",
+
+            Self::Services => "services",
+            Self::Observers => "observers",
+            Self::WebUi => "web UI",
 
             Self::Certificates => "certificates",
             Self::RoundTrip => "round trip",
@@ -146,6 +156,14 @@ impl Finding {
         self.subjects.push(subject.into());
         self
     }
+
+    fn describe(&self) -> String {
+        let subjects: Vec<&str> = self.subjects.iter().map(String::as_str).collect();
+        match subjects.as_slice() {
+            [] => self.detail.clone(),
+            subjects => format!("{}: {}", fold(subjects), self.detail),
+        }
+    }
 }
 
 /// Joins findings that differ only in their subjects, so that a hundred healthy hosts take one line.
@@ -167,11 +185,7 @@ pub(super) fn lines(findings: &[Finding]) -> String {
     let printable = |text: &str| text.replace(char::is_control, " ");
     let mut text = String::new();
     for finding in findings {
-        let subjects: Vec<&str> = finding.subjects.iter().map(String::as_str).collect();
-        let detail = match subjects.as_slice() {
-            [] => finding.detail.clone(),
-            subjects => format!("{}: {}", fold(subjects), finding.detail),
-        };
+        let detail = finding.describe();
         let status = finding.status.label();
         let check = finding.check.label();
         let _ = writeln!(text, "{status:STATUS_WIDTH$}{check:CHECK_WIDTH$} {}", printable(&detail));
@@ -200,6 +214,26 @@ impl Report {
             not_checked: with(Status::NotChecked),
         };
         Self { findings, summary }
+    }
+
+    /// Returns the problems for a monitoring system. No host can make all checks, so one that was not made
+    /// counts only if it hides the whole site.
+    pub(super) fn problems(&self) -> Vec<(State, String)> {
+        let mut problems = Vec::new();
+        for finding in &self.findings {
+            let state = match finding.status {
+                Status::Failed => State::Critical,
+                Status::Warning => State::Warning,
+                Status::NotChecked if finding.check == Check::Services => State::Unknown,
+                Status::NotChecked | Status::Ok => continue,
+            };
+            problems.push((state, format!("{}: {}", finding.check.label(), finding.describe())));
+        }
+
+        if problems.is_empty() && self.summary.ok == 0 {
+            problems.push((State::Unknown, "no check can be made on this host".to_owned()));
+        }
+        problems
     }
 }
 

@@ -1,11 +1,13 @@
 //! The commands that change the daemon's state: requests, movers, archives and the lock.
 
-use std::io::{self, BufRead, IsTerminal};
+use std::io::{self, IsTerminal};
 use std::time::Duration;
 
+use coordinatool_base::config::suggest::nearest;
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::progress::Countdown;
+use coordinatool_cli_common::prompt;
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::count;
 use coordinatool_hsm_api::{CancelReport, Lock, Mover, Select};
@@ -37,10 +39,7 @@ fn confirm(question: &str) -> Result<bool, CommandError> {
              without confirmation";
         return Err(CommandError::Usage(text.to_owned()));
     }
-    print(question);
-    let mut answer = String::new();
-    io::stdin().lock().read_line(&mut answer).map_err(|error| CommandError::Failed(error.to_string()))?;
-    Ok(matches!(answer.trim(), "y" | "Y" | "yes"))
+    Ok(prompt::confirm(question))
 }
 
 /// Polls until `done` returns true, and keeps polling during a restart or a takeover.
@@ -120,8 +119,7 @@ pub(super) async fn cancel_with_prompt(
     if selected == 0 {
         return Ok(Outcome::Nothing);
     }
-    if !prompt(&format!("Cancel {}? [y/N] ", if selected == 1 { "it" } else { "them" }))? {
-        print("aborted; no changes were made\n");
+    if !prompt(if selected == 1 { "Cancel it?" } else { "Cancel them?" })? {
         return Ok(Outcome::Usage);
     }
 
@@ -303,7 +301,30 @@ pub async fn drain(api: &Api, options: &DrainOptions) -> CommandResult {
         ));
         return Ok(Outcome::Nothing);
     }
+    if running.is_none() && !options.allow_absent {
+        print_error(&format!(
+            "if {id} is a Lustre server, run `ctool mover undrain {id}` and `ctool ha deactivate {id}`"
+        ));
+    }
     Ok(Outcome::Done)
+}
+
+/// Runs `ctool mover undrain`. A mistyped id must not succeed, because the real mover would stay drained.
+pub(super) async fn undrain(api: &Api, options: &MoverOptions, allow_absent: bool) -> CommandResult {
+    let id = &options.mover;
+    if !allow_absent {
+        // The list also has the drained movers that are not connected.
+        let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
+        if !movers.iter().any(|mover| mover.id == *id) {
+            let hint = match nearest(id, movers.iter().map(|mover| mover.id.as_str())) {
+                Some(similar) => format!("did you mean `{similar}`?"),
+                None => "check the id with `ctool mover list`".to_owned(),
+            };
+            print_error(&format!("cannot undrain {id}: no mover has this id; {hint}"));
+            return Ok(Outcome::Nothing);
+        }
+    }
+    mover(api, "undrain", options, false).await
 }
 
 /// Runs `ctool hsm lock` or `ctool hsm unlock`.
@@ -343,6 +364,11 @@ pub async fn limit(api: &Api, options: &LimitOptions) -> CommandResult {
     if options.mover.plain.json {
         print_json(&json!({"mover": id, "max": max, "running": running(api, id).await?}))?;
         return Ok(Outcome::Done);
+    }
+
+    // A limit may be set before the mover connects, but the id may also be mistyped.
+    if running(api, id).await?.is_none() {
+        print_error(&format!("no mover with the id {id} is connected; check the id with `ctool mover list`"));
     }
     print(&match max {
         Some(max) => format!("mover {id} is limited to {} at a time\n", count(u64::from(max), "request")),

@@ -81,7 +81,9 @@ pub(crate) fn run_mover_verb(command: MoverCommand, daemon: &DaemonOptions) -> C
     match command {
         MoverCommand::List(plain) => block_on(queries::movers(api, plain)),
         MoverCommand::Drain(options) => block_on(actions::drain(api, &options)),
-        MoverCommand::Undrain(options) => block_on(actions::mover(api, "undrain", &options, false)),
+        MoverCommand::Undrain { mover, allow_absent } => {
+            block_on(actions::undrain(api, &mover, allow_absent))
+        }
         MoverCommand::Limit(options) => block_on(actions::limit(api, &options)),
         MoverCommand::Unquarantine(options) => block_on(actions::mover(api, "release", &options, false)),
     }

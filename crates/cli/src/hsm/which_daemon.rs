@@ -7,6 +7,7 @@ use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::daemons::{ENABLED, Only, list, only, sockets};
 use coordinatool_cli_common::remote::{Remote, RemoteOptions};
+use coordinatool_cli_common::services::only_group;
 use coordinatool_http_client::address::HSM_PORT;
 use coordinatool_lustre::mount::{client_mount_points, mounted_name};
 
@@ -38,11 +39,29 @@ pub(crate) fn api(
 ) -> Result<Api, CommandError> {
     match socket(local_daemon, files) {
         Ok(socket) => Ok(api_of_socket_and_peers(socket, local_daemon, certificate)),
-        Err(error @ CommandError::Failed(_)) => {
-            api_of_configured_hosts(local_daemon, certificate).ok_or(error)
-        }
+        Err(error @ CommandError::Failed(_)) => match api_of_configured_hosts(local_daemon, certificate) {
+            Some(api) => Ok(api),
+            None => api_of_listed_daemons(local_daemon, certificate)?.ok_or(error),
+        },
         Err(error) => Err(error),
     }
+}
+
+/// Returns a client for the daemons in `services.conf`, unless the command may be meant for another daemon.
+fn api_of_listed_daemons(
+    local_daemon: &LocalDaemon,
+    certificate: Option<&Path>,
+) -> Result<Option<Api>, CommandError> {
+    // The list does not say which of several file systems its daemons serve.
+    if local_daemon.is_selected() || client_mount_points().len() > 1 {
+        return Ok(None);
+    }
+
+    let group =
+        only_group(|services| &services.hsm).map_err(|error| CommandError::Usage(error.to_string()))?;
+    let Some(group) = group else { return Ok(None) };
+    let remote = RemoteOptions::for_group(&group, certificate).open(HSM_PORT).map_err(CommandError::Usage)?;
+    Ok(Some(Api::hsm(None, remote, None)))
 }
 
 /// Returns a client for the daemon at `socket` and its peers.

@@ -7,6 +7,7 @@
 use std::ffi::{OsStr, OsString};
 
 use clap::{CommandFactory, FromArgMatches, Parser, Subcommand};
+use coordinatool_cli_common::prompt::{has_yes_option, yes_option};
 use coordinatool_cli_common::remote::RemoteOptions;
 
 use super::common::{DaemonOptions, JsonOption, LocalDaemon, WithDaemon};
@@ -18,7 +19,7 @@ use super::hsm::{
 };
 use super::hsm_verbs::{DaemonCommand, MoverCommand, RequestCommand};
 use super::program::Program;
-use super::tree::{self, CompletionOptions};
+use super::tree::{self, CompletionOptions, Parsed};
 
 /// The hidden subcommands of `ha` that are also accepted without the word `ha`.
 pub const HA_VERBS: &[&str] = if cfg!(feature = "ha") { &["ca", "param", "storage"] } else { &[] };
@@ -72,6 +73,7 @@ pub enum Command {
     /// and is not a Lustre file
     Release(ReleaseOptions),
     /// Alias of `ctool file remove`
+    #[command(arg = yes_option())]
     Remove(SubmitOptions),
     /// Alias of `ctool hsm resume`
     Resume(ResumeOptions),
@@ -80,6 +82,7 @@ pub enum Command {
     /// Alias of `ctool request retry`
     Retry(RetryOptions),
     /// Alias of `ctool request forget`
+    #[command(arg = yes_option())]
     Forget(FailedRequestsOptions),
     /// Alias of `ctool hsm reconcile`
     Reconcile(ReconcileOptions),
@@ -116,11 +119,11 @@ impl From<Options> for tree::Command {
             Command::Forget(options) => request(RequestCommand::Forget(options)),
 
             Command::Movers(options) => mover(MoverCommand::List(options)),
-            // The older form has always succeeded for a mover that is not connected.
+            // The older forms have always succeeded for a mover that is not connected.
             Command::Drain(options) => {
                 mover(MoverCommand::Drain(DrainOptions { allow_absent: true, ..options }))
             }
-            Command::Undrain(options) => mover(MoverCommand::Undrain(options)),
+            Command::Undrain(options) => mover(MoverCommand::Undrain { mover: options, allow_absent: true }),
             Command::Limit(options) => mover(MoverCommand::Limit(options)),
 
             Command::Status(options) => hsm(DaemonCommand::Status(options)),
@@ -154,13 +157,15 @@ pub fn is_hsm_verb(word: &OsStr) -> bool {
 }
 
 /// Parses `args`, which start with an older HSM verb.
-pub(crate) fn parse_hsm_verb(program: Program, args: &[OsString]) -> Result<tree::Command, clap::Error> {
+pub(crate) fn parse_hsm_verb(program: Program, args: &[OsString]) -> Result<Parsed, clap::Error> {
     let parser = Options::command().bin_name(program.name()).no_binary_name(true);
-    Ok(Options::from_arg_matches(&parser.try_get_matches_from(args)?)?.into())
+    let matches = parser.try_get_matches_from(args)?;
+    let command = Options::from_arg_matches(&matches)?.into();
+    Ok(Parsed { command, is_confirmed: has_yes_option(&matches) })
 }
 
 /// Parses `args`, which start with one of [`HA_VERBS`].
-pub(crate) fn parse_ha_verb(program: Program, args: &[OsString]) -> Result<tree::Command, clap::Error> {
+pub(crate) fn parse_ha_verb(program: Program, args: &[OsString]) -> Result<Parsed, clap::Error> {
     tree::parse(program, &[&["ha".into()], args].concat())
 }
 

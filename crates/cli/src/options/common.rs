@@ -23,6 +23,12 @@ pub struct LocalDaemon {
     pub config: Option<PathBuf>,
 }
 
+impl LocalDaemon {
+    pub(crate) fn is_selected(&self) -> bool {
+        self.socket.is_some() || self.fs.is_some() || self.config.is_some()
+    }
+}
+
 /// The options that select a daemon, on this host or on another one.
 #[derive(Debug, Clone, Args)]
 pub struct DaemonOptions {

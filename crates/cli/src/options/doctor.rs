@@ -10,13 +10,13 @@ use coordinatool_cli_common::text::duration;
 use super::common::{DaemonOptions, PolicyEngineOptions};
 
 const EXAMPLES: [(&str, &str); 3] = [
-    ("Check this host and the services that it reaches", "ctool doctor"),
+    ("Check this host, and the services that it runs or lists", "ctool doctor"),
     ("Check the HSM of one file system", "ctool doctor --only hsm /mnt/lustre"),
     ("Also archive and restore a scratch file", "ctool doctor --round-trip /mnt/lustre/tmp"),
 ];
 
 const EXIT_CODES: &str = "\
-Exit codes:
+Exit codes without --nagios:
   0    no check failed; there may be warnings, and checks that could not be made
   1    at least one check failed
   2    invalid command line or configuration file
@@ -40,6 +40,9 @@ pub struct DoctorOptions {
     /// Print the findings as JSON
     #[arg(long)]
     pub(crate) json: bool,
+    /// Act as a monitoring plugin: exit with 0 (OK), 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN)
+    #[arg(long, conflicts_with_all = ["json", "strict"])]
+    pub(crate) nagios: bool,
     /// How long to wait for each response from Lustre, the daemon or the HA manager
     #[arg(long, value_name = "TIME", value_parser = duration, default_value = "10s")]
     pub(crate) probe_timeout: Duration,

@@ -5,6 +5,7 @@ use std::time::Duration;
 
 use clap::{Args, Subcommand};
 use coordinatool_cli_common::console::examples;
+use coordinatool_cli_common::prompt::yes_option;
 use coordinatool_cli_common::text::duration;
 use lustreapi_sys::Fid;
 
@@ -64,6 +65,7 @@ pub enum FileCommand {
     Release(ReleaseOptions),
 
     /// Delete the archive's copy of files whose data is in Lustre
+    #[command(arg = yes_option())]
     Remove(SubmitOptions),
 
     /// Wait for requests that were submitted earlier

@@ -2,18 +2,11 @@
 
 /// The nouns of the command tree, by group. Nouns that this build lacks are skipped.
 const GROUPS: [(&str, &[&str]); 5] = [
-    ("Overview", &["status", "doctor"]),
+    ("Overview", &["status", "doctor", "support-bundle"]),
     ("HSM", &["file", "copy", "request", "mover", "hsm"]),
     ("Data", &["policy", "find", "du", "undelete", "recover"]),
     ("HA", &["ha", "fs", "job", "site"]),
     ("Setup", &["cert", "psk", "completion"]),
-];
-
-/// A command line and its description.
-const EXAMPLES: &[(&str, &str)] = &[
-    ("file restore -r --wait run7", "Bring a directory back from the archive"),
-    #[cfg(feature = "ha")]
-    ("ha move ost0 --to oss2", "Move a target to another server"),
 ];
 
 /// The column at which the descriptions in [`C_OPTIONS`] start.
@@ -66,7 +59,7 @@ fn command_list(root: &clap::Command, describe: impl Fn(&clap::Command) -> Strin
     for (group, names) in GROUPS {
         for (index, noun) in names.iter().filter_map(|name| root.find_subcommand(name)).enumerate() {
             let title = if index == 0 { group } else { "" };
-            text += &format!("{title:<10}{:<12}{}\n", noun.get_name(), describe(noun));
+            text += &format!("{title:<10}{:<15}{}\n", noun.get_name(), describe(noun));
         }
     }
     text
@@ -80,13 +73,10 @@ fn description(noun: &clap::Command) -> String {
 pub(crate) fn overview(root: &clap::Command) -> String {
     let name = root.get_name();
     let commands = command_list(root, description);
-    let examples: String =
-        EXAMPLES.iter().map(|(line, about)| format!("  {name} {line:<29}# {about}\n")).collect();
     format!(
-        "Usage: {name} COMMAND [ARGS]...   (details: {name} COMMAND --help, man ctool)\n\
+        "Usage: {name} COMMAND [ARGS]...\n\
          {commands}\
-         Examples:\n\
-         {examples}"
+         For details and examples, run `{name} COMMAND --help` or `man ctool`.\n"
     )
 }
 

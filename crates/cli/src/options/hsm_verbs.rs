@@ -2,6 +2,7 @@
 
 use clap::Subcommand;
 use coordinatool_cli_common::console::examples;
+use coordinatool_cli_common::prompt::yes_option;
 
 use super::common::JsonOption;
 use super::hsm::{
@@ -48,6 +49,7 @@ pub enum RequestCommand {
     Retry(RetryOptions),
 
     /// Remove failed requests from the list without retrying them
+    #[command(arg = yes_option())]
     Forget(FailedRequestsOptions),
 }
 
@@ -69,7 +71,14 @@ pub enum MoverCommand {
     Drain(DrainOptions),
 
     /// Dispatch requests to a drained mover again
-    Undrain(MoverOptions),
+    #[group(skip)]
+    Undrain {
+        #[command(flatten)]
+        mover: MoverOptions,
+        /// Succeed even if no mover with this id is connected or drained, instead of exiting with 3
+        #[arg(long)]
+        allow_absent: bool,
+    },
 
     /// Limit the number of requests that a mover runs at a time
     ///

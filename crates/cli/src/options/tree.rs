@@ -11,6 +11,7 @@ use clap_complete::Shell;
 use coordinatool_cli_common::console::examples;
 use coordinatool_cli_common::copy::CopyCommand;
 use coordinatool_cli_common::policy::{AuditCommand, DataCommand};
+use coordinatool_cli_common::prompt::has_yes_option;
 #[cfg(feature = "ha")]
 use coordinatool_cli_ha::options::{self as ha, WithManager};
 
@@ -28,28 +29,48 @@ struct Root {
     command: Command,
 }
 
-/// The nouns. The first line of each doc comment must fit in 58 columns of the top-level help.
+/// The nouns. The first line of each doc comment must fit in 55 columns of the top-level help.
 #[derive(Debug, Subcommand)]
 pub enum Command {
-    /// Show alerts and the state of HSM and HA
+    /// Show alerts and the state of all services
     ///
-    /// The command shows the HSM daemons, the policy engines and the HA manager of this host. A service that
-    /// is configured but does not respond is an error; one that is not configured is left out. With --server,
-    /// the command shows the services that listen on that host.
+    /// The command shows the HSM daemons, the policy engines and the HA manager of this host. If
+    /// /etc/coordinatool/services.conf exists, it shows the whole site: all services in that file with their
+    /// standbys, the movers, the agents and the expiry of the certificates. With --server, it shows the
+    /// services that listen on that host.
+    ///
+    /// The exit code is 1 if the status of a configured service is missing. Alerts change the exit code only
+    /// with --nagios.
     #[command(after_help = examples(&[
-        ("Show everything that runs on this host", "ctool status"),
+        ("Show the site, or everything that runs on this host", "ctool status"),
         ("Watch another host", "ctool status --watch --server mgmt1"),
+        ("Check the site from a monitoring system", "ctool status --nagios"),
     ]))]
     Status(OverviewOptions),
 
     /// Check the site's setup and suggest fixes
     ///
     /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the S3 destinations,
-    /// the HA manager, its agents and their fence devices, and the certificates. Each check is reported as
-    /// ok, warning, failed or not checked. A check that cannot be made from this host names the host and the
-    /// command for it. Without
-    /// --round-trip, no setting and no file is changed.
+    /// the HA manager, its agents and their fence devices, and the certificates. It also checks all services
+    /// in /etc/coordinatool/services.conf. Each check is reported as ok, warning, failed or not checked. A
+    /// check that cannot be made from this host names the host and the command for it. Without --round-trip,
+    /// no setting and no file is changed.
     Doctor(DoctorOptions),
+
+    /// Pack versions, configuration, status and logs
+    ///
+    /// The command writes a tar.gz file for a bug report. It has the versions, configuration files and logs
+    /// of this host, the output of `ctool status` and `ctool doctor`, the HA configuration and events, and
+    /// the logs of the observers in /etc/coordinatool/services.conf. Its file README lists what is missing.
+    ///
+    /// It has no keys and no password files, and only those configuration values that are known to be
+    /// harmless. Secrets in logs are replaced as far as they can be recognized. Names of hosts, users and
+    /// files remain.
+    #[cfg(feature = "ha")]
+    #[command(after_help = examples(&[
+        ("Collect the last three days", "ctool support-bundle --since 3d"),
+    ]))]
+    SupportBundle(SupportBundleOptions),
 
     /// List, archive, restore, release and explain files
     ///
@@ -163,13 +184,16 @@ pub enum CopyVerb {
 /// Options of `ctool status`.
 #[derive(Debug, Args)]
 pub struct OverviewOptions {
-    /// Print a JSON object with `hsm` and `policy` (lists with the status of each daemon or engine), `ha` and
-    /// `errors`; a service without a status is omitted
+    /// Print a JSON object with `alerts` (of all services), `services` (of services.conf), `hsm` and `policy`
+    /// (lists with the status of each daemon or engine), `ha` and `errors`
     #[arg(long)]
     pub(crate) json: bool,
     /// Refresh every two seconds
     #[arg(short, long)]
     pub(crate) watch: bool,
+    /// Act as a monitoring plugin: exit with 0 (OK), 1 (WARNING), 2 (CRITICAL) or 3 (UNKNOWN)
+    #[arg(long, conflicts_with_all = ["json", "watch"])]
+    pub(crate) nagios: bool,
     /// Socket of the HA manager [default: $COORDINATOOL_HA_SOCKET, $HALO_SOCKET, /run/coordinatool/ha.sock]
     #[cfg(feature = "ha")]
     #[arg(long, value_name = "PATH", conflicts_with = "server")]
@@ -178,6 +202,18 @@ pub struct OverviewOptions {
     pub(crate) policy: PolicyEngineOptions,
     #[command(flatten)]
     pub(crate) daemon: DaemonOptions,
+}
+
+/// Options of `ctool support-bundle`.
+#[cfg(feature = "ha")]
+#[derive(Debug, Args)]
+pub struct SupportBundleOptions {
+    /// File to create [default: ctool-support-HOST-TIME.tar.gz]
+    pub(crate) file: Option<PathBuf>,
+    /// Collect the logs of this period, such as 2h or 3d
+    #[arg(long, value_name = "TIME", value_parser = coordinatool_cli_common::text::duration)]
+    #[arg(default_value = "1d")]
+    pub(crate) since: std::time::Duration,
 }
 
 /// The verbs of `ctool psk`.
@@ -217,8 +253,16 @@ pub fn client_help() -> String {
     help::of_client(&command(Program::Client))
 }
 
+/// A command, and the options of its command line that do not belong to it.
+#[derive(Debug)]
+pub(crate) struct Parsed {
+    pub command: Command,
+    /// Whether `--yes` waives the prompt of a destructive command.
+    pub is_confirmed: bool,
+}
+
 /// Parses `args`, which exclude the program name.
-pub(crate) fn parse(program: Program, args: &[OsString]) -> Result<Command, clap::Error> {
+pub(crate) fn parse(program: Program, args: &[OsString]) -> Result<Parsed, clap::Error> {
     let matches = command(program).no_binary_name(true).try_get_matches_from(args)?;
-    Ok(Root::from_arg_matches(&matches)?.command)
+    Ok(Parsed { command: Root::from_arg_matches(&matches)?.command, is_confirmed: has_yes_option(&matches) })
 }

@@ -116,7 +116,7 @@ fn mover_row(mover: &Mover, now: i64) -> [String; 11] {
     let [max_restores, max_removes, max_archives] = mover.most;
     [
         one_line(&mover.id),
-        mover.state().to_owned(),
+        coordinatool_hsm_text::mover_state(mover).to_owned(),
         if archives.is_empty() { "any".to_owned() } else { archives.join(",") },
         usage(mover.running.restore, max_restores),
         usage(mover.running.remove, max_removes),

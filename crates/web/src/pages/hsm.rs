@@ -254,7 +254,7 @@ impl<'a> Hsm<'a> {
         });
         self.view.table("movers", "Movers", &MOVER_COLUMNS).render(
             movers,
-            |mover| format!("{} {}", mover.id, mover.state()),
+            |mover| format!("{} {}", mover.id, coordinatool_hsm_text::mover_state(mover)),
             |mover| self.mover_cells(mover),
         )
     }
@@ -275,7 +275,7 @@ impl<'a> Hsm<'a> {
 
         vec![
             Cell::header(html! { a href=(self.requests_page.with("mover", &mover.id)) { (mover.id) } }),
-            Cell::plain(badge(tone, mover.state())),
+            Cell::plain(badge(tone, coordinatool_hsm_text::mover_state(mover))),
             Cell::plain(
                 html! { @if mover.archive_ids.is_empty() { "all" } @else { (list(&mover.archive_ids)) } },
             ),

@@ -1,27 +1,20 @@
 //! Checks the expiry of the certificates on this host.
 
-use std::time::{Duration, SystemTime};
+use std::time::SystemTime;
 
 use coordinatool_cli_common::text::count;
 
 use crate::doctor::facts::{Certificate, Expiry};
 use crate::doctor::report::{Check, Finding};
-
-const SECONDS_PER_DAY: u64 = 86_400;
-/// The daemon, the manager and the agents start to warn at the same time.
-const WARNING_PERIOD: Duration = Duration::from_secs(30 * SECONDS_PER_DAY);
-pub(super) const RENEW: &str =
-    "renew it with `ctool cert issue --renew NAME` and the same --role, and install the new files";
-const REPLACE_AUTHORITY: &str =
-    "create a new authority with `ctool cert init`, and issue all certificates again";
+use crate::site::certificates::{Issuer, SECONDS_PER_DAY, WARNING_PERIOD};
 
 /// Returns one finding for each file with a problem, and one for all others. A host without certificates gets
 /// none.
-pub(super) fn findings(certificates: &[Certificate], now: SystemTime) -> Vec<Finding> {
+pub(super) fn findings(certificates: &[Certificate], issuer: Issuer, now: SystemTime) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut valid = Vec::new();
     for certificate in certificates {
-        if let Some(finding) = problem(certificate, now) {
+        if let Some(finding) = problem(certificate, issuer, now) {
             findings.push(finding);
         } else if let Expiry::At(time, date) = &certificate.expiry {
             valid.push((time, date, &certificate.path));
@@ -37,10 +30,10 @@ pub(super) fn findings(certificates: &[Certificate], now: SystemTime) -> Vec<Fin
 }
 
 /// Returns `None` for a certificate that is valid for longer than the warning period.
-fn problem(certificate: &Certificate, now: SystemTime) -> Option<Finding> {
+fn problem(certificate: &Certificate, issuer: Issuer, now: SystemTime) -> Option<Finding> {
     let check = Check::Certificates;
     let file = certificate.path.display();
-    let fix = if certificate.path.ends_with("ca.crt") { REPLACE_AUTHORITY } else { RENEW };
+    let fix = issuer.how_to_renew(certificate.path.ends_with("ca.crt"));
     Some(match &certificate.expiry {
         Expiry::At(time, date) => match time.duration_since(now) {
             Ok(left) if left >= WARNING_PERIOD => return None,
@@ -62,6 +55,8 @@ fn problem(certificate: &Certificate, now: SystemTime) -> Option<Finding> {
 
 #[cfg(test)]
 mod tests {
+    use std::time::Duration;
+
     use super::super::tests::assert_findings;
     use super::*;
     use crate::doctor::report::Status;
@@ -87,7 +82,7 @@ mod tests {
         ] {
             let files: Vec<_> =
                 files.into_iter().map(|(path, expiry)| Certificate { path: path.into(), expiry }).collect();
-            assert_findings(&findings(&files, day(100)), Check::Certificates, expected);
+            assert_findings(&findings(&files, Issuer::Cert, day(100)), Check::Certificates, expected);
         }
     }
 }

@@ -9,9 +9,9 @@ use coordinatool_cli_common::text::count;
 use coordinatool_ha_model::status::{Alert, AlertKind, HostState, HostStatus, Severity};
 
 use super::alerts::alert_findings;
-use super::certificates;
-use crate::doctor::facts::{Certificate, ManagerStatus, Service};
+use crate::doctor::facts::{ManagerStatus, Service};
 use crate::doctor::report::{Check, Finding, Status, merge_equal_findings};
+use crate::site::certificates::Issuer;
 
 /// An older result of a fence device is no evidence that the device works. The manager checks every 5 minutes
 /// by default.
@@ -32,12 +32,15 @@ const FENCE_ALERTS: [AlertKind; 5] = [
 /// checked.
 pub(super) fn findings(
     manager: &Service<ManagerStatus>,
-    local_certificates: &[Certificate],
+    hosts_with_certificate: &[&str],
+    issuer: Issuer,
     now: SystemTime,
 ) -> Vec<Finding> {
     let run_elsewhere = "run `ctool doctor` as root on the manager's host, or add `--server HOST`";
     let (manager_finding, how_to_check) = match manager {
-        Service::Running(status) => return findings_of_running_manager(status, local_certificates, now),
+        Service::Running(status) => {
+            return findings_of_running_manager(status, hosts_with_certificate, issuer, now);
+        }
         Service::NotInUse => {
             let how_to_check = format!("if the site uses HA, {run_elsewhere}");
             return vec![Check::Ha.not_checked("found no HA manager and no agent", how_to_check)];
@@ -61,7 +64,8 @@ pub(super) fn findings(
 /// Returns the findings for a manager that has responded.
 fn findings_of_running_manager(
     status: &ManagerStatus,
-    local_certificates: &[Certificate],
+    hosts_with_certificate: &[&str],
+    issuer: Issuer,
     now: SystemTime,
 ) -> Vec<Finding> {
     let hosts = &status.hosts;
@@ -84,14 +88,15 @@ fn findings_of_running_manager(
     });
     findings.extend(alert_findings(Check::HaAlerts, merge_equal_findings(others), "ctool ha status"));
 
-    // The manager does not report when the agents' certificates expire. Only those on this host can be read.
+    // The manager does not report when the agents' certificates expire.
     for alert in about_certificates {
         findings.push(
-            Check::Certificates.warning(format!("the manager reports: {}", alert.text), certificates::RENEW),
+            Check::Certificates
+                .warning(format!("the manager reports: {}", alert.text), issuer.how_to_renew(false)),
         );
     }
     findings.extend(merge_equal_findings(
-        hosts.iter().filter_map(|host| unchecked_agent_certificate(host, local_certificates)),
+        hosts.iter().filter_map(|host| unchecked_agent_certificate(host, hosts_with_certificate)),
     ));
     findings
 }
@@ -206,13 +211,11 @@ fn last_power_status(host: &HostStatus, now: SystemTime) -> Finding {
     }
 }
 
-/// Returns a finding for an agent whose certificate is not on this host. The manager does not report its
+/// Returns a finding for an agent whose certificate the doctor has not seen. The manager does not report its
 /// expiry.
-fn unchecked_agent_certificate(host: &HostStatus, local_certificates: &[Certificate]) -> Option<Finding> {
+fn unchecked_agent_certificate(host: &HostStatus, hosts_with_certificate: &[&str]) -> Option<Finding> {
     let name = host.id.as_str();
-    let mut stems =
-        local_certificates.iter().filter_map(|certificate| certificate.path.file_stem()?.to_str());
-    if stems.any(|stem| is_same_host(stem, name)) {
+    if hosts_with_certificate.iter().any(|other| is_same_host(other, name)) {
         return None;
     }
     let how_to_check =
@@ -230,7 +233,7 @@ mod tests {
 
     use super::super::tests::assert_findings;
     use super::*;
-    use crate::doctor::facts::Expiry;
+    use crate::doctor::facts::{Certificate, Expiry};
     use crate::doctor::report::Status::{Failed, NotChecked, Warning};
 
     const OK: Status = Status::Ok;
@@ -249,7 +252,12 @@ mod tests {
         });
         *status.pointer_mut(pointer).unwrap() = value;
         let manager = Service::Running(serde_json::from_value(status).unwrap());
-        findings(&manager, local_certificates, SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS))
+        findings(
+            &manager,
+            &super::super::site::hosts_with_certificate(local_certificates, None),
+            Issuer::Cert,
+            SystemTime::UNIX_EPOCH + Duration::from_secs(NOW_SECONDS),
+        )
     }
 
     #[test]

@@ -11,25 +11,31 @@ mod imperative_recovery;
 mod lustre;
 mod policy;
 pub(super) mod round_trip;
+mod site;
 
 use super::facts::lustre::Unreadable;
 use super::facts::{Facts, HsmFacts, Service};
 use super::report::{Check, Finding};
+use crate::site::certificates::Issuer;
 
 /// Returns the findings of all checks except the round trip, in the order in which they are printed.
 pub(super) fn all(facts: &Facts) -> Vec<Finding> {
     let mut findings = vec![lustre::version(&facts.version)];
     findings.extend(facts.mount.as_ref().map(lustre::mount));
-    if let Some(hsm) = &facts.hsm {
-        findings.extend(hsm_findings(hsm, &facts.version));
-    }
+    findings.extend(facts.hsm.iter().flat_map(|hsm| hsm_findings(hsm, &facts.version)));
     findings.extend(facts.buckets.iter().flat_map(buckets::findings));
     findings.extend(facts.policy_engines.iter().flat_map(policy::findings));
-    if let Some(manager) = &facts.manager {
-        findings.extend(ha::findings(manager, &facts.certificates, facts.now));
+
+    let listed = facts.site.as_ref().ok().and_then(Option::as_ref);
+    let issuer = listed.map_or(Issuer::Cert, |site| site.certificates.issuer);
+    let checked_hosts = site::hosts_with_certificate(&facts.certificates, listed);
+    for manager in &facts.managers {
+        findings.extend(ha::findings(manager, &checked_hosts, issuer, facts.now));
     }
     findings.extend(imperative_recovery::findings(&facts.imperative_recovery));
-    findings.extend(certificates::findings(&facts.certificates, facts.now));
+
+    findings.extend(site::findings(&facts.site, facts.now));
+    findings.extend(certificates::findings(&facts.certificates, issuer, facts.now));
     findings
 }
 
@@ -55,10 +61,11 @@ fn uses_hsm(facts: &HsmFacts) -> bool {
 mod ha {
     use std::time::SystemTime;
 
-    use crate::doctor::facts::{Certificate, ManagerStatus, Service};
+    use crate::doctor::facts::{ManagerStatus, Service};
     use crate::doctor::report::{Check, Finding};
+    use crate::site::certificates::Issuer;
 
-    pub(super) fn findings(_: &Service<ManagerStatus>, _: &[Certificate], _: SystemTime) -> Vec<Finding> {
+    pub(super) fn findings(_: &Service<ManagerStatus>, _: &[&str], _: Issuer, _: SystemTime) -> Vec<Finding> {
         vec![Check::Ha.not_checked(
             "this build of ctool has no HA support",
             "if the site uses HA, run `ctool doctor` from the package on the manager's host",

@@ -49,7 +49,7 @@ pub(in crate::doctor) enum Unreadable {
 /// The MDTs of one file system.
 #[derive(Debug, Default, PartialEq, Eq)]
 pub(in crate::doctor) struct Mdts {
-    /// The MDTs that are mounted on this host, by name.
+    /// The MDTs that are mounted on this host or reported by an observer, by name.
     pub local: BTreeMap<String, Mdt>,
     /// The other MDTs that this host connects to.
     pub remote: BTreeSet<String>,

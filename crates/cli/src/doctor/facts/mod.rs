@@ -5,6 +5,7 @@ pub(super) mod buckets;
 pub(super) mod imperative_recovery;
 pub(super) mod lustre;
 mod services;
+mod site;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;
@@ -21,6 +22,7 @@ use coordinatool_tls::pki::peer::Facts as CertificateFacts;
 
 use self::imperative_recovery::RecoveryState;
 use self::lustre::{Lctl, Mdts, MgsLogs, Unreadable};
+use self::services::DaemonFacts;
 pub(super) use self::services::{ManagerStatus, Service};
 use super::messages::{Job, ProbeResult};
 use super::worker::Worker;
@@ -28,6 +30,7 @@ use crate::hsm::which_daemon;
 use crate::options::doctor::{DoctorOptions, Part};
 use crate::output::status::StandbyStatus;
 use crate::settings::Settings;
+use crate::site::{Site, is_bypassed};
 
 const DEFAULT_TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
 
@@ -39,15 +42,17 @@ pub(super) struct Facts {
     pub version: Result<String, Unreadable>,
     /// `None` if no mount was given and none could be chosen.
     pub mount: Option<MountFacts>,
-    /// `None` with `--only ha`.
-    pub hsm: Option<HsmFacts>,
+    /// One entry for each file system. Empty with `--only ha`.
+    pub hsm: Vec<HsmFacts>,
     pub buckets: Vec<buckets::Bucket>,
     pub policy_engines: Vec<Service<PolicyStatus>>,
-    /// `None` with `--only hsm`.
-    pub manager: Option<Service<ManagerStatus>>,
+    /// One entry for each cluster. Empty with `--only hsm`.
+    pub managers: Vec<Service<ManagerStatus>>,
     /// By file system. Empty with `--only hsm`, and on every host but the MGS.
     pub imperative_recovery: BTreeMap<String, RecoveryState>,
     pub certificates: Vec<Certificate>,
+    /// The services in `services.conf`, or the reason why they cannot be queried.
+    pub site: Result<Option<Site>>,
 }
 
 #[derive(Debug)]
@@ -120,17 +125,22 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         mount = Some(probed);
     }
 
-    let mut hsm = None;
+    let site = query_site(options).await;
+    let listed = site.as_ref().ok().and_then(Option::as_ref);
+
+    let mut hsm = Vec::new();
     let mut buckets = Vec::new();
     let mut policy_engines = Vec::new();
     if options.includes(Part::Hsm) {
-        let facts = gather_hsm(options, &settings, &lctl, fsname, &mounts).await?;
-        fsname = facts.fsname.clone();
-        hsm = Some(facts);
+        hsm = gather_file_systems(options, &settings, &lctl, listed, fsname, &mounts).await?;
+        fsname = hsm.first().and_then(|facts| facts.fsname.clone());
 
         let destinations = which_daemon::destinations(local_daemon);
         buckets = buckets::test_all(&destinations, fsname.as_deref(), options.probe_timeout).await;
-        policy_engines = services::policy_engines(options, fsname.as_deref()).await;
+        policy_engines = match listed {
+            Some(site) if !site.policy.is_empty() => site.policy.iter().map(Service::from).collect(),
+            _ => services::policy_engines(options, fsname.as_deref()).await,
+        };
     }
 
     // Without a given path, probe the file system's mount on this host, if it has one.
@@ -140,14 +150,17 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         mount = Some(probe_mount(path, options).await);
     }
 
-    let mut manager = None;
+    let mut managers = Vec::new();
     let mut imperative_recovery = BTreeMap::new();
     if options.includes(Part::Ha) {
-        manager = Some(services::manager(options).await?);
+        managers = match listed {
+            Some(site) if !site.ha.is_empty() => site.ha.iter().map(Service::from).collect(),
+            _ => vec![services::manager(options).await?],
+        };
         imperative_recovery = lctl.imperative_recovery().await;
     }
 
-    if let (Some(server), Some(hsm), Some(manager)) = (&options.daemon.remote.server, &mut hsm, &mut manager)
+    if let (Some(server), [hsm], [manager]) = (&options.daemon.remote.server, &mut hsm[..], &mut managers[..])
     {
         mark_down_if_neither_runs(server, &mut hsm.daemon, manager);
     }
@@ -159,10 +172,58 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
         hsm,
         buckets,
         policy_engines,
-        manager,
+        managers,
         imperative_recovery,
         certificates: read_certificates(options, &settings),
+        site,
     })
+}
+
+/// Queries the services in `services.conf`, and drops those that `--only` excludes.
+async fn query_site(options: &DoctorOptions) -> Result<Option<Site>> {
+    if is_bypassed(&options.daemon, &options.policy, options.ha_socket.as_ref()) {
+        return Ok(None);
+    }
+    let certificate = options.daemon.remote.certificate.as_deref();
+    let Some(mut site) = Site::query(certificate, options.probe_timeout).await? else { return Ok(None) };
+
+    if !options.includes(Part::Hsm) {
+        site.hsm.clear();
+        site.policy.clear();
+    }
+    if !options.includes(Part::Ha) {
+        site.ha.clear();
+    }
+    Ok(Some(site))
+}
+
+/// Gathers the facts about the file system `fsname` or that of this host. Unless the command line selects
+/// one, those of the other listed daemons follow.
+async fn gather_file_systems(
+    options: &DoctorOptions,
+    settings: &Settings,
+    lctl: &Lctl,
+    listed: Option<&Site>,
+    fsname: Option<String>,
+    mounts: &BTreeMap<String, PathBuf>,
+) -> Result<Vec<HsmFacts>> {
+    let is_selected = fsname.is_some();
+    let own_index = listed.and_then(|site| site::daemons_of(site, fsname.as_deref()));
+    let daemon = match listed.zip(own_index) {
+        Some((site, index)) => services::listed_daemon(&site.hsm[index]),
+        None => services::daemon(options, settings, fsname.as_deref()).await?,
+    };
+    let mut own = gather_hsm(options, lctl, daemon, fsname, mounts).await;
+    let Some(site) = listed else { return Ok(vec![own]) };
+
+    site::add_mdts_from_observers(site, &mut own).await;
+    let mut all = vec![own];
+    for (index, daemons) in site.hsm.iter().enumerate() {
+        if !is_selected && Some(index) != own_index {
+            all.push(site::other_file_system(site, daemons).await);
+        }
+    }
+    Ok(all)
 }
 
 /// Each of the two services is optional, but the host of `--server` must run one of them.
@@ -197,15 +258,14 @@ fn file_system_of(
     Ok(given.or(found.cloned()))
 }
 
-/// Queries the daemon, the MDTs and the MGS. `fsname` is the file system that the command line selects.
+/// Queries the MDTs and the MGS. `fsname` is the file system that the command line selects.
 async fn gather_hsm(
     options: &DoctorOptions,
-    settings: &Settings,
     lctl: &Lctl,
+    (daemon, standby): DaemonFacts,
     mut fsname: Option<String>,
     mounts: &BTreeMap<String, PathBuf>,
-) -> Result<HsmFacts> {
-    let (daemon, standby) = services::daemon(options, settings, fsname.as_deref()).await?;
+) -> HsmFacts {
     let devices = lctl.mdt_devices().await;
 
     // By default, check the daemon's file system, or else the only one that this host serves or mounts.
@@ -232,15 +292,7 @@ async fn gather_hsm(
 
     // This function does not run with `--only ha`, so `--only` means `--only hsm`.
     let is_requested = options.only.is_some() || options.round_trip.is_some();
-    Ok(HsmFacts {
-        is_requested,
-        fsname,
-        daemon,
-        standby,
-        mdts,
-        mgs_logs,
-        has_udev_rule: lustre::has_udev_rule(),
-    })
+    HsmFacts { is_requested, fsname, daemon, standby, mdts, mgs_logs, has_udev_rule: lustre::has_udev_rule() }
 }
 
 async fn probe_mount(path: &Path, options: &DoctorOptions) -> MountFacts {

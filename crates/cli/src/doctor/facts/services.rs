@@ -14,6 +14,7 @@ use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
 use coordinatool_policy_core::status::Status as PolicyStatus;
 use hyper::StatusCode;
 use serde::Deserialize;
+use serde::de::DeserializeOwned;
 
 use crate::hsm::failover::query_status;
 use crate::hsm::which_daemon;
@@ -21,8 +22,9 @@ use crate::local::includes_this_host;
 use crate::options::common::DaemonOptions;
 use crate::options::doctor::DoctorOptions;
 use crate::output::status::StandbyStatus;
-use crate::policy_engines;
 use crate::settings::{HostEnvironment, Settings};
+use crate::site::Group;
+use crate::site::instance::Kind;
 use crate::status::is_not_served;
 
 const HA_SOCKET_VARIABLES: [&str; 2] = ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET"];
@@ -48,6 +50,26 @@ pub(in crate::doctor) enum Service<T> {
     NotInUse,
 }
 
+impl<T: DeserializeOwned> From<&Group> for Service<T> {
+    fn from(group: &Group) -> Self {
+        match group.status.as_ref().map(Box::<T>::deserialize) {
+            Ok(Ok(status)) => Self::Running(status),
+            Ok(Err(error)) => unavailable(ApiError::Strange(error.to_string())),
+            Err(cause) => Self::Down(cause.clone()),
+        }
+    }
+}
+
+/// The state of a file system's daemon, and a standby's status if the active daemon is out of reach.
+pub(super) type DaemonFacts = (Service<DaemonStatus>, Option<StandbyStatus>);
+
+pub(super) fn listed_daemon(group: &Group) -> DaemonFacts {
+    match group.status.as_ref().map(StandbyStatus::deserialize) {
+        Ok(Ok(standby)) => (Service::CannotQuery(standby.queue_unavailable.clone()), Some(standby)),
+        _ => (group.into(), None),
+    }
+}
+
 pub(super) fn settings(options: &DoctorOptions) -> Result<Settings> {
     which_daemon::settings(&options.daemon.place, &HostEnvironment).map_err(|error| error.message().into())
 }
@@ -58,7 +80,7 @@ pub(super) async fn daemon(
     options: &DoctorOptions,
     settings: &Settings,
     fsname: Option<&str>,
-) -> Result<(Service<DaemonStatus>, Option<StandbyStatus>)> {
+) -> Result<DaemonFacts> {
     let DaemonOptions { place: local_daemon, remote } = &options.daemon;
     let certificate = remote.certificate.as_deref();
 
@@ -97,7 +119,7 @@ async fn query_daemon(
     api: &Api,
     if_not_served: Option<Service<DaemonStatus>>,
     options: &DoctorOptions,
-) -> (Service<DaemonStatus>, Option<StandbyStatus>) {
+) -> DaemonFacts {
     let mut standby = None;
     let status = async {
         let status = query_status(api, Duration::ZERO).await?;
@@ -214,7 +236,7 @@ pub(super) async fn policy_engines(
     let mut engines = Vec::new();
     for socket in options.policy.sockets(&options.daemon, fsname) {
         engines.push(match socket {
-            Ok(socket) => query(Api::new(&socket).get(policy_engines::STATUS_PATH), None, options).await,
+            Ok(socket) => query(Api::new(&socket).get(Kind::PolicyEngine.path()), None, options).await,
             Err(missing) => Service::Down(missing.to_string()),
         });
     }

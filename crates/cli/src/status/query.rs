@@ -1,85 +1,75 @@
-//! `ctool status`: the status of the HSM daemons, the policy engines and the HA manager on one host.
+//! Finds the services that `ctool status` shows, and queries them.
 
-use std::io::{self, IsTerminal};
+use std::io;
 use std::path::{Path, PathBuf};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
 use coordinatool_cli_common::api::{Api, ApiError};
-use coordinatool_cli_common::console::{plain, print, print_error};
 use coordinatool_cli_common::daemons::{ENABLED, enabled_instances, sockets};
-use coordinatool_cli_common::table::{columns, folded, screen};
-use coordinatool_cli_common::text::one_line;
+use coordinatool_cli_common::services::DEFAULT_PATH as SERVICES_FILE;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
-use coordinatool_policy_core::alerts::Severity as PolicySeverity;
-use coordinatool_policy_core::status::Status as PolicyStatus;
 use hyper::StatusCode;
-use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
+use super::report::{Error, Report};
 use crate::hsm::failover::{STATUS_TAKEOVER_TIMEOUT, query_status};
 use crate::hsm::which_daemon;
 use crate::options::common::DaemonOptions;
 use crate::options::tree::OverviewOptions;
-use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
-use crate::output::status::render_status;
-use crate::policy_engines;
+use crate::outcome::CommandError;
 use crate::settings::HostEnvironment;
-
-const WATCH_INTERVAL: Duration = Duration::from_secs(2);
+use crate::site::instance::Kind;
+use crate::site::{self, Site};
 
 /// A service that hangs must not hide the status of the others for long.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// The combined status. Each service's part is the API's response, unchanged, unless only a standby
-/// responded.
-#[derive(Debug, Default, Serialize)]
-struct Report {
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    hsm: Vec<Value>,
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    policy: Vec<Value>,
-    #[serde(skip_serializing_if = "Option::is_none")]
-    ha: Option<Value>,
-    errors: Vec<String>,
-}
-
-pub(crate) fn run(options: &OverviewOptions) -> CommandResult {
-    block_on(show(options))
-}
-
-async fn show(options: &OverviewOptions) -> CommandResult {
-    loop {
-        let mut report = collect(options).await?;
-        if options.json {
-            print_json(&report)?;
-        } else if options.watch {
-            let text = report.render() + &plain(&report.errors.join("\n"));
-            print(&screen(&text, io::stdout().is_terminal()));
-        } else {
-            print(&report.render());
-            report.errors.iter().for_each(|error| print_error(error));
-        }
-
-        if !options.watch {
-            return Ok(if report.errors.is_empty() { Outcome::Done } else { Outcome::Failed });
-        }
-        tokio::time::sleep(WATCH_INTERVAL).await;
-    }
-}
-
 /// Queries all services. Only invalid arguments are returned as an error; other failures are in the report.
-async fn collect(options: &OverviewOptions) -> Result<Report, CommandError> {
+pub(super) async fn collect(options: &OverviewOptions) -> Result<Report, CommandError> {
     let mut report = Report::default();
-    add_hsm_daemons(&options.daemon, &mut report).await?;
-    add_policy_engines(options, &mut report).await;
-    #[cfg(feature = "ha")]
-    add_manager(options, &mut report).await?;
-
-    if report.hsm.is_empty() && report.policy.is_empty() && report.ha.is_none() && report.errors.is_empty() {
-        report.errors.push(no_service_found(options.daemon.remote.server.as_deref()));
+    let site = query_site(options).await.unwrap_or_else(|error| {
+        report.errors.push(Error::CannotQuery(error.to_string()));
+        None
+    });
+    if let Some(site) = &site {
+        report.add_site(site, SystemTime::now());
     }
+
+    // The list of the site has precedence over this host, for each kind of service that it names.
+    if site.as_ref().is_none_or(|site| site.hsm.is_empty()) {
+        add_hsm_daemons(&options.daemon, &mut report).await?;
+    }
+    if site.as_ref().is_none_or(|site| site.policy.is_empty()) {
+        add_policy_engines(options, &mut report).await;
+    }
+    #[cfg(feature = "ha")]
+    if site.as_ref().is_none_or(|site| site.ha.is_empty()) {
+        add_manager(options, &mut report).await?;
+    }
+
+    if site.is_none() && report.is_empty() {
+        report.errors.push(Error::CannotQuery(no_service_found(options.daemon.remote.server.as_deref())));
+    }
+    report.collect_alerts();
     Ok(report)
+}
+
+async fn query_site(options: &OverviewOptions) -> coordinatool_base::error::Result<Option<Site>> {
+    #[cfg(feature = "ha")]
+    let ha_socket = options.ha_socket.as_ref();
+    #[cfg(not(feature = "ha"))]
+    let ha_socket = None;
+    if site::is_bypassed(&options.daemon, &options.policy, ha_socket) {
+        return Ok(None);
+    }
+
+    let certificate = options.daemon.remote.certificate.as_deref();
+    let mut site = Site::query(certificate, site::QUERY_TIMEOUT).await?;
+    if let Some(site) = &mut site {
+        site.certificates.add_client(certificate);
+    }
+    Ok(site)
 }
 
 /// Queries the HSM daemons and adds their status to `report`. Only a usage error is returned; the other
@@ -88,7 +78,7 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
     let mut daemons = match hsm_daemons(options, &mut report.errors) {
         Ok(daemons) => daemons,
         Err(CommandError::Failed(error)) => {
-            report.errors.push(error);
+            report.errors.push(Error::CannotQuery(error));
             Vec::new()
         }
         Err(usage) => return Err(usage),
@@ -110,7 +100,10 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
             Ok(status) => report.hsm.push(status),
             // A remote host that does not offer this API counts as having no daemon.
             Err(error) if is_remote && is_not_served(&error) => {}
-            Err(error) => report.errors.push(CommandError::from(error).message().to_owned()),
+            Err(error) => {
+                let is_denied = is_denied(&error);
+                report.errors.push(Error::new(is_denied, CommandError::from(error).message().to_owned()));
+            }
         }
     }
     Ok(())
@@ -119,11 +112,11 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
 async fn add_policy_engines(options: &OverviewOptions, report: &mut Report) {
     for socket in options.policy.sockets(&options.daemon, options.daemon.place.fs.as_deref()) {
         match socket {
-            Ok(socket) => match with_timeout(Api::new(&socket).get(policy_engines::STATUS_PATH)).await {
+            Ok(socket) => match with_timeout(Api::new(&socket).get(Kind::PolicyEngine.path())).await {
                 Ok(status) => report.policy.push(status),
-                Err(error) => report.errors.push(error.about_policy_engine()),
+                Err(error) => report.errors.push(Error::new(is_denied(&error), error.about_policy_engine())),
             },
-            Err(missing) => report.errors.push(missing.to_string()),
+            Err(missing) => report.errors.push(Error::Down(missing.to_string())),
         }
     }
 }
@@ -135,10 +128,10 @@ async fn add_manager(options: &OverviewOptions, report: &mut Report) -> Result<(
         .map_err(|error| CommandError::Usage(error.to_string()))?;
     let Some(api) = manager else { return Ok(()) };
 
-    match with_timeout(api.get("/api/v1/ha/status")).await {
-        Ok(status) => report.ha = Some(status),
+    match with_timeout(api.get(Kind::HaManager.path())).await {
+        Ok(status) => report.add_cluster(status),
         Err(error) if remote.server.is_some() && is_not_served(&error) => {}
-        Err(error) => report.errors.push(error.to_string()),
+        Err(error) => report.errors.push(Error::new(is_denied(&error), error.to_string())),
     }
     Ok(())
 }
@@ -151,9 +144,14 @@ fn no_service_found(server: Option<&str>) -> String {
         ),
         None => format!(
             "no HSM daemon or HA manager was found on this host: {DIRECTORY} has no API socket; run this \
-             command on the host that runs them, or pass --server HOST"
+             command on the host that runs them, pass --server HOST, or list the hosts in {SERVICES_FILE}"
         ),
     }
+}
+
+/// Returns whether this user may not query the service, which says nothing about its state.
+fn is_denied(error: &ApiError) -> bool {
+    matches!(error, ApiError::Forbidden { .. } | ApiError::Refused { status: StatusCode::FORBIDDEN, .. })
 }
 
 async fn with_timeout(query: impl Future<Output = Result<Value, ApiError>>) -> Result<Value, ApiError> {
@@ -173,7 +171,7 @@ pub(crate) fn is_not_served(error: &ApiError) -> bool {
 
 /// Returns the daemon that the options or the configuration select, or else all daemons on this host. Appends
 /// an error if a daemon is enabled in systemd but has no socket.
-fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<String>) -> Result<Vec<Api>, CommandError> {
+fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<Error>) -> Result<Vec<Api>, CommandError> {
     if daemon.remote.server.is_some() || daemon.place.socket.is_some() || daemon.place.fs.is_some() {
         return Ok(vec![which_daemon::selected_api(daemon, &[])?]);
     }
@@ -192,7 +190,7 @@ fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<String>) -> Result<Vec<A
     })
 }
 
-fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<String>) -> Vec<PathBuf> {
+fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<Error>) -> Vec<PathBuf> {
     const PLAIN_UNIT: &str = "coordinatool.service";
     let found = sockets(socket_directory, HSM_PREFIX);
     let mut units = enabled_instances(enabled);
@@ -200,55 +198,13 @@ fn local_daemons(socket_directory: &Path, enabled: &Path, errors: &mut Vec<Strin
         units.push(PLAIN_UNIT.to_owned());
     }
     if found.len() < units.len() {
-        errors.push(format!(
+        errors.push(Error::Down(format!(
             "an enabled HSM daemon has no API socket in {}; check `systemctl status {}`",
             socket_directory.display(),
             units.join(" ")
-        ));
+        )));
     }
     found.into_iter().map(|socket| socket.path).collect()
-}
-
-impl Report {
-    /// Renders one section for each service. A status that cannot be parsed is added to the errors instead.
-    fn render(&mut self) -> String {
-        let mut sections = Vec::new();
-        for status in &self.hsm {
-            match render_status(status, columns()) {
-                Ok(text) => sections.push(format!("== HSM ==\n{text}")),
-                Err(error) => self.errors.push(error.message().to_owned()),
-            }
-        }
-        for status in &self.policy {
-            match PolicyStatus::deserialize(status) {
-                Ok(status) => sections.push(format!("== Policies ==\n{}", render_policy(&status))),
-                Err(error) => self.errors.push(ApiError::Strange(error.to_string()).about_policy_engine()),
-            }
-        }
-        #[cfg(feature = "ha")]
-        if let Some(status) = &self.ha {
-            match coordinatool_cli_ha::commands::status::render_json(status) {
-                Ok(text) => sections.push(format!("== HA ==\n{text}")),
-                Err(error) => self.errors.push(error.to_string()),
-            }
-        }
-        sections.join("\n")
-    }
-}
-
-fn render_policy(status: &PolicyStatus) -> String {
-    const INDENT: usize = 4;
-    let mut lines = vec![format!("{}: {}", status.engine.fsname, status.describe_headline())];
-    for alert in &status.alerts {
-        let severity = PolicySeverity::from(alert.common.severity);
-        lines.push(format!("{} {}", severity.label(), alert.common.text));
-    }
-    lines.extend(status.describe_catalogs().map(|text| format!("Catalog: {text}")));
-    lines.push(format!(
-        "The engine is {}. For the rules, run `ctool policy status`.",
-        status.describe_engine()
-    ));
-    lines.iter().map(|line| folded(&one_line(line), INDENT, columns()) + "\n").collect()
 }
 
 #[cfg(test)]

@@ -1,0 +1,230 @@
+//! Sends `GET` requests to single hosts, and reads the certificates that they present.
+
+use std::io;
+use std::sync::Arc;
+use std::time::{Duration, SystemTime};
+
+use coordinatool_base::duration::span;
+use coordinatool_http_client::service_list::HostPort;
+use coordinatool_http_client::{self as http, Connection, ErrorResponse, connect_tcp, connect_tls};
+use coordinatool_tls::pki::peer::Facts;
+use coordinatool_tls::pki::{Identity, Trust};
+use hyper::body::Bytes;
+use hyper::{Request, StatusCode, header};
+use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
+use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
+use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
+use tokio::sync::Semaphore;
+
+/// Limits the open files, and the memory for responses, on a site with thousands of servers.
+const MAX_CONNECTIONS: usize = 256;
+const MAX_RESPONSE_BYTES: usize = 256 << 20;
+
+/// A listed service.
+#[derive(Debug, Clone)]
+pub(crate) struct Endpoint {
+    /// The name of its host.
+    pub name: String,
+    pub address: HostPort,
+    security: Security,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Security {
+    Plain,
+    /// The service has a server certificate for its address.
+    Api,
+    /// An observer has the certificate of its server's agent.
+    Agent,
+    /// The certificate is not verified, and this client presents none. The web UI's is often self-issued, and
+    /// nothing but its login page is requested.
+    Anonymous,
+}
+
+impl Endpoint {
+    pub(super) fn of_api(address: &HostPort) -> Self {
+        Self { name: address.host.clone(), address: address.clone(), security: Security::Api }
+    }
+
+    pub(super) fn of_web_ui(address: &HostPort) -> Self {
+        Self { security: Security::Anonymous, ..Self::of_api(address) }
+    }
+
+    pub(super) fn of_observer(name: &str, address: &HostPort, uses_tls: bool) -> Self {
+        let security = if uses_tls { Security::Agent } else { Security::Plain };
+        Self { name: name.to_owned(), address: address.clone(), security }
+    }
+}
+
+/// The reason why a request has no usable response.
+#[derive(Debug, thiserror::Error)]
+pub(crate) enum FetchError {
+    #[error("cannot connect to port {port}: {source}")]
+    Connect { port: u16, source: io::Error },
+    #[error("the TLS handshake failed: {0}")]
+    Tls(#[source] io::Error),
+    /// With TLS 1.3, this includes the rejection of the client certificate.
+    #[error("the connection failed: {}", cause_of(.0))]
+    Lost(#[from] http::Error),
+    #[error("no response within {}", span(*.0))]
+    Timeout(Duration),
+    #[error("the request was rejected: {0}")]
+    Rejected(String),
+    #[error("invalid response: {0}")]
+    Invalid(#[from] serde_json::Error),
+}
+
+fn cause_of(error: &http::Error) -> String {
+    error.io_cause().map_or_else(|| error.to_string(), ToString::to_string)
+}
+
+#[derive(Debug)]
+pub(crate) struct Response {
+    pub status: StatusCode,
+    pub body: Bytes,
+    pub certificate_expiry: Option<SystemTime>,
+}
+
+impl Response {
+    /// Returns the body, if the request has succeeded.
+    pub(crate) fn successful_body(&self) -> Result<&[u8], FetchError> {
+        if self.status.is_success() {
+            return Ok(&self.body);
+        }
+        let errors = ErrorResponse::parse(self.status, &self.body).map(|response| response.errors);
+        let reason = errors.unwrap_or_default().into_iter().next();
+        Err(FetchError::Rejected(reason.unwrap_or_else(|| format!("HTTP status {}", self.status))))
+    }
+}
+
+/// Clones share the limit on connections.
+#[derive(Debug, Clone)]
+pub(crate) struct Client {
+    identity: Option<Identity>,
+    pub timeout: Duration,
+    connections: Arc<Semaphore>,
+}
+
+impl Client {
+    pub(super) fn new(identity: Option<Identity>, timeout: Duration) -> Self {
+        Self { identity, timeout, connections: Arc::new(Semaphore::new(MAX_CONNECTIONS)) }
+    }
+
+    /// Runs `query` for all endpoints at the same time, and returns the results in the same order.
+    pub(crate) async fn for_each<T, F>(
+        &self,
+        endpoints: Vec<Endpoint>,
+        query: impl Fn(Self, Endpoint) -> F,
+    ) -> Vec<T>
+    where
+        T: Send + 'static,
+        F: Future<Output = T> + Send + 'static,
+    {
+        let mut tasks = tokio::task::JoinSet::new();
+        for (index, endpoint) in endpoints.into_iter().enumerate() {
+            let result = query(self.clone(), endpoint);
+            tasks.spawn(async move { (index, result.await) });
+        }
+
+        let mut results = tasks.join_all().await;
+        results.sort_by_key(|(index, _)| *index);
+        results.into_iter().map(|(_, result)| result).collect()
+    }
+
+    pub(crate) async fn get(&self, endpoint: &Endpoint, path: &str) -> Result<Response, FetchError> {
+        let _permit = self.connections.acquire().await;
+        let response = tokio::time::timeout(self.timeout, self.exchange(endpoint, path)).await;
+        response.map_err(|_| FetchError::Timeout(self.timeout))?
+    }
+
+    async fn exchange(&self, endpoint: &Endpoint, path: &str) -> Result<Response, FetchError> {
+        let HostPort { host, port } = &endpoint.address;
+        let stream = connect_tcp((host.as_str(), *port))
+            .await
+            .map_err(|source| FetchError::Connect { port: *port, source })?;
+
+        let mut certificate_expiry = None;
+        let mut connection = match self.tls_config(endpoint).map_err(FetchError::Tls)? {
+            None => Connection::start(stream).await?,
+            Some(config) => {
+                let name = ServerName::try_from(host.clone()).map_err(io::Error::other);
+                let stream = connect_tls(stream, name.map_err(FetchError::Tls)?, config).await;
+                let stream = stream.map_err(FetchError::Tls)?;
+                let chain = stream.get_ref().1.peer_certificates().unwrap_or_default();
+                certificate_expiry =
+                    chain.iter().flat_map(|one| Facts::parse(one)).map(|one| one.until).min();
+                Connection::start(stream).await?
+            }
+        };
+
+        let request =
+            Request::get(path).header(header::HOST, endpoint.address.to_string()).body(Bytes::new());
+        let request = request.map_err(|error| FetchError::Rejected(error.to_string()))?;
+        let (status, body) = connection.fetch(request, MAX_RESPONSE_BYTES).await?;
+        Ok(Response { status, body, certificate_expiry })
+    }
+
+    fn tls_config(&self, endpoint: &Endpoint) -> io::Result<Option<ClientConfig>> {
+        let host = endpoint.address.host.as_str();
+        let config = match (endpoint.security, &self.identity) {
+            (Security::Plain, _) => return Ok(None),
+            (Security::Anonymous, _) => return anonymous_config().map(Some).map_err(io::Error::other),
+            (Security::Api, Some(identity)) => identity.api_client_config(host),
+            (Security::Agent, Some(identity)) => {
+                identity.client_config(&[&endpoint.name, host], &Trust::default())
+            }
+            (_, None) => return Err(io::Error::other("no client certificate is loaded")),
+        };
+        config.map(Some).map_err(io::Error::other)
+    }
+}
+
+fn anonymous_config() -> Result<ClientConfig, rustls::Error> {
+    let provider = coordinatool_tls::mover::provider();
+    let verifier = AnyCertificate(provider.signature_verification_algorithms);
+    Ok(ClientConfig::builder_with_provider(provider)
+        .with_safe_default_protocol_versions()?
+        .dangerous()
+        .with_custom_certificate_verifier(Arc::new(verifier))
+        .with_no_client_auth())
+}
+
+/// Verifies only that the server has the key of its certificate.
+#[derive(Debug)]
+struct AnyCertificate(WebPkiSupportedAlgorithms);
+
+impl ServerCertVerifier for AnyCertificate {
+    fn verify_server_cert(
+        &self,
+        _certificate: &CertificateDer<'_>,
+        _intermediates: &[CertificateDer<'_>],
+        _name: &ServerName<'_>,
+        _ocsp_response: &[u8],
+        _now: UnixTime,
+    ) -> Result<ServerCertVerified, rustls::Error> {
+        Ok(ServerCertVerified::assertion())
+    }
+
+    fn verify_tls12_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls12_signature(message, certificate, signature, &self.0)
+    }
+
+    fn verify_tls13_signature(
+        &self,
+        message: &[u8],
+        certificate: &CertificateDer<'_>,
+        signature: &DigitallySignedStruct,
+    ) -> Result<HandshakeSignatureValid, rustls::Error> {
+        verify_tls13_signature(message, certificate, signature, &self.0)
+    }
+
+    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
+        self.0.supported_schemes()
+    }
+}
