@@ -17,6 +17,7 @@ use coordinatool_policy_lustre::Lustre;
 use parking_lot::Mutex;
 
 use super::api::Previews;
+use super::children::Children;
 use super::health::Health;
 use super::settings::Clients;
 use super::term::Term;
@@ -59,6 +60,7 @@ pub(super) struct Engine {
     /// A long report must not delay the status.
     pub reports: IndexCalls,
     pub previews: Previews,
+    pub children: Children,
     pub passes: PassQueue,
     /// A full OST must not wait for the passes of all other rules.
     pub watermark_passes: PassQueue,
@@ -86,6 +88,7 @@ impl Engine {
             commands: IndexCalls::new(COMMAND_TIMEOUT),
             reports: IndexCalls::new(COMMAND_TIMEOUT),
             previews: Previews::default(),
+            children: Children::default(),
             passes: PassQueue::default(),
             watermark_passes: PassQueue::default(),
             config: Mutex::new(Arc::new(config)),

@@ -6,6 +6,7 @@
 
 mod api;
 mod catalogs;
+mod children;
 mod engine;
 mod health;
 mod job;
@@ -63,15 +64,14 @@ fn system_failure(error: impl Display) -> Failure {
 
 /// Starts the API and the supervisor, and runs until a stop signal. SIGHUP requests a reload. systemd is told
 /// that the service is ready without waiting for this engine to become the active one. At the end, the
-/// workers get at most `STOP_TIMEOUT`, and the undeletes of users may finish their batches.
+/// workers get at most `STOP_TIMEOUT`, and running undeletes get time to end.
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;
 
     // Dropping this value at the end removes the API's socket.
     let _socket_file = api::start(engine)?;
-    let user_commands = users::RunningCommands::default();
-    users::start(engine, &user_commands)?;
+    users::start(engine)?;
     let (reload_sender, reload_receiver) = mpsc::channel();
     let supervisor = supervisor::spawn(Arc::clone(engine), reload_receiver)?;
     spawn_local(status::log_alerts(Arc::clone(engine)));
@@ -93,7 +93,7 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     if tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_err() {
         tracing::info!("exiting with unfinished work, which the next start repeats");
     }
-    user_commands.stop().await;
+    engine.children.stop().await;
     Ok(())
 }
 

@@ -4,7 +4,6 @@
 //! with the rules, and can be killed.
 
 use std::io;
-use std::path::PathBuf;
 use std::process::Stdio;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
@@ -14,10 +13,11 @@ use coordinatool_cli_common::user_command::{UserCommand, UserVerb};
 use coordinatool_user_access::protocol::{FrameType, MAX_FRAME_BYTES, Refusal, RefusalKind, Service};
 use coordinatool_user_access::server::{Client, Handler, Listener, Slot};
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWriteExt};
-use tokio::process::{Child, Command};
-use tokio::sync::{OwnedRwLockReadGuard, RwLock, oneshot, watch};
+use tokio::process::Child;
+use tokio::sync::oneshot;
 use tokio::time::timeout;
 
+use super::children::{ExitGuard, own_program};
 use super::engine::{Engine, Role};
 use crate::commands::RUN_FOR_USER;
 use crate::coordinator::tls_paths;
@@ -27,42 +27,18 @@ const UNDELETE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
 /// The total time for which an undelete may wait for a slow reader. It can hold a lock meanwhile.
 const MAX_UNDELETE_WRITE_WAIT: Duration = Duration::from_secs(10);
 
-/// How long the engine waits for the commands of users at its exit. Shorter than the unit's `TimeoutStopSec`.
-const EXIT_TIMEOUT: Duration = Duration::from_secs(20);
-
-/// Lets the main thread end the commands of users.
-#[derive(Clone, Default)]
-pub(super) struct RunningCommands {
-    is_stopping: watch::Sender<bool>,
-    /// Locked for reading by each process of a command.
-    processes: Arc<RwLock<()>>,
-}
-
-impl RunningCommands {
-    /// Waits for the undeletes to finish their batches. systemd kills them as soon as the engine has exited.
-    pub(super) async fn stop(&self) {
-        self.is_stopping.send_replace(true);
-        let _ = timeout(EXIT_TIMEOUT, self.processes.write()).await;
-    }
-}
-
 /// Binds `user_listen`, if it is set, and starts its thread.
-pub(super) fn start(engine: &Arc<Engine>, running: &RunningCommands) -> io::Result<()> {
+pub(super) fn start(engine: &Arc<Engine>) -> io::Result<()> {
     let config = engine.config();
     let Some(address) = &config.user_listen else { return Ok(()) };
 
     let listener = Listener::bind(address, tls_paths(&config).map_err(io::Error::other)?)
         .map_err(|error| io::Error::other(format!("cannot listen on {address} (`user_listen`): {error}")))?;
-    // After an upgrade, `current_exe` would name a deleted file.
-    let users =
-        Users { engine: Arc::clone(engine), program: std::env::current_exe()?, running: running.clone() };
-    listener.start(engine.lustre.fsname(), users)
+    listener.start(engine.lustre.fsname(), Users { engine: Arc::clone(engine) })
 }
 
 struct Users {
     engine: Arc<Engine>,
-    program: PathBuf,
-    running: RunningCommands,
 }
 
 impl Handler for Users {
@@ -70,12 +46,12 @@ impl Handler for Users {
     type Command = UserCommand;
 
     async fn run(&self, command: UserCommand, slot: Slot, client: &mut Client) -> Result<u8, Refusal> {
-        let process_guard = Arc::clone(&self.running.processes).read_owned().await;
-        let mut is_stopping = self.running.is_stopping.subscribe();
         // A standby's index can be outdated.
-        if *is_stopping.borrow() || !matches!(self.engine.role(), Role::Active(_)) {
+        let (Some(exit_guard), Role::Active(_)) =
+            (self.engine.children.delay_exit().await, self.engine.role())
+        else {
             return Err(RefusalKind::Unavailable.because("this policy engine is not active"));
-        }
+        };
 
         let uid = slot.uid();
         let undelete = match &command.verb {
@@ -102,7 +78,7 @@ impl Handler for Users {
         };
         // However this function ends, that closes `stdin` and `exit`, which stops the process.
         let (exit_sender, exit) = oneshot::channel();
-        tokio::task::spawn_local(supervise(child, (slot, process_guard), undelete.is_some(), exit_sender));
+        tokio::task::spawn_local(supervise(child, (slot, exit_guard), undelete.is_some(), exit_sender));
 
         let mut line = serde_json::to_vec(&command).map_err(failed)?;
         line.push(b'\n');
@@ -111,7 +87,7 @@ impl Handler for Users {
         let max_write_wait = if undelete.is_some() { MAX_UNDELETE_WRITE_WAIT } else { Duration::MAX };
         tokio::select! {
             forwarded = forward(stdout, stderr, client, max_write_wait) => forwarded?,
-            _ = is_stopping.changed() => return Err(failed("the engine is stopping; run it again")),
+            () = self.engine.children.stopping() => return Err(failed("the engine is stopping; run it again")),
         }
         exit.await.ok().flatten().ok_or_else(|| failed("its process was killed"))
     }
@@ -119,7 +95,7 @@ impl Handler for Users {
 
 impl Users {
     fn spawn(&self, uid: u32) -> io::Result<Child> {
-        Command::new(&self.program)
+        own_program()
             .args([RUN_FOR_USER, "--"])
             .arg(&self.engine.policy_path)
             .arg(uid.to_string())
@@ -138,7 +114,7 @@ fn failed(cause: impl std::fmt::Display) -> Refusal {
 /// process has ended, even if it hangs in Lustre.
 async fn supervise(
     mut child: Child,
-    (slot, _process_guard): (Slot, OwnedRwLockReadGuard<()>),
+    (slot, _exit_guard): (Slot, ExitGuard),
     is_undelete: bool,
     mut exit: oneshot::Sender<Option<u8>>,
 ) {

@@ -23,6 +23,7 @@ use tokio::time::timeout;
 
 use super::{ApiResult, Operator, active_term};
 use crate::commands::{Exit, Shortcoming};
+use crate::service::children::own_program;
 
 /// Shorter than the timeout of the web UI.
 const MAX_WAIT: Duration = Duration::from_secs(50);
@@ -85,10 +86,14 @@ pub(super) async fn undelete((State(engine), ConnectInfo(caller)): Operator, byt
         ));
     }
 
+    let Some(exit_guard) = engine.children.delay_exit().await else {
+        return Err(Problem::new(ErrorKind::Conflict, "the engine is stopping; try again after its restart"));
+    };
     let path = shown(&path);
     tracing::info!("command from {caller}: undelete {path}");
     let task = tokio::spawn(async move {
         let result = run(command).await;
+        drop(exit_guard);
         match &result {
             Ok(UndeleteResult { undeleted, directories, changed, failed, .. }) => {
                 tracing::info!(files = undeleted.files, directories, changed, failed, "undeleted {path}");
@@ -105,8 +110,7 @@ pub(super) async fn undelete((State(engine), ConnectInfo(caller)): Operator, byt
 }
 
 fn command(policy_path: &Path, path: &Path, request: &UndeleteRequest) -> Command {
-    // This name stays valid after an upgrade has replaced the program's file.
-    let mut command = Command::new("/proc/self/exe");
+    let mut command = own_program();
     command.args(["undelete", "--json", "--policy"]).arg(policy_path);
     if let Some(seconds) = request.since_seconds {
         command.arg(format!("--since={seconds}s"));
