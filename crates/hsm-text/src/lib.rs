@@ -93,8 +93,8 @@ pub fn report(report: &FileReport, name: &str, moment: fn(i64) -> String) -> Str
 fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
     let action = one_line(&at.action);
     if at.started {
-        let text = "was sent to a copytool, but the coordinator does not have it; run `ctool hsm reconcile` \
-             to find missing requests";
+        let text = "was sent to a copytool, but the coordinator does not have it; an administrator can find \
+             such requests with `ctool hsm reconcile`";
         return out.push_str(&format!("{title}: {action} {text}\n"));
     }
 
@@ -107,8 +107,8 @@ fn waits_at_mdt(at: &AtMdt, title: &str, out: &mut String) {
     if at.obstacles.is_empty() {
         out.push_str(
             "  possible cause: the MDT's coordinator is disabled, max_requests is reached, or no \
-                 copytool serves the archive; run `lctl get_param mdt.*.hsm_control \
-                 mdt.*.hsm.max_requests mdt.*.hsm.agents` on the MDS\n",
+                 copytool serves the archive; an administrator can check that on the MDS with \
+                 `lctl get_param mdt.*.hsm_control mdt.*.hsm.max_requests mdt.*.hsm.agents`\n",
         );
     }
 }

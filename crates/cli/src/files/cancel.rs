@@ -12,7 +12,7 @@ use coordinatool_user_access::hsm::{Cancellation, FileVerb, MAX_FILES};
 use serde_json::json;
 
 use super::job::{FileJob, PendingFile, Report};
-use crate::hsm::which_daemon::selected_api;
+use crate::hsm::which_daemon::api_for_paths;
 use crate::options::common::DaemonOptions;
 use crate::options::files::{CancelRestoreOptions, FileAction};
 use crate::outcome::{CommandError, CommandResult, Outcome, print_json, runtime};
@@ -73,8 +73,8 @@ fn cancel(
     daemon: &DaemonOptions,
 ) -> Result<Vec<Result<Cancellation, String>>, CommandError> {
     let Some(first) = files.first() else { return Ok(Vec::new()) };
-    let first_name = [first.path.to_string_lossy().into_owned()];
-    if let Some(services) = users::hsm::services(daemon, &first_name)? {
+    let first_path = std::slice::from_ref(&first.path);
+    if let Some(services) = users::hsm::services(daemon, first_path)? {
         let paths: Vec<PathBuf> = files.iter().map(|file| file.path.clone()).collect();
         return users::hsm::run(&services, FileVerb::Cancel, &paths);
     }
@@ -83,7 +83,7 @@ fn cancel(
     if files.iter().any(|file| file.mount != first.mount) {
         return Err(CommandError::Usage("the files must be in the same file system".to_owned()));
     }
-    let api = selected_api(daemon, &first_name)?;
+    let api = api_for_paths(daemon, first_path)?;
     let runtime = runtime()?;
     let Status { fsname, .. } = runtime.block_on(api.get("/api/v1/hsm/status"))?;
     if let Some(mounted) = mounted_name(&first.path)

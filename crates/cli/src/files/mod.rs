@@ -29,11 +29,11 @@ use coordinatool_lustre::file::{Mounts, max_files_per_request};
 
 use self::job::{FileJob, Report};
 use crate::hsm::queries;
-use crate::hsm::which_daemon::selected_api;
+use crate::hsm::which_daemon::api_for_paths;
 use crate::options::common::DaemonOptions;
 use crate::options::files::{
-    ArchiveOptions, FileAction, FileCommand, FileSelection, ReleaseOptions, RestoreOptions, SubmitOptions,
-    WaitOptions,
+    ArchiveOptions, ExplainFileOptions, FileAction, FileCommand, FileSelection, ReleaseOptions,
+    RestoreOptions, SubmitOptions, WaitOptions,
 };
 use crate::outcome::{CommandError, CommandResult, Outcome, block_on, print_json};
 use crate::users;
@@ -71,10 +71,14 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
 
         FileCommand::List(options) => states::run(&options, local_daemon),
         FileCommand::Cancel(options) => cancel::run(&options, daemon),
-        FileCommand::Explain(options) => match users::hsm::services(daemon, &options.files)? {
-            Some(services) => users::hsm::explain(&services, &options),
-            None => block_on(queries::explain(&selected_api(daemon, &options.files)?, &options)),
-        },
+        FileCommand::Explain(options) => explain(&options, daemon),
+    }
+}
+
+fn explain(options: &ExplainFileOptions, daemon: &DaemonOptions) -> CommandResult {
+    match users::hsm::services(daemon, &options.files)? {
+        Some(services) => users::hsm::explain(&services, options),
+        None => block_on(queries::explain_files(&api_for_paths(daemon, &options.files)?, options)),
     }
 }
 

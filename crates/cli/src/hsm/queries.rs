@@ -9,8 +9,9 @@ use coordinatool_http_client::address::segment;
 use serde_json::Value;
 
 use super::record::DEFAULT_LIMIT;
-use super::selection::{resolve_fid, url_query};
+use super::selection::{resolve_fid, resolve_path_or_fid, url_query};
 use crate::options::common::JsonOption;
+use crate::options::files::ExplainFileOptions;
 use crate::options::hsm::{ExplainOptions, HistoryOptions, RequestsOptions};
 use crate::outcome::{CommandError, CommandResult, Outcome, print_json};
 use crate::output::tables;
@@ -20,13 +21,18 @@ fn report_empty(text: &str) -> Outcome {
     Outcome::Nothing
 }
 
+/// Runs `ctool file explain` for names that are UTF-8.
+pub async fn explain(api: &Api, options: &ExplainOptions) -> CommandResult {
+    explain_files(api, &options.clone().into()).await
+}
+
 /// Runs `ctool file explain`. The exit code is 3 if no file has a request, either in the daemon or on its
 /// MDT.
-pub async fn explain(api: &Api, options: &ExplainOptions) -> CommandResult {
+pub(crate) async fn explain_files(api: &Api, options: &ExplainFileOptions) -> CommandResult {
     let mut has_request = false;
     let mut reports: Vec<Value> = Vec::new();
     for name in &options.files {
-        let fid = resolve_fid(name)?;
+        let fid = resolve_path_or_fid(name)?;
         let cookie = options.cookie.as_deref().map(|cookie| format!("&cookie={}", segment(cookie)));
         let path =
             format!("/api/v1/hsm/explain?fid={}{}", segment(&fid.to_string()), cookie.unwrap_or_default());
@@ -41,7 +47,7 @@ pub async fn explain(api: &Api, options: &ExplainOptions) -> CommandResult {
         } else {
             let report: FileReport = api.get(&path).await?;
             has_request |= !report.requests.is_empty() || report.at_mdt.is_some();
-            print(&page(&tables::report(&report, name), columns()));
+            print(&page(&tables::report(&report, &name.to_string_lossy()), columns()));
         }
     }
 

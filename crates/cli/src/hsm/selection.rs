@@ -14,14 +14,20 @@ use crate::outcome::CommandError;
 /// # Errors
 /// Fails if the FID is malformed or the path cannot be resolved.
 pub fn resolve_fid(word: &str) -> Result<FidText, CommandError> {
+    resolve_path_or_fid(Path::new(word))
+}
+
+/// Like [`resolve_fid`], but the path need not be UTF-8.
+pub(crate) fn resolve_path_or_fid(path: &Path) -> Result<FidText, CommandError> {
+    let word = path.to_string_lossy();
     if let Ok(fid) = word.parse::<FidText>() {
         return Ok(fid);
     }
-    if word.starts_with('[') && !Path::new(word).exists() {
+    if word.starts_with('[') && !path.exists() {
         // This is more likely a mistyped FID than a path.
         return Err(CommandError::Usage(word.parse::<FidText>().err().unwrap_or_default()));
     }
-    fid_of(Path::new(word)).map(FidText).map_err(|error| CommandError::Failed(error.to_string()))
+    fid_of(path).map(FidText).map_err(|error| CommandError::Failed(error.to_string()))
 }
 
 /// Resolves a user name or number to a uid.

@@ -29,6 +29,16 @@ pub(crate) fn selected_api(daemon: &DaemonOptions, files: &[String]) -> Result<A
     }
 }
 
+/// Like [`selected_api`], for paths that need not be UTF-8.
+pub(crate) fn api_for_paths(daemon: &DaemonOptions, paths: &[PathBuf]) -> Result<Api, CommandError> {
+    // Each ancestor of a path that is in the same file system selects the same daemon.
+    let readable_part = |path: &PathBuf| match path.ancestors().find_map(Path::to_str) {
+        Some("") | None => ".".to_owned(),
+        Some(part) => part.to_owned(),
+    };
+    selected_api(daemon, &paths.iter().map(readable_part).collect::<Vec<_>>())
+}
+
 /// Returns a client for the local daemon that [`socket`] selects, and for the daemons that the configuration
 /// lists.
 pub(crate) fn api(

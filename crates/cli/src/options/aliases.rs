@@ -101,7 +101,7 @@ impl From<Options> for tree::Command {
             Command::Restore(submit) => file(FileCommand::Restore(RestoreOptions { submit, dry_run: false })),
             Command::Remove(options) => file(FileCommand::Remove(options)),
             Command::Wait(options) => file(FileCommand::Wait(options)),
-            Command::Explain(options) => file(FileCommand::Explain(options)),
+            Command::Explain(options) => file(FileCommand::Explain(options.into())),
             // The older `release` has two meanings: it ends a mover's quarantine, or it releases files.
             Command::Release(options) => match options.mover() {
                 Some(options) => mover(MoverCommand::Unquarantine(options)),

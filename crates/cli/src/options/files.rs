@@ -74,7 +74,27 @@ pub enum FileCommand {
     /// For each request, the command shows its state, what blocks it, its position in the queue, and the
     /// errors of earlier attempts. If the daemon has no request for the file, it queries the file's MDT.
     /// Ordinary users need permission to read or write the file, and must give its path.
-    Explain(ExplainOptions),
+    Explain(ExplainFileOptions),
+}
+
+/// Options of `ctool file explain`.
+#[derive(Debug, Clone, Args)]
+pub struct ExplainFileOptions {
+    /// FIDs, such as `[0x200000401:0x1:0x0]`, or paths in a mounted file system
+    #[arg(required = true, value_name = "FID|PATH")]
+    pub files: Vec<PathBuf>,
+    /// Show only the request with this cookie
+    #[arg(long, value_name = "COOKIE")]
+    pub cookie: Option<String>,
+    #[command(flatten)]
+    pub plain: JsonOption,
+}
+
+/// The options of the older `ctool explain` can only hold names that are UTF-8.
+impl From<ExplainOptions> for ExplainFileOptions {
+    fn from(ExplainOptions { files, cookie, plain }: ExplainOptions) -> Self {
+        Self { files: files.into_iter().map(PathBuf::from).collect(), cookie, plain }
+    }
 }
 
 /// An HSM action.

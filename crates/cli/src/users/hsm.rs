@@ -12,9 +12,9 @@ use coordinatool_user_access::protocol::{FrameType, MAX_FRAME_BYTES, Service};
 use serde::de::{DeserializeOwned, IgnoredAny};
 
 use super::{HOW_TO_ENABLE, MountedService, Services, cannot_use, is_root};
-use crate::hsm::which_daemon::selected_api;
+use crate::hsm::which_daemon::api_for_paths;
 use crate::options::common::DaemonOptions;
-use crate::options::hsm::ExplainOptions;
+use crate::options::files::ExplainFileOptions;
 use crate::outcome::{CommandError, CommandResult, Outcome, print_json, runtime};
 use crate::output::tables;
 
@@ -22,13 +22,13 @@ use crate::output::tables;
 const MAX_PATH_BYTES_PER_REQUEST: usize = MAX_FRAME_BYTES / 5;
 
 /// Returns the daemons' ports for users, unless the caller has selected a daemon's API, or has access to one.
-pub(crate) fn services(daemon: &DaemonOptions, files: &[String]) -> Result<Option<Services>, CommandError> {
+pub(crate) fn services(daemon: &DaemonOptions, files: &[PathBuf]) -> Result<Option<Services>, CommandError> {
     let DaemonOptions { place, remote } = daemon;
     if is_root() || place.socket.is_some() || place.fs.is_some() || remote.server.is_some() {
         return Ok(None);
     }
 
-    let api = selected_api(daemon, files);
+    let api = api_for_paths(daemon, files);
     let Some(services) = Services::load(Service::Hsm, place)? else {
         return match api {
             Err(CommandError::Failed(cause)) => {
@@ -49,27 +49,27 @@ pub(crate) fn services(daemon: &DaemonOptions, files: &[String]) -> Result<Optio
 }
 
 /// The exit code is 1 if a file cannot be explained, and otherwise 3 if no file has a request.
-pub(crate) fn explain(services: &Services, options: &ExplainOptions) -> CommandResult {
-    if let Some(fid) = options.files.iter().find(|name| name.parse::<FidText>().is_ok()) {
+pub(crate) fn explain(services: &Services, options: &ExplainFileOptions) -> CommandResult {
+    if let Some(fid) = options.files.iter().find_map(|name| name.to_str()?.parse::<FidText>().ok()) {
         return Err(CommandError::Usage(format!("only administrators can use FIDs; give the path of {fid}")));
     }
     let cookie: Option<Cookie> =
         options.cookie.as_deref().map(str::parse).transpose().map_err(CommandError::Usage)?;
 
-    let paths: Vec<PathBuf> = options.files.iter().map(PathBuf::from).collect();
+    let results = run::<FileReport>(services, FileVerb::Explain, &options.files)?;
     let mut has_failed = false;
     let mut reports = Vec::new();
-    for (name, result) in options.files.iter().zip(run::<FileReport>(services, FileVerb::Explain, &paths)?) {
+    for (name, result) in options.files.iter().zip(results) {
         match result {
             Ok(mut report) => {
                 report.requests.retain(|active| cookie.is_none_or(|cookie| cookie == active.request.cookie));
                 if !options.plain.json {
-                    print(&page(&tables::report(&report, name), columns()));
+                    print(&page(&tables::report(&report, &name.to_string_lossy()), columns()));
                 }
                 reports.push(report);
             }
             Err(cause) => {
-                print_error(&format!("{}: {cause}", shown(Path::new(name))));
+                print_error(&format!("{}: {cause}", shown(name)));
                 has_failed = true;
             }
         }

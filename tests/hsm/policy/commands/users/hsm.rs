@@ -1,6 +1,8 @@
 //! `ctool file list`, `restore --dry-run`, `explain` and `cancel`.
 
+use std::ffi::OsStr;
 use std::fs;
+use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::symlink;
 
 use harness::json;
@@ -69,6 +71,14 @@ fn users_explain_what_they_may_open_and_cancel_what_they_own() {
         !report.to_string().contains("secret")
             && node.site.run("file explain bob/public", 0).contains("secret")
     );
+    let latin1_name = node.site.path("bob").join(OsStr::from_bytes(b"caf\xe9"));
+    fs::hard_link(node.site.path("bob/public"), &latin1_name).unwrap();
+    for mut command in [node.command(ALICE, "file explain"), node.site.command("file explain")] {
+        let output = command.arg(&latin1_name).output().unwrap();
+        assert!(output.status.success(), "{output:?}");
+    }
+    fs::remove_file(latin1_name).unwrap();
+
     node.run(ALICE, "file explain bob/public bob/private", 1);
     let fid = node.site.fid("bob/closed/secret");
     node.run(ALICE, &format!("file explain {fid}"), 2);
