@@ -24,6 +24,10 @@ pub mod flags {
     pub const LAST_LINK: u16 = 0x1;
     pub const HAD_COPY: u16 = 0x2;
     pub const OPENED_TO_WRITE: u16 = 0x2;
+    /// The attributes that a SATTR record reports as set (`enum la_valid`).
+    pub const MODE_SET: u16 = 1 << 4;
+    pub const OWNER_SET: u16 = 1 << 5;
+    pub const GROUP_SET: u16 = 1 << 6;
     pub const HSM_ARCHIVE: u16 = 0;
     pub const HSM_RESTORE: u16 = 1 << 7;
     pub const HSM_RELEASE: u16 = 3 << 7;

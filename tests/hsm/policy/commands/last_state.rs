@@ -33,7 +33,7 @@ pub(super) fn xattr(path: &Path, name: &str) -> Option<Vec<u8>> {
 impl Site<'_> {
     /// The embedded Lustre merges changes that it has not seen yet. Any query of its changelog makes it see
     /// them.
-    fn log_changes(&self) {
+    pub(super) fn log_changes(&self) {
         let lctl = self.bed.mount(0).join(".lustre/bin/lctl");
         let output =
             std::process::Command::new(lctl).args(["get_param", "mdd.*.changelog_users"]).output().unwrap();

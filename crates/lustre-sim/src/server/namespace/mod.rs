@@ -10,6 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ffi::{OsStr, OsString};
 use std::fs::{FileType, Metadata};
 use std::os::unix::ffi::OsStrExt;
+use std::os::unix::fs::MetadataExt;
 use std::path::PathBuf;
 use std::time::Instant;
 
@@ -17,7 +18,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::LUSTRE_VOLATILE_HDR;
 
 use self::watcher::Watcher;
-use crate::changelog::Link;
+use crate::changelog::{Link, flags};
 use crate::mdt::{HsmState, ROOT_FID};
 use crate::storage::{Layout, Placement};
 
@@ -28,6 +29,8 @@ pub struct Node {
     pub links: Vec<Link>,
     /// The HSM state as of the last changelog record.
     pub hsm: HsmState,
+    /// The owner, the group and the mode as of the last changelog record.
+    pub access: Access,
     /// Only regular files have a layout.
     pub layout: Option<Layout>,
     /// For a directory, the location of new files in it.
@@ -35,6 +38,34 @@ pub struct Node {
     /// The atime that the MDT has, and the ctime of the backing file when that atime was stored. `None` until
     /// a client has asked for it.
     pub stored_atime: Option<(i64, (i64, u32))>,
+}
+
+#[derive(Clone, Copy)]
+pub struct Access {
+    uid: u32,
+    gid: u32,
+    mode: u32,
+}
+
+impl Access {
+    fn of(metadata: &Metadata) -> Self {
+        Self { uid: metadata.uid(), gid: metadata.gid(), mode: metadata.mode() }
+    }
+
+    /// Returns the flags of a SATTR record for the change from `self` to `new`.
+    fn change_flags(self, new: Self) -> u16 {
+        let mut change = 0;
+        if self.uid != new.uid {
+            change |= flags::OWNER_SET;
+        }
+        if self.gid != new.gid {
+            change |= flags::GROUP_SET;
+        }
+        if self.mode != new.mode {
+            change |= flags::MODE_SET;
+        }
+        change
+    }
 }
 
 /// A name that has disappeared while its file still exists. It may be the first half of a rename.

@@ -15,7 +15,7 @@ use lustreapi_sys::abi::HS_EXISTS;
 use rustix::fs::{Mode, OFlags};
 
 use super::watcher::{Notice, Watcher};
-use super::{Node, VanishedLink, is_hidden};
+use super::{Access, Node, VanishedLink, is_hidden};
 use crate::changelog::{Event, Kind, Link, flags};
 use crate::mdt::{Errno, ROOT_FID};
 use crate::server::state::{State, errno};
@@ -50,7 +50,10 @@ impl State {
                     {}
                 Notice::Modified(link) => self.log_change_at(&link, Kind::Mtime, 0),
                 Notice::Closed(link) => self.log_change_at(&link, Kind::Close, flags::OPENED_TO_WRITE),
-                Notice::Attributes(link) => self.log_change_at(&link, Kind::SetAttributes, 0),
+                Notice::Attributes(link) => {
+                    let change = self.update_access(&link).unwrap_or(0);
+                    self.log_change_at(&link, Kind::SetAttributes, change);
+                }
                 Notice::Overflow => {
                     for fid in self.namespace.nodes.keys().copied().collect::<Vec<_>>() {
                         self.check_directory(fid);
@@ -73,6 +76,20 @@ impl State {
             self.refresh(fid);
             self.log_change(fid, kind, flags);
         }
+    }
+
+    /// Stores the present owner, group and mode of a file, and returns the flags for those that have changed.
+    fn update_access(&mut self, link: &Link) -> Option<u16> {
+        let metadata = self.namespace.metadata_at(link)?;
+        let fid = *self.namespace.entries.get(link)?;
+        // The name can belong to another file by now.
+        if self.tree.assigned_fid(&metadata) != Some(fid) {
+            return None;
+        }
+
+        let new = Access::of(&metadata);
+        let old = std::mem::replace(&mut self.namespace.nodes.get_mut(&fid)?.access, new);
+        Some(old.change_flags(new))
     }
 
     fn check_directory(&mut self, parent: Fid) {
@@ -132,12 +149,14 @@ impl State {
     }
 
     fn add_node(&mut self, fid: Fid, parent: Fid, fd: OwnedFd) -> io::Result<()> {
-        let file_type = metadata_of(fd.as_fd())?.file_type();
+        let metadata = metadata_of(fd.as_fd())?;
+        let file_type = metadata.file_type();
         let hsm = self.fs.file(fid).map(|file| file.hsm).unwrap_or_default();
         let mut node = Node {
             file_type,
             links: Vec::new(),
             hsm,
+            access: Access::of(&metadata),
             layout: None,
             default_placement: None,
             stored_atime: None,

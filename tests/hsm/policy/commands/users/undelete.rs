@@ -13,6 +13,10 @@ fn delete(node: &LoginNode<'_>, names: &[&str]) {
         let path = node.site.path(name);
         if path.is_dir() { fs::remove_dir_all(path) } else { fs::remove_file(path) }.unwrap();
     }
+    wait_until_recorded(node, names);
+}
+
+fn wait_until_recorded(node: &LoginNode<'_>, names: &[&str]) {
     for name in names {
         node.site.bed.wait("the deletion is recorded", || {
             node.site.output(&format!("undelete -l {name}")).status.success()
@@ -118,6 +122,31 @@ fn a_user_gets_no_data_that_is_out_of_reach() {
     node.run(ALICE, "undelete --no-wait alice/link", 1);
     lchown(node.site.path("alice/given"), Some(ALICE), None).unwrap();
     node.run(ALICE, "undelete --no-wait alice/link", 0);
+}
+
+#[test]
+fn changes_of_owner_and_mode_that_the_index_has_missed_still_count() {
+    let Some((bed, munge)) = start_bed("users-missed-changes") else { return };
+    let mut node = LoginNode::start(&bed, &munge, "");
+    node.create(ALICE, &[("alice/given", 0o644), ("alice/closed", 0o644)]);
+    node.site.archive();
+
+    node.site.engine.stop();
+    lchown(node.site.path("alice/given"), Some(BOB), None).unwrap();
+    node.chmod("alice/closed", 0o600);
+    node.site.log_changes();
+    for name in ["alice/given", "alice/closed"] {
+        fs::remove_file(node.site.path(name)).unwrap();
+    }
+    node.site.engine.spawn();
+    wait_until_recorded(&node, &["alice/given", "alice/closed"]);
+
+    // The file is no longer Alice's, although the index has never seen another owner.
+    assert_eq!(node.paths(ALICE, "find --deleted"), ["alice/closed"]);
+    node.run(ALICE, "undelete --no-wait alice/given", 3);
+
+    node.result(ALICE, "undelete --no-wait alice/closed");
+    assert_eq!(node.site.path("alice/closed").metadata().unwrap().mode() & 0o777, 0o600);
 }
 
 #[test]
