@@ -65,7 +65,7 @@ fn the_metrics_count_data_without_a_copy_and_are_documented() {
     let engine = Engine::start(&bed, ARCHIVE);
     let metrics = || engine.get("/metrics").body;
     bed.wait("the file is counted", || metrics().contains("\nlustre_policy_unarchived_bytes 1234\n"));
-    let manual = include_str!("../../../docs/policy/operations.md");
+    let manual = include_str!("../../../docs/reference/policy.md");
     for line in metrics().lines().filter_map(|line| line.strip_prefix("# TYPE lustre_policy_")) {
         let (name, _) = line.split_once(' ').unwrap();
         assert!(manual.contains(&format!("`{name}`")), "{name} is not in the manual");

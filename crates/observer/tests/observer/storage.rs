@@ -149,7 +149,7 @@ fn a_pool_is_linked_to_its_enclosure_through_device_aliases() {
 fn the_example_plugin_reports_the_same_disks_as_linux() {
     let server = Server::new();
     server.load_section("healthy");
-    let page = include_str!("../../../../docs/web/storage-plugins.md");
+    let page = include_str!("../../../../docs/reference/storage-plugins.md");
     server.program("smart", page.split("```python\n").nth(1).unwrap().split("```").next().unwrap());
     // Output captured from smartctl 7.3, one line per invocation with its arguments. The mock changes one
     // disk's health check to failed.

@@ -1,5 +1,5 @@
 //! Measures the false alarms and the delay of the health rules on the demo's load, in simulated time.
-//! `docs/web/health.md` publishes the results of a run with `HEALTH_HOURS=24`.
+//! `docs/reference/web-performance.md` publishes the results of a run with `HEALTH_HOURS=24`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
