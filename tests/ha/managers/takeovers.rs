@@ -47,7 +47,7 @@ fn the_ha_leader_the_etcd_leader_and_a_server_die_together() {
     cluster.link("h2").cut();
     assert!(remote(cluster, &all, "status").contains("Cluster lustre: managed"));
     cluster.wait_placed(&[("g2", "h3")]);
-    // docs/ha/multiple-managers.md promises two leases, plus 5 s, plus the failover time of a single manager.
+    // docs/reference/ha-performance.md promises two leases and 5 s more than a single manager's failover.
     // Allow twice that for a busy machine.
     println!("g2 runs again after {:?}", died.elapsed());
     assert!(died.elapsed().as_secs() < 2 * (2 * 3 + 5 + 4));
