@@ -37,9 +37,9 @@ macro_rules! page_tests {
 }
 
 page_tests! {
-    hsm_install: run_on_lustre("docs/hsm/install.md");
+    hsm_install: run_on_lustre("docs/start/one-host.md", "docs/hsm/install.md");
     hsm_operations: run_on_lustre("docs/hsm/operations.md");
-    hsm_durability: run_on_lustre("docs/internals/hsm-durability.md");
+    hsm_reconciliation: run_on_lustre("docs/hsm/reconciliation.md");
     api: run_and_check_api_routes("docs/reference/api.md");
     security: run_without_services("docs/site/security.md");
     embedded_lustre: run_with_built_programs("docs/internals/embedded-lustre.md");

@@ -1,5 +1,5 @@
-//! Reproduces the examples under "Common problems" in `docs/hsm/troubleshooting.md`, and checks that the page
-//! shows their real output.
+//! Reproduces the examples in the HSM troubleshooting and operations guides, and checks that the pages show
+//! their real output.
 
 use std::cell::RefCell;
 use std::process::{Command, Output, Stdio};
@@ -9,7 +9,8 @@ use harness::{Daemon, FileSet, Gate, MoverSettings, Request, Settings, Testbed};
 use super::normalize::normalize;
 use super::page::Page;
 
-const PAGE: &str = "docs/hsm/troubleshooting.md";
+const TROUBLESHOOTING: &str = "docs/hsm/troubleshooting.md";
+const OPERATIONS: &str = "docs/hsm/operations.md";
 
 fn ctool(bed: &Testbed, arguments: &[&str]) -> Output {
     Command::new(bed.programs().path("ctool"))
@@ -27,18 +28,19 @@ fn ctool(bed: &Testbed, arguments: &[&str]) -> Output {
 /// [`Self::finish`], so that one run reports all outdated samples of an example.
 struct SampleChecker<'bed> {
     bed: &'bed Testbed,
+    page_name: &'static str,
     /// The normalized lines of each code block on the page.
     samples: Vec<Vec<String>>,
     mismatches: RefCell<Vec<String>>,
 }
 
 impl<'bed> SampleChecker<'bed> {
-    fn new(bed: &'bed Testbed) -> Self {
-        let page = Page::read(PAGE);
+    fn new(bed: &'bed Testbed, page_name: &'static str) -> Self {
+        let page = Page::read(page_name);
         let blocks = page.blocks();
         let samples =
             blocks.iter().map(|block| block.lines.iter().copied().map(normalize).collect()).collect();
-        Self { bed, samples, mismatches: RefCell::default() }
+        Self { bed, page_name, samples, mismatches: RefCell::default() }
     }
 
     /// Runs `ctool`, which must succeed. Records a mismatch unless a code block on the page consists of this
@@ -62,7 +64,8 @@ impl<'bed> SampleChecker<'bed> {
 
     fn finish(self) {
         let mismatches = self.mismatches.into_inner();
-        assert!(mismatches.is_empty(), "{PAGE} does not show this output:\n{}", mismatches.join("\n"));
+        let page_name = self.page_name;
+        assert!(mismatches.is_empty(), "{page_name} does not show this output:\n{}", mismatches.join("\n"));
     }
 }
 
@@ -74,7 +77,7 @@ fn mover(bed: &Testbed, id: &str, mount: usize) -> MoverSettings {
 fn a_restore_is_waiting() {
     let bed = Testbed::start("guide-wait");
     let daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 1000"));
-    let samples = SampleChecker::new(&bed);
+    let samples = SampleChecker::new(&bed, TROUBLESHOOTING);
     let mut first = mover(&bed, "mover0", 1).archives(&[2]).start(&bed);
     daemon.wait_mover("mover0");
     let files = FileSet::create(&bed, 0..1);
@@ -101,7 +104,7 @@ fn a_mover_fails_every_request() {
     let bed = Testbed::start("guide-fails");
     let settings = Settings::new().line("quarantine_errors 3").line("max_archive 1");
     let daemon = Daemon::start(&bed, &settings);
-    let samples = SampleChecker::new(&bed);
+    let samples = SampleChecker::new(&bed, TROUBLESHOOTING);
     let mut failing = mover(&bed, "mover0", 1).argument("--fail").argument(libc::EIO.to_string()).start(&bed);
     daemon.wait_mover("mover0");
     let gate = Gate::closed_for_all(&bed, "all");
@@ -130,7 +133,7 @@ fn a_mover_fails_every_request() {
 fn the_archive_is_full() {
     let bed = Testbed::start("guide-full");
     let daemon = Daemon::start(&bed, &Settings::new().line("max_archive 1"));
-    let samples = SampleChecker::new(&bed);
+    let samples = SampleChecker::new(&bed, TROUBLESHOOTING);
     let mut full = mover(&bed, "mover0", 1).argument("--fail").argument(libc::ENOSPC.to_string()).start(&bed);
     daemon.wait_mover("mover0");
     let files = FileSet::create(&bed, 0..5);
@@ -149,7 +152,7 @@ fn the_archive_is_full() {
 fn drain_a_mover_host() {
     let bed = Testbed::start("guide-drain");
     let daemon = Daemon::start(&bed, &Settings::new().line("max_archive 2"));
-    let samples = SampleChecker::new(&bed);
+    let samples = SampleChecker::new(&bed, OPERATIONS);
     let gate = Gate::closed_for_all(&bed, "all");
     let _mover = mover(&bed, "mover0", 1).behind(&gate).start(&bed);
     daemon.wait_mover("mover0");
@@ -181,7 +184,7 @@ fn one_user_has_flooded_the_queue() {
     }
     let bed = Testbed::start("guide-cancel");
     let daemon = Daemon::start(&bed, &Settings::new().line("fair_share uid"));
-    let samples = SampleChecker::new(&bed);
+    let samples = SampleChecker::new(&bed, TROUBLESHOOTING);
     let files = FileSet::create(&bed, 0..5);
     for path in files.part(1..5).paths() {
         std::os::unix::fs::chown(path, Some(1), Some(1)).unwrap();

@@ -201,7 +201,8 @@ fn the_documented_acl_suffices() {
     assert!(redis.ask::<String>(&["CLIENT", "LIST"]).contains("user=coordinatool"));
     let denied: Vec<()> = redis.ask(&["ACL", "LOG"]);
     assert_eq!(denied.len(), 0, "{}", redis.ask::<String>(&["INFO", "commandstats"]));
+    let key_table = include_str!("../../../docs/internals/hsm-core.md");
     for key in redis.keys() {
-        assert!(guide.contains(&format!("`{key}`")), "docs/hsm/redis.md does not list the key {key}");
+        assert!(key_table.contains(&format!("`{key}`")), "docs/internals/hsm-core.md does not list {key}");
     }
 }
