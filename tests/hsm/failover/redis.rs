@@ -178,7 +178,7 @@ fn the_documented_acl_suffices() {
     let bed = Testbed::start("fo-acl");
     let redis = Redis::start(&bed);
     let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/hsm/redis.md")).unwrap();
-    let command = guide.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
+    let command = guide.lines().map(str::trim).find(|line| line.starts_with("ACL SETUSER")).unwrap();
     redis.ask::<()>(&command.split(' ').collect::<Vec<_>>());
     let password = bed.directory().join("password");
     std::fs::write(&password, "PASSWORD\n").unwrap();
