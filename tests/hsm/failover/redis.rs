@@ -178,7 +178,7 @@ fn the_documented_acl_suffices() {
     let bed = Testbed::start("fo-acl");
     let redis = Redis::start(&bed);
     let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/hsm/redis.md")).unwrap();
-    let command = guide.lines().find(|line| line.starts_with("ACL SETUSER")).unwrap();
+    let command = guide.lines().map(str::trim).find(|line| line.starts_with("ACL SETUSER")).unwrap();
     redis.ask::<()>(&command.split(' ').collect::<Vec<_>>());
     let password = bed.directory().join("password");
     std::fs::write(&password, "PASSWORD\n").unwrap();
@@ -201,7 +201,8 @@ fn the_documented_acl_suffices() {
     assert!(redis.ask::<String>(&["CLIENT", "LIST"]).contains("user=coordinatool"));
     let denied: Vec<()> = redis.ask(&["ACL", "LOG"]);
     assert_eq!(denied.len(), 0, "{}", redis.ask::<String>(&["INFO", "commandstats"]));
+    let key_table = include_str!("../../../docs/internals/hsm-core.md");
     for key in redis.keys() {
-        assert!(guide.contains(&format!("`{key}`")), "docs/hsm/redis.md does not list the key {key}");
+        assert!(key_table.contains(&format!("`{key}`")), "docs/internals/hsm-core.md does not list {key}");
     }
 }
