@@ -65,6 +65,10 @@ alias_of() { # PROGRAM NAME
 }
 page() { put "docs/reference/man/$1" "$PREFIX/share/man/man${1##*.}/$1"; }
 unit() { put <(sed "s|/usr/bin/coordinatool|$PREFIX/bin/coordinatool|" "systemd/$1") "$UNITDIR/$1"; }
+firewall() { # SERVICE...; firewalld searches only this directory, regardless of PREFIX
+	local name
+	for name in "$@"; do put "conf/firewalld/coordinatool-$name.xml" "/usr/lib/firewalld/services/coordinatool-$name.xml"; done
+}
 config() { # FROM TO; never overwrites an existing file
 	[[ $uninstall || -e $root$SYSCONFDIR/$2 ]] || put "conf/$1" "$SYSCONFDIR/$2"
 }
@@ -115,6 +119,7 @@ for part in "${parts[@]}"; do
 		unit coordinatool@.service
 		unit coordinatool.service
 		unit coordinatool-ha.service
+		firewall hsm hsm-plain hsm-users ha
 		page coordinatool.8
 		page coordinatool.conf.5
 		page coordinatool-ha.yaml.5
@@ -132,6 +137,9 @@ for part in "${parts[@]}"; do
 		page coordinatool-client-ha.1
 		completions ctool
 		completions coordinatool-client
+		for file in prometheus/alerts.yml prometheus/prometheus.yml grafana/lustre.json; do
+			put "conf/$file" "$PREFIX/share/coordinatool-client/$file"
+		done
 		doc coordinatool-client docs/users.md LICENSE-MIT LICENSE-APACHE
 		;;
 	mover)
@@ -147,6 +155,7 @@ for part in "${parts[@]}"; do
 		program coordinatool-policy
 		unit coordinatool-policy.service
 		unit coordinatool-policy@.service
+		firewall policy policy-users
 		page coordinatool-policy.8
 		page coordinatool-policy.yaml.5
 		[[ $uninstall || -d $root$SYSCONFDIR/coordinatool ]] || install -d "$root$SYSCONFDIR/coordinatool"
@@ -173,6 +182,7 @@ for part in "${parts[@]}"; do
 		done
 		put conf/ocf/attrd_updater /usr/lib/ocf/lib/coordinatool/attrd_updater 755
 		unit coordinatool-observer.service
+		firewall agent observer
 		page coordinatool-agent.8
 		page coordinatool-observer.8
 		doc coordinatool-agent LICENSE-MIT LICENSE-APACHE
@@ -187,6 +197,7 @@ for part in "${parts[@]}"; do
 		idle coordinatool-web.service
 		program coordinatool-web
 		unit coordinatool-web.service
+		firewall web
 		page coordinatool-web.8
 		config web.conf coordinatool-web/web.conf
 		put systemd/coordinatool-web.sysusers "$PREFIX/lib/sysusers.d/coordinatool-web.conf"

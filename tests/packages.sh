@@ -75,6 +75,12 @@ for kind in "${kinds[@]}"; do
 	for unit in systemd/*.service; do
 		[[ -f $root/usr/lib/systemd/system/${unit##*/} ]] || fail "${unit##*/} is not installed"
 	done
+	for file in conf/firewalld/*; do
+		cmp -s "$file" "$root/usr/lib/firewalld/services/${file##*/}" || fail "$file is not installed"
+	done
+	for file in conf/prometheus/* conf/grafana/*; do
+		cmp -s "$file" "$root/usr/share/coordinatool-client/${file#conf/}" || fail "$file is not installed"
+	done
 	bash -n "$root/usr/share/bash-completion/completions/coordinatool-client" || fail "the bash completion has a syntax error"
 	zsh=site-functions
 	[[ $kind == rpm ]] || zsh=vendor-completions # Debian's zsh uses this directory

@@ -116,6 +116,8 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_unitdir}/coordinatool@.service
 %{_unitdir}/coordinatool.service
 %{_unitdir}/coordinatool-ha.service
+/usr/lib/firewalld/services/coordinatool-hsm*.xml
+/usr/lib/firewalld/services/coordinatool-ha.xml
 %{_mandir}/man8/coordinatool.8*
 %{_mandir}/man5/coordinatool.conf.5*
 %{_mandir}/man5/coordinatool-ha.yaml.5*
@@ -138,6 +140,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_datadir}/bash-completion/completions/coordinatool-client
 %{_datadir}/zsh/site-functions/_coordinatool-client
 %{_datadir}/fish/vendor_completions.d/coordinatool-client.fish
+%{_datadir}/coordinatool-client
 %{_datadir}/doc/coordinatool-client
 
 %files mover
@@ -150,6 +153,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_bindir}/coordinatool-policy
 %{_unitdir}/coordinatool-policy.service
 %{_unitdir}/coordinatool-policy@.service
+/usr/lib/firewalld/services/coordinatool-policy*.xml
 %{_mandir}/man8/coordinatool-policy.8*
 %{_mandir}/man5/coordinatool-policy.yaml.5*
 %dir %{_sysconfdir}/coordinatool
@@ -169,6 +173,8 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 /usr/lib/ocf/resource.d/coordinatool
 /usr/lib/ocf/lib/coordinatool
 %{_unitdir}/coordinatool-observer.service
+/usr/lib/firewalld/services/coordinatool-agent.xml
+/usr/lib/firewalld/services/coordinatool-observer.xml
 %{_mandir}/man8/coordinatool-agent.8*
 %{_mandir}/man8/coordinatool-observer.8*
 %{_datadir}/doc/coordinatool-agent
@@ -184,6 +190,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %files web
 %{_bindir}/coordinatool-web
 %{_unitdir}/coordinatool-web.service
+/usr/lib/firewalld/services/coordinatool-web.xml
 %{_mandir}/man8/coordinatool-web.8*
 %{_prefix}/lib/sysusers.d/coordinatool-web.conf
 %dir %{_sysconfdir}/coordinatool-web

@@ -16,7 +16,8 @@ pub const DEFAULT_PATH: &str = "/etc/coordinatool/services.conf";
 /// The environment variable that overrides [`DEFAULT_PATH`].
 const PATH_ENV: &str = "COORDINATOOL_SERVICES";
 const MAX_FILE_BYTES: u64 = 1 << 20;
-const WEB_PORT: u16 = 8043;
+/// The default port of the web UI.
+pub const WEB_PORT: u16 = 8043;
 
 const KEYS: [&str; 6] = ["hsm", "policy", "ha", "observe", "observe_tls", "web"];
 /// The other keys of `web.conf`. They are ignored, so that one file can serve both programs.

@@ -40,6 +40,7 @@ const REQUIREMENTS: &[Requirement] = &[
     Program("nft", "nftables"),
     Program("pg_ctlcluster", "postgresql"),
     Program("powermand", "powerman"),
+    Program("promtool", "prometheus"),
     Program("redis-sentinel", "redis-sentinel"),
     Program("redis-server", "redis-server"),
     Program("sbatch", "slurm-client"),

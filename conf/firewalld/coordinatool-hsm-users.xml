@@ -1,0 +1,6 @@
+<?xml version="1.0" encoding="utf-8"?>
+<service>
+  <short>coordinatool HSM daemon for users</short>
+  <description>The commands of ordinary users on login nodes.</description>
+  <port protocol="tcp" port="5130"/>
+</service>

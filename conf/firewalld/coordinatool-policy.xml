@@ -1,0 +1,6 @@
+<?xml version="1.0" encoding="utf-8"?>
+<service>
+  <short>coordinatool policy engine</short>
+  <description>The API over TLS.</description>
+  <port protocol="tcp" port="5128"/>
+</service>
