@@ -95,7 +95,7 @@ fn each_old_hsm_verb_parses_to_its_new_command() {
 }
 
 /// Returns a mock of both APIs that accepts every command.
-fn site() -> Manager {
+pub fn site() -> Manager {
     Manager::start(|request, _| match (request.method.as_str(), request.path.as_str()) {
         ("POST", _) => accepted(7, &[]),
         (_, "/api/v1/hsm/status") => good(json!({"fsname": "lab", "version": "1"})),
@@ -112,7 +112,7 @@ fn site() -> Manager {
     })
 }
 
-fn command_for(site: &Manager, line: &str) -> std::process::Command {
+pub fn command_for(site: &Manager, line: &str) -> std::process::Command {
     let (name, arguments) = line.split_once(' ').unwrap_or((line, ""));
     let mut command = program(name);
     command.args(words(arguments)).env("COORDINATOOL_CONF", "/dev/null");
@@ -120,7 +120,7 @@ fn command_for(site: &Manager, line: &str) -> std::process::Command {
     command
 }
 
-fn run_on(site: &Manager, line: &str) -> RunResult {
+pub fn run_on(site: &Manager, line: &str) -> RunResult {
     run(command_for(site, line))
 }
 

@@ -92,6 +92,8 @@ fn commands_show_up_in_status_and_events() {
     assert!(out.ends_with("\ndone\n"), "{out}");
     assert!(live.good(&["status", "-x"]).contains("unmanaged"));
     assert!(live.good(&["history", "pool1"]).contains("unmanage        pool1: a test (by "));
+    // `move` takes any resource of a group. This one is rejected because no agent is connected.
+    assert_eq!(live.ha(&["move", "ost1"]), live.ha(&["move", "pool1"]));
     // Each command is rejected for a different reason.
     for (arguments, words) in [
         (&["fence", "oss9"][..], "'oss9'"),

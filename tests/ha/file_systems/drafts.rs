@@ -104,7 +104,8 @@ fn mounted_targets_are_imported_untouched_and_fail_over() {
         let point = format!("/mnt/{}", &role[2..5]);
         site.run(host, &format!("mkfs.lustre {role} {nodes} {}", disk.path));
         ["h0", "h1"].iter().for_each(|host| site.make_directory(host, &point));
-        site.run(host, &format!("mount -t lustre {} {point}", disk.path));
+        let options = if host == "h1" { "-o noscrub " } else { "" };
+        site.run(host, &format!("mount -t lustre {options}{} {point}", disk.path));
     }
     start(&mut cluster);
     let file = cluster.directory().join("ha.d/home.yaml");
@@ -124,6 +125,7 @@ fn mounted_targets_are_imported_untouched_and_fail_over() {
     assert_output(&cluster, "fs import home --config", 2, &["cannot prompt for confirmation"]);
     assert!(!file.exists());
     assert_output(&cluster, "fs import home --config -y", 0, &["- name: OST0000 hosts: [h1, h0]"]);
+    assert_eq!(std::fs::read_to_string(&file).unwrap().matches("mount_options: [noscrub]").count(), 1);
     assert_output(&cluster, "fs import home --config -y", 1, &["home is already in the configuration"]);
     cluster.wait_phase(&["home-MGT", "home-MDT0000", "home-OST0000"], "running");
     assert_eq!(cluster.site().ledger(), ledger);

@@ -1,7 +1,7 @@
 //! Several engines for one file system.
 
 use harness::policy::{Engine, register_changelog_users};
-use harness::{FileSet, Postgres, Testbed, json};
+use harness::{FailoverGroup, FileSet, Postgres, Redis, Settings, Testbed, json};
 
 use super::{ARCHIVE, RELEASE, archived_files, released, start_hsm, wait_blocked_by_error};
 
@@ -18,6 +18,20 @@ fn a_standby_names_the_active_engine() {
     let mut first = Engine::start(&bed, ARCHIVE);
     let reason = start_standby(&bed, ARCHIVE).status()["engine"]["standby"].to_string();
     assert!(reason.contains(&format!("process {}", first.process().id())), "{reason}");
+}
+
+#[test]
+fn an_engine_beside_a_standby_daemon_names_the_key_that_it_needs() {
+    let bed = Testbed::start("policy-standby-daemon");
+    let redis = Redis::start(&bed);
+    let mut daemons = FailoverGroup::local(&bed, 2);
+    daemons.configure(&Settings::new().line(format!("redis_host {}", redis.host())));
+    daemons.start();
+    FileSet::create(&bed, 0..1);
+
+    let engine = Engine::start(&bed, &format!("hsm_daemon: {}\n{ARCHIVE}", daemons.api_socket(1).display()));
+
+    bed.wait("the status names the key", || engine.status()["alerts"].to_string().contains("`hsm_daemon`"));
 }
 
 #[test]

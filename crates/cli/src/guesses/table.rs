@@ -1,7 +1,7 @@
 //! What users of Pacemaker, Slurm, systemd, lfs, robinhood and Ceph try first.
 //!
 //! A pattern matches the start of a command line. `|` separates alternatives, and `_` matches any word that
-//! is not an option. The longest pattern wins.
+//! is not an option. The longest pattern wins, and among equally long ones the first.
 
 /// Each pattern with the command that replaces it, in which `_` stands for the matched words. No command here
 /// destroys data or stops a target for longer than a move.
@@ -15,6 +15,7 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("status hsm", "hsm status"),
     ("status ha", "ha status"),
     ("status policy", "policy status"),
+    ("status mover|movers", "mover list"),
     ("check|diagnose|diag|test|healthcheck", "doctor"),
     ("site|cluster|health check|doctor|verify", "doctor"),
     ("version", "--version"),
@@ -24,6 +25,7 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("hsm queue|requests|actions|active_requests|list", "request list"),
     ("errors|failed|failures", "request failed"),
     ("request|requests|queue|hsm errors|failed|failures", "request failed"),
+    ("request list --failed", "request failed"),
     ("errors|failures list", "request failed"),
     ("hsm history", "request history"),
     ("file history", "request history"),
@@ -58,6 +60,7 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("unstandby", "ha activate"),
     // The daemon and its movers.
     ("hsm show|info|health|alerts|daemons", "hsm status"),
+    ("daemon|coordinator status|show|list", "hsm status"),
     ("hsm stats", "hsm top"),
     ("stats", "hsm top"),
     ("hsm log|logs", "hsm events"),
@@ -76,6 +79,8 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("nodes|node|hosts|host|servers|server|agents|agent list|ls|status|show", "ha status"),
     ("resources|resource|targets|target list|ls|status|show", "ha status"),
     ("ha list|ls|show|info|health|alerts|mon|nodes|hosts|resources|groups", "ha status"),
+    ("manager|managers status|list|show", "ha status"),
+    ("ha leader|managers", "ha status"),
     ("ha|resource cleanup|refresh", "ha clear"),
     ("cleanup", "ha clear"),
     ("ha|resource move|migrate|relocate _ _", "ha move _ --to _"),
@@ -151,8 +156,8 @@ const STATUS_OF_ONE: &str = "the command depends on the object:
   a mover        ctool mover list
   a server       ctool ha status, ctool ha history HOST
   a file system  ctool fs show NAME";
-const REMOVE_COPIES: &str = "`ctool file remove` deletes a file's copy in the archive, and `ctool file release` \
-    frees its space in Lustre";
+const REMOVE_COPIES: &str = "`ctool file remove` deletes a file's copy in the archive, and \
+    `ctool file release` frees its space in Lustre";
 const CANCEL: &str = "`ctool request cancel` cancels HSM requests, and `ctool job cancel` an HA command";
 const MOVER_UNIT: &str = "a mover connects by itself when its unit coordinatool-native-mover@ starts; before \
     you stop it, run `ctool mover drain MOVER --wait`";
@@ -186,6 +191,8 @@ pub(super) const ADVICE: &[(&str, &str)] = &[
     ("hsm takeover|standby", FAIL_OVER),
     ("stonith", FAIL_OVER),
     ("node|host fence", FAIL_OVER),
+    ("resource ban", FAIL_OVER),
+    ("ha unfence", "run `ctool ha power on HOST`, and then `ctool ha reset HOST`"),
     ("ha|node|host reboot", "run `ctool ha deactivate HOST`, reboot it, and run `ctool ha activate HOST`"),
     ("log|logs|journal|dmesg", LOGS),
     ("policy|mover log|logs", LOGS),
@@ -214,5 +221,6 @@ pub(super) const ADVICE: &[(&str, &str)] = &[
     ("fs add|add-ost|grow", "add the targets to the file system's file, and run `ctool fs extend`"),
     ("mkfs|format", "draft a file system with `ctool fs discover`, and run `ctool fs create`"),
     ("web|ui|gui|dashboard", "the web UI is the program coordinatool-web; `ctool status` shows its host"),
+    ("resource|node|host|cluster _", "resources and hosts belong to `ctool ha`; run `ctool ha --help`"),
     ("init|bootstrap|install|deploy", "`ctool setup` sets up a site from one file"),
 ];

@@ -14,7 +14,7 @@ const MIN_SECRET_BYTES: usize = 3;
 /// A longer word of base64 or hexadecimal digits is taken for a key. A line of a PEM file has 64.
 const MIN_KEY_BYTES: usize = 40;
 
-/// The rest of a line is removed after each of these.
+/// A line is cut off at the first word that contains one of these.
 const MARKERS: [&str; 12] = [
     "password",
     "passwd",
@@ -94,20 +94,27 @@ impl Secrets {
 /// Removes what looks like a credential from a line, which may end with a newline.
 fn scrub_line(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
-    let ends = MARKERS.iter().flat_map(|marker| lower.match_indices(marker).map(|(at, _)| at + marker.len()));
+    let markers = MARKERS.iter().flat_map(|marker| lower.match_indices(marker));
     // The name of a password file is often the most useful part of an error.
-    let end_of_marker = ends.filter(|end| !lower[*end..].starts_with("_file")).min();
+    let first_marker = markers
+        .filter(|(at, marker)| !lower[at + marker.len()..].starts_with("_file"))
+        .map(|(at, _)| at)
+        .min();
 
-    let kept = &line[..end_of_marker.unwrap_or(line.len())];
+    // The whole word goes, because the marker can be part of the secret.
+    let kept = match first_marker {
+        Some(at) => line[..at].trim_end_matches(|letter: char| !letter.is_whitespace()),
+        None => line,
+    };
     let mut scrubbed: String = kept.split_inclusive(char::is_whitespace).map(scrub_word).collect();
-    if end_of_marker.is_some() {
-        scrubbed += &format!(" {HIDDEN}{}", if line.ends_with('\n') { "\n" } else { "" });
+    if first_marker.is_some() {
+        scrubbed += &format!("{HIDDEN}{}", if line.ends_with('\n') { "\n" } else { "" });
     }
     scrubbed
 }
 
-/// Hides a key, or the parts of a URL after its scheme that can authenticate: its user, path and query. `word`
-/// may end with white space.
+/// Hides a key, or the parts of a URL after its scheme that can authenticate: its user, path and query.
+/// `word` may end with white space.
 fn scrub_word(word: &str) -> String {
     let (text, space) = word.split_at(word.trim_end().len());
     if let Some((scheme, rest)) = text.split_once("://") {
@@ -142,7 +149,8 @@ mod tests {
         for (line, expected) in [
             ("login abc1 failed\n", "login (hidden) failed\n"),
             ("/bin/list PLANTED1x mds1 oss1.example", "/bin/list (hidden) mds1 oss1.example"),
-            ("a\nran --Password x -v\nb", "a\nran --Password (hidden)\nb"),
+            ("a\nran --Password x -v\nb", "a\nran (hidden)\nb"),
+            ("login mysecret1 failed", "login (hidden)"),
             ("redis_password_file: no such file", "redis_password_file: no such file"),
             ("postgresql://u:p@db failed", "postgresql://db failed"),
             ("POST https://chat/hooks/T0/x: 404", "POST https://chat/(hidden) 404"),
