@@ -1,5 +1,5 @@
 //! Benchmarks of the policy engine: `cargo bench -p policy-bench -- --help`.
-//! docs/reference/performance.md has the method and the results.
+//! docs/reference/policy-performance.md has the method and the results.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 

@@ -1,4 +1,4 @@
-//! Measures the web UI with many targets and many users. `docs/reference/performance.md` describes the
+//! Measures the web UI with many targets and many users. `docs/reference/web-performance.md` describes the
 //! method.
 //!
 //! `cargo build --release --workspace && cargo bench --profile release --workspace --bench web`
