@@ -130,10 +130,11 @@ fn commands_with_this_verb(words: &[&str]) -> Option<String> {
         }
         _ => return None,
     };
+    let verb = if *verb == "ls" { "list" } else { *verb };
 
     let mut commands = Vec::new();
     for noun in root.get_subcommands() {
-        if noun.get_name() == *verb && typed.len() == 2 && !noun.has_subcommands() {
+        if noun.get_name() == verb && typed.len() == 2 && !noun.has_subcommands() {
             commands.push((format!("ctool {verb}"), noun));
         }
         if let Some(command) = noun.find_subcommand(verb).filter(|command| !command.is_hide_set()) {
@@ -212,6 +213,7 @@ mod tests {
             ("config check", "ctool policy check"),
             ("policy reload", "systemctl reload coordinatool-policy"),
             ("fence oss1", "ctool ha fence"),
+            ("ls /scratch", "ctool file list"),
             ("hsm_remove a", "ctool file remove"),
             ("file delete a", "ctool file remove"),
             ("hsm retry", "ctool request retry"),
