@@ -301,7 +301,7 @@ mod tests {
             (Service::CannotQuery("elsewhere".into()), &[NotChecked; 3]),
             (Service::Down("refused".into()), &[Failed, NotChecked, NotChecked]),
         ] {
-            let found = findings(&manager, &[], SystemTime::UNIX_EPOCH);
+            let found = findings(&manager, &[], Issuer::Cert, SystemTime::UNIX_EPOCH);
             assert_eq!(found.iter().map(|finding| finding.status).collect::<Vec<_>>(), expected);
         }
     }
