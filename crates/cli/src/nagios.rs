@@ -87,9 +87,9 @@ mod tests {
         use State::{Critical, Unknown, Warning};
         for (states, exit_code, first_line) in [
             (&[][..], 0, "OK: fine | critical=0 warning=0"),
-            (&[Warning], 1, "WARNING: a / b | critical=0 warning=1"),
-            (&[Warning, Unknown], 3, "UNKNOWN: a / b (and 1 more) | critical=0 warning=1"),
-            (&[Warning, Unknown, Critical], 2, "CRITICAL: a / b (and 2 more) | critical=1 warning=1"),
+            (&[Warning], 1, "WARNING: a /; b | critical=0 warning=1"),
+            (&[Warning, Unknown], 3, "UNKNOWN: a /; b (and 1 more) | critical=0 warning=1"),
+            (&[Warning, Unknown, Critical], 2, "CRITICAL: a /; b (and 2 more) | critical=1 warning=1"),
         ] {
             let problems = states.iter().map(|state| (*state, "a |\nb".to_owned())).collect();
             let (text, code) = render(problems, "fine");

@@ -272,7 +272,7 @@ mod tests {
         assert_eq!(findings_after(|s| s.port = "no-such-service".into()), [("port", false)]);
         assert_eq!(findings_after(|s| s.host = "127.0.0.1:5123".into()), [("host", false)]);
         assert_eq!(findings_after(|s| s.host = "192.0.2.1".into()), [("host", true)]);
-        assert_eq!(findings_after(|s| s.host = "192.0.2.1,192.0.2.2".into()), [("host", true)]);
+        assert_eq!(findings_after(|s| s.host = "192.0.2.1,198.51.100.1".into()), [("host", true)]);
         assert_eq!(findings_after(|s| s.host = "192.0.2.1,127.0.0.1".into()), []);
         assert_eq!(findings_after(|s| s.api_group = Some("no-such-group".into())), [("api_group", false)]);
         assert_eq!(findings_after(|s| s.metrics_listen = Some("[::1:1".into())), [("metrics_listen", false)]);

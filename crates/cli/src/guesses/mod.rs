@@ -167,7 +167,9 @@ mod tests {
     #[test]
     fn every_synonym_names_a_command() {
         for (pattern, meaning) in SYNONYMS {
-            let error = tree::parse(Program::Ctool, &words(&format!("{meaning} --help"))).unwrap_err();
+            // A number is valid both as a name and as the id of a job.
+            let line = format!("{} --help", meaning.replace('_', "1"));
+            let error = tree::parse(Program::Ctool, &words(&line)).unwrap_err();
             assert!(matches!(error.kind(), ErrorKind::DisplayHelp | ErrorKind::DisplayVersion), "{meaning}");
             let placeholders = |text: &str| text.split(' ').filter(|word| *word == "_").count();
             assert_eq!(placeholders(pattern), placeholders(meaning), "{pattern}");
