@@ -183,6 +183,10 @@ fn request_waiting_on_its_mdt_is_explained() {
     bed.lustre().set_parameter("hsm_control", "enabled");
     daemon.wait_known(1);
     assert!(!client_output(&bed, &["status"]).contains("waiting at the MDTs"));
+
+    // The request shows that its MDT is enabled again. The other MDT has sent none.
+    let status = client_output(&bed, &["status"]);
+    assert!(!status.contains("MDT0000 is disabled") && status.contains("MDT0001 is disabled"), "{status}");
     files.part(2..3).archive(&Request::archive(1));
     let lists = ["hsm_control", "hsm.max_requests"].map(|name| bed.lustre().parameter_text(name));
     bed.client(&["reconcile", "-"], &lists.join("\n"));

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_model::state::Event;
 use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
@@ -25,14 +26,14 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
     let clock = Clock::new();
     let mut changes = manager.changes();
     let (_old_events, mut events_seen) = manager.events(events_after(0)).await?;
-    let mut receivers = configured_receivers(&manager, Vec::new()).await?;
+    let mut receivers = configured_receivers(&manager, Vec::new(), events_seen, clock).await?;
 
     loop {
         let (events, events_recorded) = manager.events(events_after(events_seen)).await?;
-        events_seen = events_recorded;
         if events.iter().any(|event| event.kind() == EventKind::Reload) {
-            receivers = configured_receivers(&manager, receivers).await?;
+            receivers = configured_receivers(&manager, receivers, events_seen, clock).await?;
         }
+        events_seen = events_recorded;
 
         // Without receivers, only wait for the state to change. The reload that adds one changes it.
         if receivers.is_empty() {
@@ -64,15 +65,36 @@ fn events_after(count: u64) -> EventFilter {
 }
 
 /// Returns the receivers of the active configuration. Unchanged receivers keep their record of the
-/// notifications already sent.
-async fn configured_receivers(manager: &Manager, mut old: Vec<Receiver>) -> Result<Vec<Receiver>, Stopping> {
+/// notifications already sent. New ones replay the history until the event counter was `events_seen`.
+async fn configured_receivers(
+    manager: &Manager,
+    mut old: Vec<Receiver>,
+    events_seen: u64,
+    clock: Clock,
+) -> Result<Vec<Receiver>, Stopping> {
     let config = manager.config().await?;
     let mut receivers = Vec::new();
     for configuration in &config.notify {
-        receivers.push(match old.iter().position(|receiver| receiver.configuration() == configuration) {
-            Some(index) => old.swap_remove(index),
-            None => Receiver::new(configuration.clone(), Origin::ha_manager()),
-        });
+        if let Some(index) = old.iter().position(|receiver| receiver.configuration() == configuration) {
+            receivers.push(old.swap_remove(index));
+            continue;
+        }
+
+        let history = history_until(manager, events_seen).await?;
+        let snapshot = manager.detailed_status().await?;
+        let mut receiver = Receiver::new(configuration.clone(), Origin::ha_manager());
+        receiver.replay_history(clock.now(), &snapshot.status, &history);
+        receivers.push(receiver);
     }
     Ok(receivers)
+}
+
+/// Returns the stored events, including those of earlier managers, up to the first `count` of this manager.
+async fn history_until(manager: &Manager, count: u64) -> Result<Vec<Event>, Stopping> {
+    let all = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
+    let (mut history, recorded) = manager.events(all).await?;
+
+    let newer = usize::try_from(recorded.saturating_sub(count)).unwrap_or(usize::MAX);
+    history.truncate(history.len().saturating_sub(newer));
+    Ok(history)
 }

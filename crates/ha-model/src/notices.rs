@@ -132,6 +132,12 @@ impl Notices {
         &self.receiver
     }
 
+    /// Learns of the planned work that began before this receiver existed, for example under another manager.
+    /// Call it before the first poll. No event of `history` is sent.
+    pub fn replay_history(&mut self, now: Now, status: &DetailedStatus, history: &[Event]) {
+        self.last_hosts = self.planned_work.replay(now, history, status);
+    }
+
     /// Takes the current status and the events since the last call. Returns a message if one is due.
     ///
     /// The expected results of planned work are left out, except those of `explicit_topics`: the topics that

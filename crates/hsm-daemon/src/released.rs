@@ -46,9 +46,9 @@ impl CoreHandle {
 }
 
 impl Reconciler {
-    /// The released name of [`Self::record_tunables`].
+    /// Records the MDTs' tunables, and returns the shortest request timeout.
     pub fn learn(&self, found: &Tunables) -> Option<Duration> {
-        self.record_tunables(found)
+        self.record_tunables(found, self.registration_state())
     }
 }
 

@@ -12,7 +12,7 @@ use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_store::redis::spill::Spill;
 use coordinatool_hsm_store::redis::{
-    Access, Address, ConnectError, Endpoint, Login, RedisStore, SentinelSettings,
+    Access, Address, ConnectError, Endpoint, Login, PromotionWait, RedisStore, SentinelSettings,
 };
 use coordinatool_hsm_store::{
     EmbeddedStore, REQUESTS_PER_RECOVERY_PART, Recovered, Recovery, Store, StoreError, Tenure,
@@ -245,9 +245,14 @@ fn open_redis(
 
     let namespace = &settings.redis_server.namespace;
     let spill = state.join(SPILL_DIR);
-    let store = match RedisStore::connect(endpoint, namespace, fsname, run, &spill)? {
-        Ok(store) => store,
-        Err(error) => return Ok(Err(error)),
+    let mut wait = PromotionWait::default();
+    let store = loop {
+        match RedisStore::connect(endpoint.clone(), namespace, fsname, run, &spill)? {
+            Ok(store) => break store,
+            // A failover term must not wait, because the election runs on this thread.
+            Err(error) if tenure.is_none() && wait.pause_for_retry(&endpoint, &error) => {}
+            Err(error) => return Ok(Err(error)),
+        }
     };
 
     // This file names the redis server. It keeps a later run from silently starting without the requests in

@@ -16,7 +16,9 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_model::alert::DetailedAlert;
 use coordinatool_ha_model::config::Notify;
 pub use coordinatool_ha_model::config::{NotifyWay, Parameter};
+use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::notices::{Message, Notices};
+use coordinatool_ha_model::state::Event;
 use coordinatool_ha_model::status::Alert;
 use tokio::task::JoinHandle;
 
@@ -88,6 +90,11 @@ impl Receiver {
     /// Returns the error of the last delivery, if it failed.
     pub fn last_error(&self) -> Option<&str> {
         self.last_error.as_deref()
+    }
+
+    /// See [`Notices::replay_history`].
+    pub fn replay_history(&mut self, now: Now, status: &DetailedStatus, history: &[Event]) {
+        self.notices.replay_history(now, status, history);
     }
 
     /// Records the result of a finished delivery, and starts to deliver the message that `next_message`

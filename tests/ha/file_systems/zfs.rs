@@ -179,6 +179,16 @@ fn another_pool_is_neither_overwritten_nor_shadowed() {
 }
 
 #[test]
+fn the_machine_that_is_using_an_existing_pool_is_named() {
+    let (cluster, [disk]) = with_disks(slow_detection());
+    create_by_hand(&cluster, "", &disk);
+    write(&cluster, &pool("tank", &["h0"], &[], &[]), &[("MDT0000", "tank/mdt")]);
+
+    assert_refused(&cluster, "fs create fs --yes", "h1 has imported it and not exported it");
+    assert_eq!(cluster.site().count("imported", "tank"), 0);
+}
+
+#[test]
 fn an_existing_pool_is_checked_and_keeps_its_datasets() {
     let (cluster, [disk]) = with_disks(slow_detection());
     let site = cluster.site();

@@ -9,8 +9,10 @@ use harness::{Daemon, REQUESTS, RedisGroup, RedisGroupSettings, Testbed};
 use super::tls::certificates;
 use super::{queue, small_bed};
 
+const WITHOUT_LUSTRE: [&str; 4] = ["--lustre", "none", "--fsname", "testfs0"];
+
 fn start<'bed>(bed: &'bed Testbed, group: &RedisGroup<'_>) -> Daemon<'bed> {
-    Daemon::start_with(bed, &group.daemon_settings(), &["--lustre", "none", "--fsname", "testfs0"])
+    Daemon::start_with(bed, &group.daemon_settings(), &WITHOUT_LUSTRE)
 }
 
 /// Returns settings for a group that fails over only on request.
@@ -85,6 +87,51 @@ fn a_silent_master_is_left_without_waiting_for_a_timeout() {
     println!("followed the promotion after {:?}", promoted.elapsed());
     let log = daemon.log();
     assert!(log.contains("Sentinel has promoted") && !log.contains("timed out"), "{log}");
+}
+
+#[test]
+fn a_starting_daemon_waits_for_the_successor_of_a_dead_master() {
+    for failover in ["off", "on"] {
+        let bed = small_bed(&format!("redis-sentinel-dead-{failover}"));
+        let mut group = RedisGroup::start(&bed, manual(&bed, 2));
+        queue(&start(&bed, &group), 0..10);
+        bed.wait("the replica has the requests", || stored(&group, 1) == Some(10));
+        group.process(Server(0)).kill();
+
+        bed.configure(&group.daemon_settings().line(format!("failover {failover}")));
+        let daemon = Daemon::start_without_waiting(&bed, &WITHOUT_LUSTRE);
+        bed.wait("the daemon waits", || harness::log::has_event(&daemon.log(), "redis_awaiting_master"));
+        group.fail_over(1);
+
+        daemon.wait_ready();
+        daemon.wait_known(10);
+    }
+}
+
+/// The recovery stops at its first write. That is the removal of an invalid field, which precedes the
+/// delivery of the requests, or the takeover, which follows it.
+#[test]
+fn a_recovery_survives_a_promotion() {
+    for has_invalid_field in [true, false] {
+        let bed = small_bed(&format!("redis-sentinel-recovery-{has_invalid_field}"));
+        let group = RedisGroup::start(&bed, manual(&bed, 2));
+        let ask = |words: &[&str]| group.try_ask(Server(0), words).unwrap();
+        queue(&start(&bed, &group), 0..10);
+        bed.wait("the replica has the requests", || stored(&group, 1) == Some(10));
+        if has_invalid_field {
+            assert_eq!(ask(&["HSET", REQUESTS, "invalid", "x"]), "1");
+        }
+
+        assert_eq!(ask(&["CLIENT", "PAUSE", "600000", "WRITE"]), "OK");
+        let daemon = Daemon::start_without_waiting(&bed, &WITHOUT_LUSTRE);
+        bed.wait("a transaction is blocked", || ask(&["CLIENT", "LIST"]).contains("flags=xb"));
+        let master = group.fail_over(1);
+
+        daemon.wait_ready();
+        daemon.wait_known(10);
+        assert_eq!(queue(&daemon, 10..20)["enqueued"], 10);
+        bed.wait("the new master has all requests", || stored(&group, master) == Some(20));
+    }
 }
 
 /// A separate group plays the part of a partitioned Sentinel and its old master.

@@ -160,6 +160,9 @@ async fn run_query(paths: &TaskPaths, task: &str) -> Result<serde_json::Value> {
 
     match serde_json::from_str(task) {
         Ok(PoolQuery::PoolImports) => return Ok(json!(zfs::imports(&paths.root).await?)),
+        Ok(PoolQuery::PoolImportsAndOwners(pools)) => {
+            return Ok(json!(zfs::imports_and_owners(&paths.root, pools).await?));
+        }
         Ok(PoolQuery::PoolMembers(pool)) => return Ok(json!(zfs::members::examine(paths, &pool).await?)),
         Err(_) => {}
     }

@@ -26,9 +26,13 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Ver
 /// is alone, it is called once and the next level follows. That happens immediately, or after the device's
 /// `timeout` if `fence_kdump` reports that the host is writing a crash dump.
 ///
-/// [`Goal::On`] works the same way with `on`, using the responding devices of the first level. For
-/// [`Goal::Status`], the first level whose devices all respond decides. If they disagree, the host counts as
-/// on.
+/// [`Goal::On`] works the same way with `on`, using the responding devices of the first level. A later level
+/// may be the outlets that supply the host and its BMC, so the earlier levels are tried again once it is on.
+/// If it was switched, they get `BMC_BOOT_TIMEOUT` to respond. The attempt fails if one of them keeps
+/// reporting off.
+///
+/// For [`Goal::Status`], the first level whose devices all respond decides. If they disagree, the host counts
+/// as on.
 ///
 /// A `status` result from before a device was switched is ignored, and so is a failed `status`. The exit code
 /// of `off` is never a proof.
@@ -56,7 +60,21 @@ pub struct PowerChange {
     spared_until: Mono,
     /// A description of each level that has failed.
     report: Vec<String>,
+    /// The first level that has a `status` action and has failed.
+    first_failed_level: Option<usize>,
+    recheck: Option<Recheck>,
     verdict: Option<Verdict>,
+}
+
+/// The second pass of a power-on over the levels that have failed, after a later level is on.
+#[derive(Debug, Clone, Copy)]
+struct Recheck {
+    /// The level that is on. The pass ends before it.
+    powered_level: usize,
+    /// Until this time, a level that does not respond may be a BMC that is booting.
+    boot_deadline: Mono,
+    /// A level has failed in this pass too, and reports that the host is off.
+    is_host_off: bool,
 }
 
 #[derive(Debug, Clone, Default)]
@@ -115,6 +133,9 @@ struct Round {
 
 const FIRST_PAUSE: Duration = Duration::from_secs(1);
 const LONGEST_PAUSE: Duration = Duration::from_secs(4);
+/// How long a BMC may take to respond after its outlets were switched on.
+const BMC_BOOT_TIMEOUT: Duration = Duration::from_secs(120);
+const BMC_BOOT_PAUSE: Duration = Duration::from_secs(10);
 /// This fence agent succeeds as soon as the host's crash kernel reports that it is writing a dump
 /// (fence_kdump(8)).
 const KDUMP_AGENT: &str = "fence_kdump";
@@ -149,6 +170,8 @@ impl PowerChange {
             acted: false,
             spared_until: Mono(0),
             report: Vec::new(),
+            first_failed_level: None,
+            recheck: None,
             verdict: None,
         }
     }
@@ -164,6 +187,11 @@ impl PowerChange {
     /// Returns the fence levels that the attempt was created with.
     pub fn levels(&self) -> &[FenceLevel] {
         &self.levels
+    }
+
+    /// Returns whether a power-on has ended without a confirmation from the levels before the one that is on.
+    pub(crate) fn has_unconfirmed_level(&self) -> bool {
+        self.recheck.is_some_and(|recheck| self.level == recheck.powered_level)
     }
 
     /// Returns an upper bound on the time from the first step to the end of the last call, for use in a
@@ -193,6 +221,11 @@ impl PowerChange {
                 // Only one level applies its delay, but it is not known in advance which one.
                 sum = sum.saturating_add(longest_delay(level.devices.iter().map(|device| &**device)));
             }
+        }
+
+        // A power-on can try a level twice, and wait for a BMC in between.
+        if self.goal == Goal::On && self.levels.len() > 1 {
+            sum = sum.saturating_mul(2).saturating_add(BMC_BOOT_TIMEOUT + BMC_BOOT_PAUSE);
         }
 
         // The margin is for a slow caller.
@@ -349,11 +382,33 @@ impl PowerChange {
             Goal::Status if responding == self.devices.len() => Some(Step::Over(self.observed_verdict())),
             Goal::Status => self.next_level(),
             Goal::Off if self.all_report(Power::Off) => Some(Step::Over(self.observed_verdict())),
+            Goal::On if responding == 0 && self.may_be_booting(now) => {
+                self.pause(now + BMC_BOOT_PAUSE, Phase::Query { next: 0 })
+            }
             Goal::On if responding == 0 && !self.has_switched() => self.next_level(),
-            Goal::On if self.is_goal_reached() => Some(Step::Over(Verdict::On)),
+            Goal::On if self.is_goal_reached() => self.level_is_on(now),
             Goal::Off | Goal::On if self.may_switch() => self.begin_switching(now),
             Goal::Off | Goal::On => self.next_level(),
         }
+    }
+
+    /// Returns whether the current level may be a BMC that has only just got power.
+    fn may_be_booting(&self, now: Mono) -> bool {
+        self.has_status()
+            && !self.has_switched()
+            && self.recheck.is_some_and(|recheck| now < recheck.boot_deadline)
+    }
+
+    /// Ends a power-on whose current level is on, unless earlier levels must be tried again.
+    fn level_is_on(&mut self, now: Mono) -> Option<Step> {
+        let (Some(first_failed), None) = (self.first_failed_level, self.recheck) else {
+            return Some(Step::Over(Verdict::On));
+        };
+
+        let boot_deadline = if self.has_switched() { now + BMC_BOOT_TIMEOUT } else { now };
+        self.recheck = Some(Recheck { powered_level: self.level, boot_deadline, is_host_off: false });
+        self.report = vec![self.level_report()];
+        self.enter_level(first_failed)
     }
 
     /// Begins a round of `off` or `on` calls.
@@ -388,7 +443,10 @@ impl PowerChange {
             return Some(self.call(next, DeviceAction::Status));
         }
         if as_wanted && self.is_goal_reached() {
-            return Some(Step::Over(self.observed_verdict()));
+            return match self.goal {
+                Goal::On => self.level_is_on(now),
+                Goal::Off | Goal::Status => Some(Step::Over(self.observed_verdict())),
+            };
         }
         self.retry_after_failed_round(now, round)
     }
@@ -413,11 +471,30 @@ impl PowerChange {
 
     fn next_level(&mut self) -> Option<Step> {
         self.report.push(self.level_report());
+        if self.has_status() {
+            self.first_failed_level.get_or_insert(self.level);
+        }
+        let is_off = self.all_report(Power::Off);
+
         let next = (self.level + 1..self.levels.len()).find(|&level| !self.levels[level].devices.is_empty());
         let Some(next) = next else {
             return Some(Step::Over(Verdict::Failed(self.report_text())));
         };
-        self.level = next;
+
+        if let Some(recheck) = &mut self.recheck {
+            recheck.is_host_off |= is_off;
+            if next == recheck.powered_level {
+                self.level = next;
+                let verdict =
+                    if recheck.is_host_off { Verdict::Failed(self.report_text()) } else { Verdict::On };
+                return Some(Step::Over(verdict));
+            }
+        }
+        self.enter_level(next)
+    }
+
+    fn enter_level(&mut self, level: usize) -> Option<Step> {
+        self.level = level;
         self.attempt = 0;
         self.devices = vec![Device::default(); self.levels[self.level].devices.len()];
         self.go_to(Phase::Query { next: 0 })
@@ -439,6 +516,11 @@ impl PowerChange {
     fn all_report(&self, power: Power) -> bool {
         let mut with_status = self.devices.iter().filter(|device| !device.lacks_status).peekable();
         with_status.peek().is_some() && with_status.all(|device| device.power == Some(power))
+    }
+
+    /// Returns true if a device of the current level supports `status`.
+    fn has_status(&self) -> bool {
+        self.devices.iter().any(|device| !device.lacks_status)
     }
 
     /// Returns true if any device of the current level was switched.

@@ -79,7 +79,7 @@ pub enum DiskUsage {
 
 impl DiskUser {
     /// Creates a user from the host name on a disk, which can hold any bytes.
-    fn new(host: &str, usage: DiskUsage) -> Self {
+    pub(crate) fn new(host: &str, usage: DiskUsage) -> Self {
         let host: String = host.chars().filter(char::is_ascii_graphic).take(MAX_HOST_NAME).collect();
         let host = if host.is_empty() { None } else { Some(host) };
         Self { host, usage }

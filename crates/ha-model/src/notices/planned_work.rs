@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::alert::AlertId;
-use coordinatool_base::time::Mono;
+use coordinatool_base::time::{Mono, Now};
 
 use crate::alert::DetailedAlert;
 use crate::detailed_status::DetailedStatus;
@@ -16,7 +16,7 @@ use crate::events::EventKind;
 use crate::ids::{GroupId, HostId};
 use crate::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
 use crate::state::Event;
-use crate::status::{AlertKind, GroupStatus, HostState, Phase};
+use crate::status::{AlertKind, GroupStatus, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
@@ -54,8 +54,6 @@ pub(super) struct PlannedWork {
     rebooting_hosts: BTreeMap<HostId, Mono>,
     /// The hosts whose `ctool ha power off` has no result yet.
     requested_power_offs: BTreeSet<HostId>,
-    /// The hosts that `ctool ha power off` has switched off, and that still count as connected.
-    just_powered_off: BTreeSet<HostId>,
     /// When each open alert was first seen. Its own start time can be older, because it is the last change
     /// of its host or group.
     alerts_seen_at: BTreeMap<AlertId, Mono>,
@@ -63,6 +61,38 @@ pub(super) struct PlannedWork {
 
 /// Following the work.
 impl PlannedWork {
+    /// Finds the work that is still in progress after the events `history`, and where each group has last
+    /// run. The work keeps its original time limit.
+    pub(super) fn replay(&mut self, now: Now, history: &[Event], status: &DetailedStatus) -> LastHosts {
+        use EventKind::*;
+        let mut last_hosts = LastHosts::new();
+        for event in history {
+            // An event can be in the future, if the previous manager had another clock.
+            let age = Duration::from_nanos(u64::try_from(now.wall.0.saturating_sub(event.at)).unwrap_or(0));
+            let until = now.mono + MAX_INTERRUPTION.saturating_sub(age);
+
+            match event.kind() {
+                Running => {
+                    let group = GroupId::from(event.object.as_str());
+                    // The comment lists what the group is still waiting for, such as its move.
+                    if event.comment.is_none() {
+                        self.groups.remove(&group);
+                    }
+                    last_hosts.extend(event.host.clone().map(|host| (group, host)));
+                }
+                // The events do not show which groups the jobs of these commands have stopped. The next event
+                // `running` of any other group ends its interruption.
+                FsStart | FsNids | FsCheck | SiteStart => {
+                    for group in &status.groups {
+                        self.interrupt(&group.id, Interruption::Planned { until });
+                    }
+                }
+                _ => drop(self.apply_event(now.mono, until, event, status, &last_hosts)),
+            }
+        }
+        last_hosts
+    }
+
     /// Begins the work that an event announces, or ends the work that it shows to have failed.
     pub(super) fn record_event(
         &mut self,
@@ -71,7 +101,18 @@ impl PlannedWork {
         status: &DetailedStatus,
         last_hosts: &LastHosts,
     ) -> Relation {
-        let until = now + MAX_INTERRUPTION;
+        self.apply_event(now, now + MAX_INTERRUPTION, event, status, last_hosts)
+    }
+
+    /// Like [`Self::record_event`], for work that should be complete at the time `until`.
+    fn apply_event(
+        &mut self,
+        now: Mono,
+        until: Mono,
+        event: &Event,
+        status: &DetailedStatus,
+        last_hosts: &LastHosts,
+    ) -> Relation {
         let relation = self.record_host_event(event, until);
 
         let Some(interruption) = interruption_by(event, until) else { return relation };
@@ -101,13 +142,10 @@ impl PlannedWork {
             }
             EventKind::Fence => {
                 if self.requested_power_offs.remove(host) {
-                    self.just_powered_off.insert(host.into());
                     return Relation::RequestedPowerOff;
                 }
                 self.rebooting_hosts.remove(host);
             }
-            // The last heartbeat from before the power-off is still recent. The host has not returned.
-            EventKind::Connected if self.just_powered_off.contains(host) => {}
             EventKind::Connected | EventKind::FenceRequested | EventKind::FenceFailed => {
                 self.rebooting_hosts.remove(host);
                 self.requested_power_offs.remove(host);
@@ -135,11 +173,6 @@ impl PlannedWork {
                 self.interrupt(&group.id, planned);
             }
         }
-
-        self.just_powered_off.retain(|id| {
-            let host = status.hosts.iter().find(|host| host.id == *id);
-            host.is_some_and(|host| matches!(host.state, HostState::Connected | HostState::Suspect))
-        });
 
         let earlier = std::mem::take(&mut self.alerts_seen_at);
         for alert in &status.alerts {

@@ -88,6 +88,9 @@ pub enum JobFailure {
     PoolNotImported {
         pool: String,
         hosts: Vec<HostId>,
+        /// The machine that has last imported the pool and not exported it, if the pool's disks show one.
+        #[serde(default, skip_serializing_if = "Option::is_none")]
+        owner: Option<String>,
     },
     /// The job should create the pool, but `host` has imported one of the same name.
     PoolExists {
@@ -195,7 +198,15 @@ impl fmt::Display for JobFailure {
             Self::PoolStopped { pool } => {
                 write!(f, "the target's pool is stopped; run `ctool ha start {pool}`")
             }
-            Self::PoolNotImported { pool, hosts } => write_import_advice(f, pool, hosts),
+            Self::PoolNotImported { pool, hosts, owner: None } => write_import_advice(f, pool, hosts),
+            Self::PoolNotImported { pool, hosts, owner: Some(owner) } => write!(
+                f,
+                "the pool is not imported on any of its hosts ({}), and its disks show that {owner} has \
+                 imported it and not exported it; unmount the pool's targets on {owner} and run `zpool \
+                 export {pool}` there; then run `zpool import -o cachefile=none {pool}` on one of its hosts, \
+                 without `-f`, and repeat the command",
+                join(hosts, ", ")
+            ),
             Self::PoolExists { host } => write!(
                 f,
                 "a pool of this name is already imported on {host}; to use that pool, remove `vdevs` from \
@@ -248,8 +259,8 @@ fn write_other_device(f: &mut fmt::Formatter<'_>, storage_id: &str) -> fmt::Resu
     )
 }
 
-/// The manager sees only the imports of the pool's own hosts. So the advice must also be safe for a pool that
-/// is in use on another machine, which a forced import would destroy.
+/// The pool's disks may have been unreadable. So the advice must also be safe for a pool that is in use on
+/// another machine, which a forced import would destroy.
 fn write_import_advice(f: &mut fmt::Formatter<'_>, pool: &str, hosts: &[HostId]) -> fmt::Result {
     write!(
         f,

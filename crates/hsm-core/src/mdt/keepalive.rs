@@ -51,6 +51,8 @@ pub(crate) struct KeepAlive {
     stepped: Mono,
     /// The rate budget that the last step has left unused.
     spare_ns: u64,
+    /// When the sweep last sent a keepalive.
+    sent_at: Option<Mono>,
     /// The requests with an unanswered keepalive.
     unanswered: BTreeSet<RequestKey>,
     by_sequence: BTreeMap<u64, u32>,
@@ -63,12 +65,16 @@ pub(crate) struct KeepAlive {
 }
 
 impl KeepAlive {
-    /// Adds the time since the last step to the rate budget. The budget always allows one keepalive, however
-    /// little time has passed.
+    /// Adds the time since the last step to the rate budget.
     fn refill_budget(&mut self, now: Mono, cost_ns: u64) {
         let gained_ns = now.since(self.stepped).min(Duration::from_nanos(MAX_BURST_NS)).as_nanos() as u64;
-        self.spare_ns = (self.spare_ns + gained_ns).min(MAX_BURST_NS).max(cost_ns);
+        self.spare_ns = (self.spare_ns + gained_ns).min(MAX_BURST_NS);
         self.stepped = now;
+
+        // At a low rate, one keepalive costs more than the budget can accumulate.
+        if self.sent_at.is_none_or(|at| now.since(at) >= Duration::from_nanos(cost_ns)) {
+            self.spare_ns = self.spare_ns.max(cost_ns);
+        }
     }
 
     /// Returns whether a running request has exceeded `keepalive_running_max`.
@@ -247,6 +253,7 @@ impl Mdt {
             let handle = Handle::new(self.keepalive.cursor);
             if self.send_keepalive_if_needed(cx, handle, &is_mover_alive, effects) {
                 self.keepalive.spare_ns -= cost_ns;
+                self.keepalive.sent_at = Some(cx.now.mono);
             }
             self.keepalive.cursor += 1;
             scanned += 1;

@@ -110,6 +110,18 @@ fn the_rate_and_the_unanswered_keepalives_per_mdt_are_limited() {
 }
 
 #[test]
+fn a_low_rate_is_reached_but_not_exceeded() {
+    for rate in [1, 5, 20, 45] {
+        let mut s = Session::new(HsmConfig { keepalive_rate: rate, ..with_keepalives() });
+        s.lustre((1..=600).map(|oid| archive(oid, "")).collect());
+        s.recover(Vec::new(), false);
+
+        let sent = keepalives(&s.pass(10)).len() as u32;
+        assert!((9 * rate..=10 * rate + 1).contains(&sent), "{sent} keepalives in 10 s at rate {rate}");
+    }
+}
+
+#[test]
 fn no_keepalives_are_sent_when_idle_or_disabled() {
     let mut s = Session::new(with_keepalives());
     s.lustre(vec![archive(1, "")]);

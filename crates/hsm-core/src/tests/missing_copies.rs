@@ -143,6 +143,29 @@ fn a_mover_that_misses_three_copies_is_put_into_quarantine() {
     assert_eq!(s.core.counters().quarantines, 1);
 }
 
+#[test]
+fn a_quarantine_for_missed_copies_survives_restarts_without_quarantine_errors() {
+    let mut s = site(1);
+    assert_eq!(with_lustre().quarantine.errors, 0);
+    let effects = s.lustre((1..=3).map(|oid| restore(oid, "")).collect());
+    taker(&mut s, &effects);
+    add_mover(&mut s, 2);
+    for oid in 1..=3 {
+        let effects = withhold(&mut s, 1, oid, ENOENT);
+        assert_eq!(taker(&mut s, &effects), 2);
+    }
+    for oid in 1..=3 {
+        s.done(2, oid.into(), oid, 0);
+    }
+
+    let quarantines = records(&s).into_iter().filter(|(name, _)| name.starts_with("quarantine/"));
+    let mut s = Session::with_records(with_lustre(), quarantines.collect());
+    s.lustre(vec![archive(9, "")]);
+    s.mover(1, "m1");
+    assert_eq!(s.work(1, ANY), [0; 0]);
+    assert_eq!(s.why(9), ["quarantined"]);
+}
+
 /// Returns a session in which m1 has found no copy of file 1 while m2 is drained.
 fn with_unconfirmed_copy() -> Session {
     let mut s = site(2);

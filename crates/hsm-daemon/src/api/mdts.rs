@@ -64,7 +64,8 @@ pub(super) async fn mdt_indexes(context: &Context, sequences: BTreeSet<u64>) -> 
 pub(super) async fn gather(context: &Context) -> Result<Mdts, Stopping> {
     let in_daemon = count_by_fid_sequence(context).await?;
     let waiting_at_mdts = context.core.query(|core, _| core.waiting_at_mdts().clone()).await?;
-    let sequences = in_daemon.keys().chain(waiting_at_mdts.keys()).map(|(sequence, _)| *sequence).collect();
+    let mut sequences = context.intake.sequences_for_obstacles();
+    sequences.extend(in_daemon.keys().chain(waiting_at_mdts.keys()).map(|(sequence, _)| *sequence));
     let mdt_of_sequence = mdt_indexes(context, sequences).await;
 
     // Sum up by MDT and action. An MDT's `max_requests` limits the total that it has sent to this daemon.

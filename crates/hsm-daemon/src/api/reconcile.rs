@@ -167,7 +167,7 @@ async fn process_upload(
             Ok(Some(part)) => send_steps(core, id, session.push(&part)).await?,
             Ok(None) => {
                 let (steps, tunables) = session.end();
-                if let Some(timeout) = reconciler.record_tunables(&tunables) {
+                if let Some(timeout) = reconciler.record_tunables(&tunables, session.registration_before) {
                     core.with(move |shell| shell.handle(Event::RequestTimeout(timeout))).await?;
                 }
                 break steps;

@@ -11,7 +11,7 @@ use coordinatool_hsm_core::failover::Active;
 use coordinatool_hsm_core::failover::{self, Config, Finish, Predecessor};
 use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_store::Tenure;
-use coordinatool_hsm_store::redis::LeaseClient;
+use coordinatool_hsm_store::redis::{LeaseClient, PromotionWait};
 use coordinatool_lustre::epoch_locks::EpochLocks;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_system::logging::NOTICE;
@@ -64,13 +64,19 @@ impl Daemon<'_> {
     /// Connects to redis, and learns which group of peers this daemon belongs to.
     pub(super) fn join_peers(&self) -> Result<LeaseClient, DaemonError> {
         let endpoint = stores::redis_endpoint(&self.settings)?;
-        let server = endpoint.to_string();
         let namespace = &self.settings.redis_server.namespace;
         let random = coordinatool_system::random()? as u32;
         // A silent connection must leave time for a second attempt before the lease expires.
         let timeout = self.settings.failover.timeout / 3;
-        LeaseClient::join(endpoint, namespace, &self.fsname, random, timeout)
-            .map_err(|source| DaemonError::Lease { server, source })
+
+        let mut wait = PromotionWait::default();
+        loop {
+            match LeaseClient::join(endpoint.clone(), namespace, &self.fsname, random, timeout) {
+                Ok(lease) => return Ok(lease),
+                Err(error) if wait.pause_for_retry(&endpoint, &error) => {}
+                Err(source) => return Err(DaemonError::Lease { server: endpoint.to_string(), source }),
+            }
+        }
     }
 
     /// Takes part in the election until the daemon is stopped.

@@ -9,6 +9,7 @@ use tokio::sync::mpsc::UnboundedReceiver;
 use tokio::time::Instant;
 
 use crate::committer;
+use crate::reconcile::Reconciler;
 use crate::restore_ahead::RestoreAhead;
 use crate::shell::Shell;
 
@@ -47,14 +48,14 @@ pub(super) type Closed = Option<Result<(), String>>;
 /// Forwards messages from other threads to the shell until the store is closed.
 pub(super) async fn deliver_inputs(
     shell: Rc<Shell>,
-    fsname: String,
+    reconciler: Reconciler,
     restore_ahead: Option<RestoreAhead>,
     mut inputs: UnboundedReceiver<Input>,
 ) -> Closed {
     while let Some(input) = inputs.recv().await {
         match input {
             Input::Lustre(FromLustre::List(bytes)) => {
-                deliver_action_list(&shell, &bytes, &fsname, restore_ahead.as_ref())
+                deliver_action_list(&shell, &bytes, &reconciler, restore_ahead.as_ref())
             }
             Input::Lustre(FromLustre::Ended { key, errno }) => {
                 shell.handle(Event::LustreEnded { key, errno })
@@ -69,9 +70,15 @@ pub(super) async fn deliver_inputs(
     None
 }
 
-/// Passes the requests of one list from the kernel pipe to restore-ahead and to the core.
-fn deliver_action_list(shell: &Shell, bytes: &[u8], fsname: &str, restore_ahead: Option<&RestoreAhead>) {
-    let items = list::read(bytes, fsname);
+/// Passes the requests of one list from the kernel pipe to the reconciler, to restore-ahead and to the core.
+fn deliver_action_list(
+    shell: &Shell,
+    bytes: &[u8],
+    reconciler: &Reconciler,
+    restore_ahead: Option<&RestoreAhead>,
+) {
+    let items = list::read(bytes, reconciler.fsname());
+    reconciler.record_action_list(&items);
     if let Some(restore_ahead) = restore_ahead {
         restore_ahead.notice(&items);
     }

@@ -158,7 +158,7 @@ impl Daemon<'_> {
         tokio::task::spawn_local(periodic.run(self.settings.hsm.settle));
         let input_task = tokio::task::spawn_local(deliver_inputs(
             Rc::clone(&shell),
-            self.fsname.clone(),
+            resources.reconciler.clone(),
             restore_ahead,
             receiver,
         ));

@@ -9,6 +9,7 @@ mod adoption;
 pub mod command;
 pub(crate) mod condition;
 pub(crate) mod error;
+mod known_settings;
 pub(crate) mod observers;
 pub mod periodic;
 pub mod predecessors;
@@ -20,7 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconciled};
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::health::Health;
@@ -34,6 +35,7 @@ use tokio::sync::{Notify, oneshot, watch};
 use self::adoption::Departures;
 use self::condition::{Condition, Coverage, Unadopted};
 use self::error::ListingError;
+use self::known_settings::{KnownSettings, RegistrationState};
 use self::observers::Observers;
 use self::predecessors::Predecessors;
 use crate::security::settings::SecuritySettings;
@@ -103,9 +105,7 @@ pub struct Reconciler {
     mount: Option<CurrentMount>,
     settings: watch::Receiver<Settings>,
     /// The MDTs' tunables, as far as listings or sysfs have reported them.
-    mdts: Arc<Mutex<Tunables>>,
-    /// When an MDT last listed no registered copytool.
-    no_agent_at: Arc<Mutex<Option<Instant>>>,
+    mdts: Arc<Mutex<KnownSettings>>,
     sequences: Arc<Sequences>,
     predecessors: Predecessors,
     state: Arc<Mutex<State>>,
@@ -161,7 +161,6 @@ impl Reconciler {
             mount,
             settings,
             mdts: Arc::default(),
-            no_agent_at: Arc::default(),
             sequences: Arc::default(),
             predecessors: Predecessors::default(),
             state: Arc::default(),
@@ -296,37 +295,52 @@ impl Reconciler {
         scope.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
     }
 
+    pub(crate) fn registration_state(&self) -> RegistrationState {
+        RegistrationState::of(&self.health())
+    }
+
     /// Records the MDTs' tunables and logs each suspicious setting once. Returns the shortest request
-    /// timeout, which determines the keepalive interval.
-    pub fn record_tunables(&self, found: &Tunables) -> Option<Duration> {
-        if found.mdts().values().any(|mdt| mdt.agents == Some(0)) {
-            *self.no_agent_at.lock() = Some(Instant::now());
-            self.mount.iter().for_each(CurrentMount::request_registration_renewal);
-        }
+    /// timeout, which determines the keepalive interval. `before` was taken before the tunables were read.
+    ///
+    /// Also has the registration renewed if an MDT has dropped it.
+    pub(crate) fn record_tunables(&self, found: &Tunables, before: RegistrationState) -> Option<Duration> {
+        let after = self.registration_state();
         let mut known = self.mdts.lock();
-        let before = known.clone();
-        known.merge(found);
-        for warning in known.remarks(&before) {
+        for warning in known.record(found, before, after, Instant::now()) {
             tracing::warn!("{warning}");
         }
-        known.shortest_timeout()
+
+        if known.has_dropped(after) {
+            self.mount.iter().for_each(CurrentMount::request_registration_renewal);
+        }
+        known.tunables().shortest_timeout()
+    }
+
+    /// Records that an MDT has sent a list of requests, which shows that its coordinator is enabled.
+    pub(crate) fn record_action_list(&self, items: &[ActionItem]) {
+        // `hsm_control=purge` sends cancels even while the coordinator is disabled.
+        if let Some(item) = items.iter().find(|item| item.action != Action::Cancel) {
+            self.mdts.lock().record_request(item.fid.seq, Instant::now());
+        }
+    }
+
+    /// Returns the FID sequences that [`Self::find_mdts`] must look up before [`Self::obstacles`] is called.
+    pub(crate) fn sequences_for_obstacles(&self) -> BTreeSet<u64> {
+        self.mdts.lock().sequences()
     }
 
     /// Returns conditions that may stop MDTs from sending requests. They are only known for MDTs whose
     /// requests or tunables were listed. `sent_by_mdt` is the number of unfinished requests that each MDT has
     /// sent to this daemon.
     pub fn obstacles(&self, sent_by_mdt: &BTreeMap<u32, u64>) -> Vec<MdtWarning> {
-        let mut obstacles = self.mdts.lock().obstacles(sent_by_mdt);
-        let listed_at = *self.no_agent_at.lock();
-        if self.health().registered_at > listed_at {
-            obstacles.retain(|warning| !matches!(warning, MdtWarning::NoAgent(_)));
-        }
-        obstacles
+        let mdt_of_sequence = self.known_mdts(&self.sequences_for_obstacles());
+        let registration = self.registration_state();
+        self.mdts.lock().obstacles(sent_by_mdt, &mdt_of_sequence, registration)
     }
 
     /// Returns the lowest known `hsm.max_requests` of the MDTs.
     pub(crate) fn max_requests(&self) -> Option<u64> {
-        self.mdts.lock().mdts().values().filter_map(|mdt| mdt.max_requests).min()
+        self.mdts.lock().tunables().mdts().values().filter_map(|mdt| mdt.max_requests).min()
     }
 
     /// Returns the state of the copytool registration and of the guard against a second daemon.

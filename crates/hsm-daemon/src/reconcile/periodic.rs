@@ -16,6 +16,7 @@ use coordinatool_lustre::tunables::Tunables;
 use tokio::time::timeout;
 
 use super::error::ListingError;
+use super::known_settings::RegistrationState;
 use super::observers::{List, ObserverError, Observers, Survey};
 use super::predecessors::Watch;
 use super::schedule::{self, Previous};
@@ -352,7 +353,7 @@ impl Periodic {
 
         let (last_steps, tunables) = session.end();
         self.send_steps(id, last_steps).await;
-        self.record_tunables(&tunables);
+        self.record_tunables(&tunables, session.registration_before);
 
         match timeout(time_limit, reply).await {
             Ok(Ok(OperatorReply::Reconciled(report))) => {
@@ -405,9 +406,10 @@ impl Periodic {
     /// Reads the settings from all observers, and records them with the location of each MDT. Also returns
     /// whether an MDT has appeared or moved.
     async fn survey_and_record(&self, observers: &Arc<Observers>) -> (Survey, bool) {
+        let registration_before = self.reconciler.registration_state();
         let survey = observers.survey().await;
         let now = Instant::now();
-        self.record_tunables(&survey.tunables);
+        self.record_tunables(&survey.tunables, registration_before);
         self.reconciler.predecessors.update_gone(&survey.copytools, now);
         let has_moved =
             self.reconciler.state.lock().coverage.update(survey.served(), survey.errors.clone(), now);
@@ -417,9 +419,10 @@ impl Periodic {
     async fn follow_local_tunables(&self) {
         loop {
             let fsname = self.reconciler.fsname().to_owned();
+            let registration_before = self.reconciler.registration_state();
             // Reading sysfs takes kernel locks and may block.
             match tokio::task::spawn_blocking(move || Tunables::read_here(&fsname)).await {
-                Ok(Ok(found)) => self.record_tunables(&found),
+                Ok(Ok(found)) => self.record_tunables(&found, registration_before),
                 Ok(Err(error)) => tracing::debug!("cannot read the tunables of local MDTs: {error}"),
                 Err(_) => {}
             }
@@ -427,8 +430,8 @@ impl Periodic {
         }
     }
 
-    fn record_tunables(&self, found: &Tunables) {
-        if let Some(timeout) = self.reconciler.record_tunables(found) {
+    fn record_tunables(&self, found: &Tunables, registration_before: RegistrationState) {
+        if let Some(timeout) = self.reconciler.record_tunables(found, registration_before) {
             self.shell.handle(Event::RequestTimeout(timeout));
         }
     }

@@ -13,6 +13,7 @@ use coordinatool_lustre::tunables::Tunables;
 
 use super::adoption::{Rule, Seen};
 use super::condition::Unadopted;
+use super::known_settings::RegistrationState;
 use super::predecessors::Evidence;
 use super::{AdoptionScope, Reconciler};
 
@@ -36,6 +37,8 @@ pub(crate) struct Session {
     feed: Feed,
     rule: Rule,
     began: Instant,
+    /// The state of the daemon's registration when the listing began.
+    pub registration_before: RegistrationState,
     /// The unregistered copytools whose requests the next listing can adopt.
     unconfirmed_departures: Vec<Box<str>>,
 }
@@ -66,6 +69,7 @@ impl Session {
             feed: Feed::new(&reconciler.fsname),
             rule,
             began,
+            registration_before: reconciler.registration_state(),
             unconfirmed_departures: Vec::new(),
         };
         (Listing { source: plan.source, all_mdts: plan.all_mdts, adopt }, session)

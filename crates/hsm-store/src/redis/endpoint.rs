@@ -154,7 +154,7 @@ impl Endpoint {
         StoreError::Io {
             store: self.to_string(),
             context: context.to_owned(),
-            source: io::Error::other(error.to_string()),
+            source: io::Error::other(error),
         }
     }
 }

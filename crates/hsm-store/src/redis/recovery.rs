@@ -13,8 +13,10 @@ use coordinatool_hsm_protocol::store_op::SETTLING;
 
 use super::catch_up::Fault;
 use super::error::{RedisError, not_connected, once_loaded, rejects_writes};
+use super::link::Link;
 use super::meta::{self, CommitStamp, Meta};
 use super::names::{CANARY, Hash, parse_field};
+use super::promotion::{MasterLoss, PromotionWait};
 use super::replay::SpillReplay;
 use super::requests::Requests;
 use super::scan::Page;
@@ -54,19 +56,52 @@ fn take_mover(movers: &mut HashMap<String, String>, place: Place, key: &RequestK
 }
 
 impl RedisStore {
+    /// Runs [`Self::recover_from_master`], and starts over if the Sentinels replace the master meanwhile. A
+    /// failover term does not wait for the new master, because its lease is on the old one.
+    pub(super) fn recover_all(
+        &mut self,
+        on_request: &mut dyn FnMut(ActionItem, Option<String>, bool),
+    ) -> Result<Recovery, StoreError> {
+        let mut wait = PromotionWait::default();
+        let mut recovery = Recovery::default();
+        loop {
+            match self.recover_from_master(recovery, on_request) {
+                Err(error) if self.tenure.is_none() && wait.pause_for_retry(&self.server, &error) => {}
+                result => return result,
+            }
+
+            // Without a connection, the next attempt fails at once.
+            self.link = Link::open(&self.server).ok();
+            self.request_places.clear();
+            self.notes.clear();
+            self.quarantined_count = 0;
+
+            // The new master may lack changes that the old one had, including those of a replayed spill.
+            recovery = Recovery { suspect: true, ..Recovery::default() };
+        }
+    }
+
+    /// Returns whether the store can continue with its spill until the Sentinels have promoted a master.
+    fn awaits_promotion(&self, error: &RedisError) -> bool {
+        self.server.uses_sentinels() && self.tenure.is_none() && error.is_master_lost()
+    }
+
     /// Replays a previous run's spill, passes all requests to `on_request`, deletes leftover fields, and
     /// takes over the namespace. If redis rejects the spill, the store starts in the spilling state, without
     /// taking over.
     ///
     /// The third argument of `on_request` is `Recovery::suspect`: a mover may be running a request that is
     /// recovered without an assignment.
-    pub(super) fn recover_all(
+    ///
+    /// Once a request has been passed on, the loss of a master with Sentinels is no longer an error. So the
+    /// caller can repeat this after such an error.
+    fn recover_from_master(
         &mut self,
+        mut recovery: Recovery,
         on_request: &mut dyn FnMut(ActionItem, Option<String>, bool),
     ) -> Result<Recovery, StoreError> {
         let (meta, run_id) = self.read_checked_metadata()?;
 
-        let mut recovery = Recovery::default();
         let spill_generation = match self.replay_previous_spill(&meta, &mut recovery)? {
             SpillReplay::Nothing => None,
             SpillReplay::Written(generation) => Some(generation),
@@ -82,11 +117,18 @@ impl RedisStore {
 
         // Unless redis is known to have every assignment, a request without one may still run on a mover.
         let has_all_assignments = meta.is_clean(run_id.as_deref()) || self.previous_term_is_intact(&meta);
-        recovery.suspect = !has_all_assignments || spill_generation.is_some();
+        recovery.suspect |= !has_all_assignments || spill_generation.is_some();
 
-        self.deliver_requests(&mut recovery, on_request)
-            .and_then(|leftovers| self.delete_leftovers(leftovers))
+        let leftovers = self
+            .deliver_requests(&mut recovery, on_request)
             .map_err(|error| self.error("cannot read the stored requests", error))?;
+        match self.delete_leftovers(leftovers) {
+            Ok(()) => {}
+            // The takeover then finds no connection, and starts spilling.
+            Err(error) if self.awaits_promotion(&error) => self.link = None,
+            Err(error) => return Err(self.error("cannot delete leftover fields", error)),
+        }
+
         self.take_over(&meta, spill_generation)?;
         self.log_recovery(&recovery);
         Ok(recovery)
@@ -122,8 +164,8 @@ impl RedisStore {
         }
     }
 
-    /// Marks the namespace as owned by this run. If the server rejects writes, the store starts spilling and
-    /// catches up later.
+    /// Marks the namespace as owned by this run. If the server rejects writes or is being replaced, the store
+    /// starts spilling and catches up later.
     ///
     /// The mark is a stamp with a higher generation than that in redis and that of the replayed spill. In a
     /// failover term, falling behind ends the term.
@@ -160,6 +202,12 @@ impl RedisStore {
                 // Without a stamp, no spill can continue from the data in redis, so a snapshot is needed.
                 let fault = if meta.stamp.is_some() { Fault::Unavailable } else { Fault::WrongData };
                 self.start_spilling(&error.to_string(), fault);
+            }
+            // Catching up rewrites all requests, unless the new master has received this transaction.
+            Err(error) if self.awaits_promotion(&error) => {
+                self.confirmed_stamp = stamp;
+                self.last_sent_sequence = 0;
+                self.start_spilling(&error.to_string(), Fault::Unavailable);
             }
             Err(error) => return Err(self.error("cannot write the metadata", error)),
         }

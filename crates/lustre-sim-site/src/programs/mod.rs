@@ -6,6 +6,7 @@ mod lfs;
 mod mkfs;
 mod mount;
 mod system;
+mod zdb;
 mod zfs;
 mod zpool;
 
@@ -18,7 +19,7 @@ pub const SHUTDOWN: &str = "run/shutdown";
 type Program = fn(&Host, &[String]) -> Result;
 
 /// The name and entry point of each program.
-pub const ALL: [(&str, Program); 17] = [
+pub const ALL: [(&str, Program); 18] = [
     ("blkid", system::blkid),
     ("blockdev", system::blockdev),
     ("e2fsck", system::e2fsck),
@@ -34,6 +35,7 @@ pub const ALL: [(&str, Program); 17] = [
     ("tunefs.lustre", mkfs::tunefs),
     ("udevadm", system::udevadm),
     ("umount", mount::umount),
+    ("zdb", zdb::run),
     ("zfs", zfs::run),
     ("zpool", zpool::run),
 ];

@@ -4,17 +4,22 @@ pub(super) mod dataset;
 pub(super) mod members;
 pub(super) mod pool;
 
+use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_ha_model::file_system::device::Signature;
+use coordinatool_ha_model::file_system::zfs::creation::MEMBER_SIGNATURE;
 use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
 
 use super::devices::PoolDisk;
-use super::{CaptureError, capture};
+use super::{CaptureError, capture, survey};
 use crate::pools;
 use crate::root::Root;
 
 /// `zpool` and `zfs` wait while any pool is being imported.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
+/// Together with `READ_TIMEOUT`, this stays below the timeout of a query.
+const OWNERS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The failure of a read-only `zpool` or `zfs` command.
 #[derive(Debug, thiserror::Error)]
@@ -35,7 +40,38 @@ pub(super) async fn imports(root: &Root) -> Result<Imports, ZfsError> {
 
     let output = read(root, "zpool", &imports::LIST_POOLS).await?;
     let pools = imports::parse_pools(&output).ok_or(ZfsError::UnexpectedOutput)?;
-    Ok(Imports { hostid, pools })
+    Ok(Imports { hostid, pools, owners: BTreeMap::new() })
+}
+
+/// Like [`imports()`], with the owners of those `pools` that are not imported here. An owner only improves a
+/// message, so it is omitted if the pool's disks cannot be read in time.
+pub(super) async fn imports_and_owners(root: &Root, mut pools: Vec<String>) -> Result<Imports, ZfsError> {
+    let mut imports = imports(root).await?;
+    pools.retain(|pool| !imports.pools.contains_key(pool));
+    if !pools.is_empty() {
+        imports.owners = tokio::time::timeout(OWNERS_TIMEOUT, owners(root, pools)).await.unwrap_or_default();
+    }
+    Ok(imports)
+}
+
+/// Reads the label on one disk of each pool. Unlike `zpool import`, that names the machine of a pool without
+/// `multihost` too.
+async fn owners(root: &Root, mut pools: Vec<String>) -> BTreeMap<String, String> {
+    let mut owners = BTreeMap::new();
+    let Ok(survey) = survey::survey_without_pools(root, true).await else { return owners };
+
+    for device in survey.devices {
+        let Some(Signature { kind, label: pool }) = device.signature else { continue };
+        if kind != MEMBER_SIGNATURE || !pools.contains(&pool) {
+            continue;
+        }
+
+        if let Ok(label) = read(root, "zdb", &["-l", &device.path]).await {
+            pools.retain(|other| *other != pool);
+            owners.extend(imports::parse_owner(&label).map(|owner| (pool, owner)));
+        }
+    }
+    owners
 }
 
 /// Returns the disks of the imported pools. The kernel shows neither a mount nor a holder for such a disk,

@@ -6,11 +6,20 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::state::FenceAction;
-use coordinatool_ha_model::state::record::FenceAttempt;
+use coordinatool_ha_model::state::record::{CommandRecord, FenceAttempt};
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun};
+use crate::engine::parts::fencing::{
+    AttemptProcedure, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
+};
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SiteShutdown {
+    InProgress,
+    Complete,
+}
 
 impl Engine {
     /// Handles the end of a power-on run.
@@ -24,7 +33,16 @@ impl Engine {
         let success = *outcome == PowerOutcome::On;
         let text = outcome.to_string();
         self.end_attempt(now, host, run, if success { Ok(&text) } else { Err(&text) });
-        self.record_host_event(now, EventKind::PowerOn, host, outcome);
+
+        let comment = match &run.attempt().procedure {
+            AttemptProcedure::Change(change) if success && change.has_unconfirmed_level() => {
+                "on according to a later fence level, but an earlier level does not confirm that; if the \
+                 later level switches only outlets, the host may still be off"
+            }
+            _ => &text,
+        };
+        self.record_host_event(now, EventKind::PowerOn, host, comment);
+
         if !success {
             // The host may still be off, and a group may need that proof.
             self.hosts.power_on_failed(host, now.mono);
@@ -53,12 +71,16 @@ impl Engine {
         }
 
         for host in self.fencing.to_power_on().clone() {
-            if !self.still_needs_power_on(&host) {
+            let site_shutdown = self.site_shutdown_of(&host);
+            if !self.still_needs_power_on(&host) || site_shutdown == Some(SiteShutdown::Complete) {
                 self.fencing.unschedule_power_on(&host);
                 continue;
             }
-            // The host stays scheduled, and is checked again after every event.
-            if self.fencing.runs().contains_key(&host) || self.view().in_maintenance(&host) {
+            // The host stays scheduled, and is checked again after every event. A shutdown may be cancelled.
+            if self.fencing.runs().contains_key(&host)
+                || self.view().in_maintenance(&host)
+                || site_shutdown == Some(SiteShutdown::InProgress)
+            {
                 continue;
             }
 
@@ -76,6 +98,26 @@ impl Engine {
                 );
             }
         }
+    }
+
+    /// Returns the state of the `ctool site shutdown` that keeps a host off, if there is one.
+    fn site_shutdown_of(&self, host: &HostId) -> Option<SiteShutdown> {
+        let mut newest_first = self.state.jobs.iter().rev();
+        let (command, job) = newest_first.find_map(|(command, all)| {
+            let mut power_jobs = all.jobs.iter().filter(|job| matches!(job.goal, JobGoal::Off | JobGoal::On));
+            Some((command, power_jobs.find(|job| job.object == host.as_str())?))
+        })?;
+        if job.goal != JobGoal::Off {
+            return None;
+        }
+        if self.state.commands.get(command).is_some_and(CommandRecord::is_running) {
+            return Some(SiteShutdown::InProgress);
+        }
+
+        // An operator may have started the site without `ctool site start`.
+        let view = self.view();
+        let is_still_down = self.groups.of_host(host).all(|group| view.group_flags(group).stopped);
+        if job.is_done() && is_still_down { Some(SiteShutdown::Complete) } else { None }
     }
 
     /// Returns false if a fenced host is on again or was reset, or if the manager may no longer power it on.

@@ -14,6 +14,7 @@ use coordinatool_ha_model::file_system::zfs::creation::{Member, PoolQuery};
 use coordinatool_ha_model::file_system::zfs::imports::Imports;
 use coordinatool_ha_model::file_system::zfs::pool::NewPool;
 use coordinatool_ha_model::ids::{HostId, ResourceId};
+use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::{Printed, Query};
 use coordinatool_ha_model::protocol::Operation;
 use coordinatool_ha_model::reasons::JobWait;
@@ -102,8 +103,20 @@ impl Engine {
     ) -> Result<Arc<Imports>, JobHalt> {
         self.await_zfs_agent(host)?;
         let fresh = Freshness { since: context.proofs_since, age: MAX_POOL_ANSWER_AGE };
+
+        // A pool that a job must find imported may be in use on a machine outside the cluster.
+        let mut existing_pools = plan::new_pools(&self.config, &self.state);
+        existing_pools.retain(|name| {
+            self.config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty() && pool.hosts.contains(host))
+        });
+        let query = if existing_pools.is_empty() {
+            PoolQuery::PoolImports
+        } else {
+            PoolQuery::PoolImportsAndOwners(existing_pools.into_iter().map(str::to_owned).collect())
+        };
+
         match self.cached_answer_or_query(context.now, host, QueryTopic::PoolImports, fresh, |name| {
-            PoolQuery::PoolImports.operation(name)
+            query.operation(name)
         })? {
             Some(QueryAnswer::Imports(imports)) => Ok(imports),
             _ => Err(JobHalt::Waits(JobWait::ListingPools { host: host.clone() })),

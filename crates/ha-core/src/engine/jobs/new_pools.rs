@@ -53,8 +53,10 @@ impl Engine {
             self.create_pool(context, &pool, &wanted, importer.as_ref())?;
         }
         let Some(importer) = importer else {
+            let all = self.check_hosts_of_pool(context, &pool.hosts)?;
             return Err(JobHalt::Fails(JobFailure::PoolNotImported {
                 pool: name.to_owned(),
+                owner: all.iter().find_map(|(_, imports)| imports.owners.get(name).cloned()),
                 hosts: pool.hosts.clone(),
             }));
         };

@@ -6,6 +6,7 @@ use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
 use coordinatool_ha_model::config::{Config, FenceAttempts};
 use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait};
 use coordinatool_ha_model::state::log;
@@ -42,6 +43,47 @@ fn a_fenced_host_is_powered_on_once_its_groups_run_elsewhere() {
     harness.run(Duration::from_secs(400));
     assert_eq!((count(&harness, "on h1"), count(&harness, "off h1")), (1, 1), "{:?}", harness.calls);
     harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn a_host_that_is_fenced_during_a_site_shutdown_stays_off() {
+    let mut harness = Harness::at_home(powered_on_again());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::Failed("no route to the BMC".to_owned()));
+    harness.host("h1").silent = true;
+    harness.until("the first attempt has failed", |harness| count(harness, "off h1") == 1);
+
+    // The retry succeeds during the shutdown.
+    let order = Box::new(JobOrder::ShutDownSite { except: vec!["h0".into()] });
+    let id = harness.submit(Command::Jobs { order, config: None }).unwrap().command.unwrap();
+    harness.run(Duration::from_secs(1));
+    harness.device_answers.clear();
+    harness.until("the site is shut down", |harness| {
+        matches!(harness.engine.command_status(id).unwrap().progress, Progress::Done { .. })
+    });
+    assert_eq!((count(&harness, "off h1"), count(&harness, "on h1")), (2, 0));
+
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(Duration::from_secs(400));
+    assert_eq!(count(&harness, "on h1"), 0);
+}
+
+#[test]
+fn a_fenced_host_counts_as_connected_only_if_it_still_sends_messages() {
+    for (is_device_lying, state, connections) in [(false, HostState::Off, 0), (true, HostState::Connected, 1)]
+    {
+        let mut harness = Harness::at_home(pair());
+        if is_device_lying {
+            harness.lying_devices.insert("h1".into());
+        }
+        let earlier_events = harness.stored.events.len();
+
+        harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+        harness.run(Duration::from_secs(30));
+
+        let events = harness.stored.events.iter().skip(earlier_events);
+        assert_eq!(events.filter(|event| event.kind() == EventKind::Connected).count(), connections);
+        assert_eq!(harness.host_status("h1").state, state);
+    }
 }
 
 #[test]

@@ -11,6 +11,7 @@ use coordinatool_ha_model::status::{AlertKind, Severity};
 
 use super::harness::{Harness, pair};
 use super::shutdowns::shut_down;
+use crate::engine::LostState;
 
 const MINUTE: Duration = Duration::from_secs(60);
 /// The longest time between two polls of the manager's notifier.
@@ -60,6 +61,16 @@ impl Site {
 
     fn submit(&mut self, command: Command) {
         self.harness.submit(command).unwrap();
+    }
+
+    /// Replaces the manager, and with it the state of the receiver.
+    fn restart_manager(&mut self) {
+        let history: Vec<_> = self.harness.stored.events.iter().cloned().collect();
+        self.events_seen = history.len();
+        self.harness.restart(self.harness.stored.clone(), LostState::No);
+
+        self.notices = Notices::new(Arc::clone(self.notices.wants()));
+        self.notices.replay_history(self.harness.now, &self.harness.status(), &history);
     }
 
     fn move_pool1(&mut self) {
@@ -141,6 +152,36 @@ fn a_reboot_notifies_only_when_it_overruns() {
     assert_eq!(site.sent_within(14 * MINUTE), []);
     assert!(site.harness.is_on("pool1", "h0"));
     assert_eq!(site.sent_within(2 * MINUTE), [raised(AlertKind::NoFailoverHost, "h0")]);
+}
+
+#[test]
+fn a_reboot_keeps_its_time_limit_under_the_next_manager() {
+    let mut site = Site::new(pair(), &[]);
+    shut_down(&mut site.harness, "h1");
+    assert_eq!(site.sent_within(10 * MINUTE), []);
+
+    site.restart_manager();
+    assert_eq!(site.sent_within(4 * MINUTE), []);
+    site.assert_sent_within(2 * MINUTE, &[raised(AlertKind::NoFailoverHost, "h0")]);
+}
+
+#[test]
+fn a_move_stays_silent_under_the_next_manager_but_a_later_failover_does_not() {
+    let mut site = Site::new(pair(), &[]);
+    site.harness.host("h0").hung.insert(("start", "pool1".into()));
+    site.move_pool1();
+    assert_eq!(site.sent_within(2 * POLL_INTERVAL), []);
+
+    site.restart_manager();
+    assert_eq!(site.sent_within(3 * POLL_INTERVAL), []);
+    site.harness.end("h0", 0);
+    assert_eq!(site.sent_within(MINUTE), []);
+    assert!(site.harness.is_on("pool1", "h0"));
+
+    site.restart_manager();
+    site.harness.run(POLL_INTERVAL);
+    site.harness.crash("h0");
+    site.assert_sent_within(MINUTE, &[event(Topic::Fencing, "h0"), event(Topic::Failovers, "pool1")]);
 }
 
 #[test]

@@ -7,6 +7,7 @@ use coordinatool_ha_model::config::Settings;
 use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
 use coordinatool_ha_model::reasons::TaskObstacle;
+use coordinatool_ha_model::status::HostState;
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;
@@ -51,7 +52,9 @@ impl View<'_> {
     /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.
     pub(crate) fn assess(&self, id: &HostId, now: Mono) -> Option<Assessment> {
         let host = self.hosts.get(id)?;
-        let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::is_fence);
+        // The fencing of a connected host lasts until the host has gone silent.
+        let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::is_fence)
+            || (host.state == HostState::Fencing && host.awaited_silence.is_some());
         if host.is_up() {
             return Some(self.assess_connected(host, is_being_fenced, now));
         }

@@ -233,7 +233,8 @@ fn on_uses_the_first_level_that_answers() {
     run_script(
         &two,
         Goal::On,
-        "status a: nothing\n status b: failed x\n status c: off\n on c: nothing\n status c: on\n = on",
+        "status a: nothing\n status b: failed x\n status c: off\n on c: nothing\n status c: on\n
+         status a: on\n status b: on\n = on",
     );
     run_script(
         &two,
@@ -242,6 +243,40 @@ fn on_uses_the_first_level_that_answers() {
          status c: nothing\n
          = failed a: on: done, status: on; b: on: failed (x), status: off; c: status: timed out",
     );
+}
+
+/// The first level is a BMC, and the second is the outlet that supplies the host and the BMC.
+#[test]
+fn on_returns_to_the_bmc_once_the_outlets_are_on() {
+    let levels = levels(&[&[1], &[1]]);
+    let on = |script: &str| run_script(&levels, Goal::On, script);
+    let outlet_switched = "status a: nothing\n status b: off\n on b: done\n status b: on";
+    let bmc_boots = "status a: nothing\n wait 10\n";
+
+    on(&format!("{outlet_switched}\n {bmc_boots} status a: off\n on a: done\n status a: on\n = on"));
+
+    // The outlet does not overrule a BMC that reports the host as off.
+    let bmc_fails = "status a: off\n on a: failed x\n status a: off";
+    on(&format!(
+        "{bmc_fails}\n status b: on\n {bmc_fails}\n = failed b: status: on; a: on: failed (x), status: off"
+    ));
+
+    // A host whose BMC is broken may boot by itself.
+    on(&format!("{outlet_switched}\n {} status a: nothing\n = on", bmc_boots.repeat(12)));
+    on("status a: nothing\n status b: on\n status a: nothing\n = on");
+}
+
+#[test]
+fn on_is_unconfirmed_only_if_the_first_level_stays_silent() {
+    use DeviceAnswer::{On, TimedOut};
+    for (answers, is_unconfirmed) in [([TimedOut, On, TimedOut], true), ([TimedOut, On, On], false)] {
+        let mut change = PowerChange::new(levels(&[&[1], &[1]]), Goal::On);
+        let mut step = change.step(Mono(0), None);
+        for answer in answers {
+            step = change.step(Mono(0), Some(answer));
+        }
+        assert_eq!((step, change.has_unconfirmed_level()), (Step::Over(Verdict::On), is_unconfirmed));
+    }
 }
 
 #[test]

@@ -28,6 +28,8 @@ pub const MEMBER_SIGNATURE: &str = "zfs_member";
 pub enum PoolQuery {
     /// Returns the host's [`super::imports::Imports`].
     PoolImports,
+    /// Like [`Self::PoolImports`], with the owners of these pools.
+    PoolImportsAndOwners(Vec<String>),
     /// Returns a [`Member`] for each disk of the pool.
     PoolMembers(NewPool),
 }

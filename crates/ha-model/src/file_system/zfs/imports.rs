@@ -5,6 +5,7 @@ use std::collections::BTreeMap;
 use serde::{Deserialize, Serialize};
 
 use crate::ids::HostId;
+use crate::multi_mount::{DiskUsage, DiskUser};
 
 /// The arguments of the `zpool` command whose output [`parse_pools`] reads.
 pub const LIST_POOLS: [&str; 4] = ["list", "-H", "-o", "name,multihost,cachefile,comment"];
@@ -18,6 +19,10 @@ pub struct Imports {
     pub hostid: Option<u32>,
     /// The imported pools, by name.
     pub pools: BTreeMap<String, ImportedPool>,
+    /// The machine that has last imported a pool and not exported it, by the pool's name. It is read only for
+    /// the pools of [`super::creation::PoolQuery::PoolImportsAndOwners`] that this host has not imported.
+    #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
+    pub owners: BTreeMap<String, String>,
 }
 
 /// The properties of an imported pool.
@@ -62,6 +67,19 @@ pub fn parse_disks<'a>(output: &'a str, pools: &[String]) -> Vec<(&'a str, &'a s
         }
     }
     disks
+}
+
+/// Returns the machine that has imported a pool and not exported it, given the output of `zdb -l` for one of
+/// the pool's disks.
+pub fn parse_owner(label: &str) -> Option<String> {
+    // The fields of the pool have four spaces (`dump_config_from_label` in OpenZFS's `cmd/zdb/zdb.c`).
+    let field = |name: &str| label.lines().find_map(|line| line.strip_prefix("    ")?.strip_prefix(name));
+
+    // This is `POOL_STATE_ACTIVE`. An exported pool keeps the name of its last machine.
+    if field("state: ")? != "0" {
+        return None;
+    }
+    DiskUser::new(field("hostname: ")?.trim_matches('\''), DiskUsage::Active).host
 }
 
 /// The reason why a pool could be imported on two hosts at the same time.
@@ -149,6 +167,14 @@ other\t960M
                 ("other", "/dev/sde1")
             ]
         );
+    }
+
+    #[test]
+    fn only_an_active_pool_has_an_owner() {
+        let label = |state| format!("LABEL 0\n    name: 'tank'\n    state: {state}\n    hostname: 'old1'\n");
+        assert_eq!(parse_owner(&label(0)).as_deref(), Some("old1"));
+        assert_eq!(parse_owner(&label(1)), None);
+        assert_eq!(parse_owner("failed to unpack label 0\n"), None);
     }
 
     #[test]

@@ -4,7 +4,7 @@
 use coordinatool_hsm_protocol::action::Target;
 
 use super::Movers;
-use super::quarantine::Quarantine;
+use super::quarantine::{Quarantine, QuarantineCause};
 use super::registry::MoverChange;
 use crate::context::Context;
 use crate::dispatch::Dispatch;
@@ -101,6 +101,7 @@ impl Dispatch {
         if misses.found_by_others < max_misses || !self.others_can_replace(mover) {
             return None;
         }
+        self.movers.policies.get_mut(&name).quarantine_cause = QuarantineCause::MissedCopies;
         Some(self.movers.begin_quarantine(cx, &name))
     }
 }

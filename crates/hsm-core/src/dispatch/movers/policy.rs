@@ -17,7 +17,7 @@ use rustc_hash::FxBuildHasher;
 
 use super::MoverTimer;
 use super::copy_search::CopyMisses;
-use super::quarantine::Quarantine;
+use super::quarantine::{Quarantine, QuarantineCause};
 use super::{MoverTimerResult, Movers};
 use crate::bucket::Bucket;
 use crate::collections::{Deadlines, Window, key_or_overflow};
@@ -32,6 +32,7 @@ pub(crate) struct Policy {
     /// The maximum number of concurrent requests, as set by an operator.
     pub most: Option<u32>,
     pub quarantine: Option<Quarantine>,
+    pub quarantine_cause: QuarantineCause,
     pub consecutive_quarantines: u32,
     /// The successes and errors within `quarantine_window_ms`.
     pub recent_results: Window,

@@ -1,13 +1,14 @@
 //! Stores and recovers the mover policies that survive a restart: quarantines, drains and operators' limits.
 //!
-//! A quarantine is stored with its wall-clock end time and the number of consecutive quarantines. Its record
-//! is written in the step that changes it.
+//! A quarantine is stored with its wall-clock end time, the number of consecutive quarantines and its cause.
+//! Its record is written in the step that changes it.
 
 use std::time::Duration;
 
-use coordinatool_base::time::{Mono, Wall};
+use coordinatool_base::time::{Now, Wall};
 
-use super::quarantine::Quarantine;
+use super::policy::Policy;
+use super::quarantine::{Quarantine, QuarantineCause};
 use super::{MoverChange, Movers};
 use crate::context::Context;
 use crate::effect::Effects;
@@ -24,24 +25,58 @@ const MAX_OPERATOR_POLICIES: usize = 4096;
 /// After a restart, movers get this long to reconnect before a quarantine is lifted for lack of other movers.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 
-/// Formats a quarantine as `until=NANOSECONDS times=N` or `trial times=N`.
-fn to_record(quarantine: Quarantine, times: u32, wall: impl Fn(Mono) -> Wall) -> String {
-    match quarantine {
-        Quarantine::Until(at) => format!("until={} times={times}", wall(at).0),
-        Quarantine::Trial(_) => format!("trial times={times}"),
-    }
+/// Ends the record of a quarantine with the cause [`QuarantineCause::MissedCopies`].
+const MISSED_COPIES: &str = " cause=missed_copies";
+
+/// The content of the record of a quarantine.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+struct StoredQuarantine {
+    /// `None` in the trial phase.
+    until: Option<Wall>,
+    consecutive_quarantines: u32,
+    cause: QuarantineCause,
 }
 
-/// Parses a quarantine record into its end time (`None` for the trial phase) and the number of consecutive
-/// quarantines.
-fn from_record(value: &str) -> Option<(Option<Wall>, u32)> {
-    let (state, times) = value.split_once(" times=")?;
-    let until = match state.strip_prefix("until=") {
-        Some(until) => Some(Wall(until.parse().ok()?)),
-        None if state == "trial" => None,
-        None => return None,
-    };
-    Some((until, times.parse().ok()?))
+impl StoredQuarantine {
+    fn of(policy: &Policy, now: Now) -> Option<Self> {
+        let until = match policy.quarantine? {
+            Quarantine::Until(at) => Some(now.wall_at(at)),
+            Quarantine::Trial(_) => None,
+        };
+        Some(Self {
+            until,
+            consecutive_quarantines: policy.consecutive_quarantines,
+            cause: policy.quarantine_cause,
+        })
+    }
+
+    /// Returns `until=NANOSECONDS times=N` or `trial times=N`, which [`MISSED_COPIES`] may follow.
+    fn to_record(self) -> String {
+        let times = self.consecutive_quarantines;
+        let cause = match self.cause {
+            QuarantineCause::Errors => "",
+            QuarantineCause::MissedCopies => MISSED_COPIES,
+        };
+        match self.until {
+            Some(until) => format!("until={} times={times}{cause}", until.0),
+            None => format!("trial times={times}{cause}"),
+        }
+    }
+
+    fn from_record(value: &str) -> Option<Self> {
+        let (value, cause) = match value.strip_suffix(MISSED_COPIES) {
+            Some(rest) => (rest, QuarantineCause::MissedCopies),
+            None => (value, QuarantineCause::Errors),
+        };
+
+        let (state, times) = value.split_once(" times=")?;
+        let until = match state.strip_prefix("until=") {
+            Some(until) => Some(Wall(until.parse().ok()?)),
+            None if state == "trial" => None,
+            None => return None,
+        };
+        Some(Self { until, consecutive_quarantines: times.parse().ok()?, cause })
+    }
 }
 
 impl Movers {
@@ -52,26 +87,25 @@ impl Movers {
             return;
         }
         for name in std::mem::take(&mut self.policies.changed) {
-            let policy = self.policies.get(&name);
-            let wall = |at| cx.now.wall_at(at);
-            let value = policy
-                .and_then(|policy| Some(to_record(policy.quarantine?, policy.consecutive_quarantines, wall)));
-            effects.record(format!("{QUARANTINE}/{name}"), value);
+            let stored = self.policies.get(&name).and_then(|policy| StoredQuarantine::of(policy, cx.now));
+            effects.record(format!("{QUARANTINE}/{name}"), stored.map(StoredQuarantine::to_record));
         }
     }
 
     /// Loads the stored quarantine of the mover `name`. A quarantine that has expired continues with its
-    /// trial phase. It is discarded if `quarantine_errors` is 0. `record` is the name of the store record,
-    /// for the log.
+    /// trial phase. One for errors is discarded if `quarantine_errors` is 0. `record` is the name of the
+    /// store record, for the log.
     fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
-        let Some((until, consecutive_quarantines)) = from_record(value) else {
+        let Some(StoredQuarantine { until, consecutive_quarantines, cause }) =
+            StoredQuarantine::from_record(value)
+        else {
             tracing::error!(record, value, "cannot parse the store record of a quarantine; ignoring it");
             return;
         };
 
-        // Quarantines have been turned off. The record of a changed mover without a quarantine is deleted at
-        // the end of the step.
-        if cx.config.quarantine.errors == 0 {
+        // Quarantines for errors have been turned off. The record of a changed mover without a quarantine is
+        // deleted at the end of the step.
+        if cause == QuarantineCause::Errors && cx.config.quarantine.errors == 0 {
             tracing::info!(
                 mover = name,
                 "ending the mover's stored quarantine because quarantine_errors is now 0"
@@ -89,6 +123,7 @@ impl Movers {
 
         let policy = self.policies.get_mut(name);
         policy.consecutive_quarantines = consecutive_quarantines;
+        policy.quarantine_cause = cause;
         policy.quarantine =
             Some(if left.is_zero() { Quarantine::AWAITING_TRIAL } else { Quarantine::Until(until) });
         tracing::warn!(
@@ -226,17 +261,21 @@ impl Movers {
 #[cfg(test)]
 mod tests {
     use super::*;
-    use crate::ids::Handle;
 
     #[test]
     fn records_are_read_as_they_were_written() {
-        let wall = |at: Mono| Wall(at.0 as i64 + 5);
-        let until = to_record(Quarantine::Until(Mono(10)), 3, wall);
-        assert_eq!((&*until, from_record(&until)), ("until=15 times=3", Some((Some(Wall(15)), 3))));
-        let trial = to_record(Quarantine::Trial(Handle::FIRST), 1, wall);
-        assert_eq!((&*trial, from_record(&trial)), ("trial times=1", Some((None, 1))));
+        for (record, until, cause) in [
+            ("until=15 times=3", Some(Wall(15)), QuarantineCause::Errors),
+            ("trial times=3", None, QuarantineCause::Errors),
+            ("until=15 times=3 cause=missed_copies", Some(Wall(15)), QuarantineCause::MissedCopies),
+            ("trial times=3 cause=missed_copies", None, QuarantineCause::MissedCopies),
+        ] {
+            let stored = StoredQuarantine { until, consecutive_quarantines: 3, cause };
+            assert_eq!(stored.to_record(), record);
+            assert_eq!(StoredQuarantine::from_record(record), Some(stored));
+        }
         for wrong in ["", "until= times=1", "until=1", "trial", "trial times=x", "other times=1"] {
-            assert_eq!(from_record(wrong), None, "{wrong}");
+            assert_eq!(StoredQuarantine::from_record(wrong), None, "{wrong}");
         }
     }
 }

@@ -38,6 +38,14 @@ impl Quarantine {
     pub(super) const AWAITING_TRIAL: Self = Self::Trial(Handle::NONE);
 }
 
+/// Why a mover is in quarantine. `quarantine_errors 0` disables only the quarantines for errors.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum QuarantineCause {
+    #[default]
+    Errors,
+    MissedCopies,
+}
+
 impl Movers {
     pub(super) fn begin_quarantine(&mut self, cx: &mut Context, name: &str) -> MoverChange {
         let policy = self.policies.get_mut(name);
@@ -69,6 +77,7 @@ impl Movers {
     pub(super) fn end_quarantine(&mut self, name: &str) {
         let policy = self.policies.get_mut(name);
         policy.quarantine = None;
+        policy.quarantine_cause = QuarantineCause::default();
         policy.consecutive_quarantines = 0;
         policy.copy_misses = CopyMisses::default();
         policy.recent_results = Default::default();

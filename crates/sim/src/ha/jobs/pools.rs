@@ -165,7 +165,7 @@ impl World {
 /// The agent.
 impl World {
     pub(super) fn pool_imports(&self, host: usize) -> Imports {
-        let mut imports = Imports { hostid: Some(host as u32 + 1), pools: BTreeMap::new() };
+        let mut imports = Imports { hostid: Some(host as u32 + 1), ..Imports::default() };
         for (number, pool) in self.jobs.pools.iter().enumerate() {
             if self.has_imported(host, number) {
                 let comment = pool.comment.clone().unwrap_or_default();

@@ -127,7 +127,9 @@ impl World {
         let next = match (&task.work, task.at) {
             (Work::Exit(code, text), _) => return self.end_task(host, order, *code, text.clone()),
             (Work::Query(query), _) => self.answer_query(host, query),
-            (Work::PoolQuery(PoolQuery::PoolImports), _) => answer(&self.pool_imports(host)),
+            (Work::PoolQuery(PoolQuery::PoolImports | PoolQuery::PoolImportsAndOwners(_)), _) => {
+                answer(&self.pool_imports(host))
+            }
             (Work::PoolQuery(PoolQuery::PoolMembers(pool)), _) => answer(&self.pool_members(host, pool)),
             (Work::PoolChange(change), None) => self.begin_pool_change(host, order, change),
             (Work::PoolChange(change), Some((_, window))) => {
