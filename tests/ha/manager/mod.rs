@@ -1,6 +1,7 @@
 //! Tests the manager as a process: startup, shutdown, files and API.
 
 mod api;
+mod backup;
 mod beside_hsm;
 mod clients;
 mod notify;
