@@ -1,22 +1,25 @@
-# Built by packaging/build.sh rpm. These packages replace those of the C version and have the same names. Its
-# version numbers start at 0.4, so the epoch is needed to make these packages count as newer.
+# packaging/build.sh fills in the version. These packages replace those of the C version and have the same names.
+# The epoch makes them count as newer than any version of those.
 %global debug_package %{nil}
 %global _build_id_links none
 %{!?_unitdir: %global _unitdir /usr/lib/systemd/system}
-%{!?coordinatool_version: %global coordinatool_version 0.0.0}
-# The directory in which packaging/build.sh, the caller, has built the programs.
+# Rust's linker cannot use the C code of ring and SQLite if gcc compiles it for link-time optimization.
+%global _lto_cflags %{nil}
+# The directory of the programs. packaging/build.sh has built them already, and a rebuild of the source RPM has not.
 %global built %(echo ${COORDINATOOL_BUILT:-target/dist})
 %global _binary_payload %([ -n "$COORDINATOOL_QUICK" ] && echo w0.gzdio || echo w7.xzdio)
 
 Name:           coordinatool
 Epoch:          1
-Version:        %{coordinatool_version}
+Version:        @VERSION@
 Release:        1%{?dist}
 Summary:        Lustre HSM coordinator, and HA manager for Lustre servers
 License:        MIT OR Apache-2.0
 Source0:        coordinatool-%{version}.tar.gz
 BuildRequires:  gcc
-# Rust 1.88 or later comes from rustup.
+# On RHEL, these come with rust-toolset. With Rust from rustup, run rpmbuild with --nodeps.
+BuildRequires:  cargo >= 1.88
+BuildRequires:  rust >= 1.88
 
 %description
 The HSM coordinator registers as the copytool of a Lustre file system and dispatches its requests to movers by tag, host,
@@ -70,7 +73,7 @@ Monitors and controls file systems, HSM and high availability in a browser, with
 %setup -q
 
 %build
-[ -d %{built} ] || packaging/build.sh programs
+[ -d %{built} ] || CARGO_NET_OFFLINE=true CARGO_TARGET_DIR=target packaging/build.sh programs
 
 %install
 export DESTDIR=%{buildroot} LIBDIR=%{_libdir} UNITDIR=%{_unitdir} ZSHDIR=%{_datadir}/zsh/site-functions

@@ -1,6 +1,6 @@
 //! Masks the values that differ between runs, so that sample output can be compared with real output.
 
-/// Replaces a FID, cookie, file path, date, time of day or decimal number with a placeholder.
+/// Replaces a FID, cookie, file path, date, time of day, version or decimal number with a placeholder.
 fn normalize_word(word: &str) -> String {
     let value = word.trim_matches([',', ';', '(', ')', '"']);
     let digits = value.chars().filter(char::is_ascii_digit).count();
@@ -13,6 +13,8 @@ fn normalize_word(word: &str) -> String {
         "FILE"
     } else if digits >= 6 && (count('-') == 2 || count(':') == 2) {
         "TIMESTAMP"
+    } else if count('.') == 2 && digits + 2 == value.len() {
+        "VERSION"
     } else if count('.') == 1 && value.parse::<f64>().is_ok() {
         "RATE"
     } else {
@@ -50,6 +52,7 @@ fn only_variable_values_are_masked() {
         ("cookie 0x6b01, queued for 3 s", "cookie COOKIE, queued for DURATION"),
         ("2026-11-21 15:05:34  3 requests, 4.5", "TIMESTAMP TIMESTAMP 3 requests, RATE"),
         ("/mnt/lustre/a", "FILE"),
+        ("coordinatool 1.0.0, on 10.0.0.1", "coordinatool VERSION, on 10.0.0.1"),
     ] {
         assert_eq!(normalize(line), expected);
     }
