@@ -279,6 +279,10 @@ impl PlannedWork {
             | WaitReason::Predecessor { .. }
             | WaitReason::SharedDependent { .. } => true,
 
+            // A new manager has these waits when it continues the work. An operation that has timed out is
+            // unfinished too, but its failure has ended the work.
+            WaitReason::UnfinishedOperation { .. } | WaitReason::HostNotRegistered { .. } => true,
+
             WaitReason::DrainingHsm { progress, .. } => {
                 matches!(progress, DrainProgress::Contacting | DrainProgress::RequestsRunning { .. })
             }
