@@ -45,6 +45,8 @@ jobs:
       - uses: actions/checkout@v6
         with:
           persist-credentials: false
+          # The upgrade test builds the previous release from the history.
+          fetch-depth: 0
 
       - name: Prepare the container
         run: |

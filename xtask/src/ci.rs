@@ -96,10 +96,11 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             Step::new("packages", Foreground, "tests/packages.sh"),
             // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
             Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
-            Step::new("release", Foreground, "tests/release.sh"),
             Step::new("rhel8", Foreground, "tests/rhel8.sh"),
             Step::new("lustre:2.17.0", Foreground, &tests_on("2.17.0")),
             Step::new("lustre:2.17.57", Foreground, &tests_on("2.17.57")),
+            Step::new("upgrade", Foreground, "tests/upgrade.sh"),
+            Step::new("release", Foreground, "tests/release.sh"),
             Step::new("doc", Background, doc),
             Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
             Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),
