@@ -89,7 +89,7 @@ logged() { # NAME COMMAND...: writes the command's output to NAME.log, and shows
 	local log=$out/$1.log
 	shift
 	mkdir -p "$out"
-	echo "Running $1 (log: $log) ..." >&2
+	echo "Packing (log: $log) ..." >&2
 	"$@" >"$log" 2>&1 || { tail -n 40 "$log" >&2; exit 1; }
 }
 

@@ -23,7 +23,7 @@ tls_ca: {TLS}/ca.crt
 tls_cert: {TLS}/{POLICY_HOST}.crt
 tls_key: {TLS}/{POLICY_HOST}.key
 rules:
-  - {{name: auto, action: archive, quiet: 1s, when: name == "auto-*"}}
+  - {{name: auto, action: archive, quiet: 1s, every: 2s, when: name == "auto-*"}}
 """
 
 WEB = f"""\
@@ -142,7 +142,8 @@ def start_hsm(site: Site) -> None:
 
     daemon = ["failover on", "failover_timeout_ms 6000", "redis_host mgmt1", "observers mds1 mds2"]
     daemon.append("api_listen 0.0.0.0:5125")
-    for hosts, unit, lines in ((DAEMONS, DAEMON_UNIT, daemon), (MOVERS, MOVER_UNIT, [f"destination 1 {layout.ARCHIVE}"])):
+    mover = [f"destination 1 {layout.ARCHIVE}"]
+    for hosts, unit, lines in ((DAEMONS, DAEMON_UNIT, daemon), (MOVERS, MOVER_UNIT, mover)):
         for host in hosts:
             install_certificates(site, host, [host])
             common = [f"host {','.join(DAEMONS)}", "tls on", f"tls_ca {TLS}/ca.crt"]
@@ -161,8 +162,9 @@ def start_policy_engine(site: Site) -> None:
 def start_web(site: Site) -> None:
     install_certificates(site, WEB_HOST, ["web"], "/etc/coordinatool-web")
     site.write(WEB_HOST, "/etc/coordinatool-web/web.conf", WEB)
-    site.run(WEB_HOST, "chown coordinatool-web /etc/coordinatool-web/web.key")
     site.run(WEB_HOST, "coordinatool-web user add check --token > /root/token")
+    # Unlike systemd, its substitute does not change the owner of the files in a state directory.
+    site.run(WEB_HOST, "chown -R coordinatool-web /etc/coordinatool-web/web.key /var/lib/coordinatool-web")
     site.run(WEB_HOST, "systemctl enable --now coordinatool-web")
 
 

@@ -44,6 +44,7 @@ class BusySite(Site):
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
         self.contents: dict[str, str] = {}
+        self.releases: dict[str, str] = {}
         self.trips = itertools.count()
 
     def store(self, names: list[str]) -> None:
@@ -72,12 +73,13 @@ class BusySite(Site):
         self.store(names)
 
     def await_round_trip(self) -> None:
-        """Waits until the load has archived and restored a file from its beginning."""
+        """Waits until the load has made enough requests to contain a whole round trip."""
         before = len(self.requests())
         wait("the load has advanced", lambda: len(self.requests()) >= before + 8)
 
     def leading_manager(self) -> str:
-        return str(wait("a manager leads", lambda: [one for one in self.ha_status()["managers"] if one["leads"]])[0]["host"])
+        leaders = wait("a manager leads", lambda: [one for one in self.ha_status()["managers"] if one["leads"]])
+        return str(leaders[0]["host"])
 
     def active_daemon(self) -> str:
         return str(wait("a daemon is active", lambda: self.hsm_status()["failover"].get("active")))
@@ -97,6 +99,10 @@ class BusySite(Site):
         return True
 
     def install(self, host: str, release: str) -> None:
+        """A host that is part of two steps gets its packages in the first."""
+        if self.releases.get(host) == release:
+            return
+        self.releases[host] = release
         files = " ".join(f"{self.lab}/{release}/{package}_*.deb" for package in packages_of(host))
         self.run(host, f"dpkg --force-confold -i {files}")
 
@@ -173,13 +179,12 @@ def check_policy_engine(site: Site) -> None:
 
 def check_web(site: Site) -> None:
     """The account is from before the upgrade."""
-    curl = f'curl -fsSk -H @- https://{WEB_HOST}:8043/api/v1/site <<< "Authorization: Bearer $(cat /root/token)"'
 
-    def shows_all() -> bool:
-        state = site.run(WEB_HOST, curl)
-        return all(f"{layout.FSNAME}-{target}" in state for target in layout.TARGETS)
+    def get(path: str) -> str:
+        header = "Authorization: Bearer $(cat /root/token)"
+        return site.run(WEB_HOST, f'curl -fsSk -H @- https://{WEB_HOST}:8043{path} <<< "{header}"')
 
-    wait("the web UI shows all targets", shows_all)
+    wait("the web UI shows the targets and the movers", lambda: "OST0003" in get("/ha") and "mover2" in get("/hsm"))
 
 
 def check_no_replaced_program_runs(site: Site, hosts: list[str]) -> None:
