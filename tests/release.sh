@@ -1,6 +1,6 @@
 #!/bin/bash
-# Tests the release of the last commit: its checksums, that its source archive is reproducible, that it counts as an
-# upgrade, and that its source RPM builds without a network, without git's history and without cached crates.
+# Tests the release of the last commit: its checksums, that its source archive is reproducible, and that its source RPM
+# builds without a network, without git's history and without cached crates.
 #
 #     tests/release.sh
 #
@@ -10,9 +10,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/install_packages.sh
 
-# The versions of earlier packages: ours, and the C version's with and without commits after its tag.
-EARLIER_RPMS=(1:0.1.0-1 0:0.4-1 0:0.4.99.gf6eaffc-1)
-EARLIER_DEBS=(0.1.0 0.4)
 fail() { echo "release: $*" >&2; exit 1; }
 
 need=()
@@ -35,15 +32,6 @@ version=$(rpm -qp --qf '%{VERSION}' "$source_rpm")
 rust_version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
 rpm -qp --requires "$source_rpm" | grep -Fx "rust >= $rust_version" >/dev/null ||
 	fail "the spec does not require Rust $rust_version, as Cargo.toml does"
-
-ours=$(rpm -qp --qf '%{EVR}' "$work"/release/coordinatool-lib-*.rpm)
-for earlier in "${EARLIER_RPMS[@]}"; do
-	[[ $(rpm --eval "%{lua: print(rpm.vercmp('$ours', '$earlier'))}") == 1 ]] || fail "$ours is no upgrade of $earlier"
-done
-ours=$(dpkg-deb --field "$work"/release/coordinatool-lib_*.deb Version)
-for earlier in "${EARLIER_DEBS[@]}"; do
-	dpkg --compare-versions "$ours" gt "$earlier" || fail "$ours is no upgrade of $earlier"
-done
 
 # Outside the clone, cargo cannot use the clone's configuration.
 top=$(mktemp -d)

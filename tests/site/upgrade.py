@@ -104,7 +104,7 @@ class BusySite(Site):
             return
         self.releases[host] = release
         files = " ".join(f"{self.lab}/{release}/{package}_*.deb" for package in packages_of(host))
-        self.run(host, f"dpkg --force-confold -i {files}")
+        self.run(host, f"dpkg --force-confold --force-unsafe-io --no-triggers -i {files}")
 
 
 @dataclass(frozen=True)
@@ -166,6 +166,8 @@ def switch_host(site: BusySite, host: str, step: Step, release: str) -> None:
     site.run(host, f"set -e\n{step.commands}")
     if host in MOVERS:
         site.ctool(f"mover undrain {host} --server {','.join(DAEMONS)}")
+    if host == POLICY_HOST:
+        wait("the engine accepts a scan", lambda: site.run(host, "ctool policy scan"))
 
     wait(f"{host} is back", site.has_all_standbys)
     site.await_round_trip()
