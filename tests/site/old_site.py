@@ -60,14 +60,17 @@ def issue_certificates(site: Site) -> None:
             site.run("mgmt1", f"ctool cert {command} --dir {site.lab}/{directory}")
 
 
-def install_certificates(site: Site, host: str, names: list[str], to: str = TLS, authority: str = "ca") -> None:
+def install_certificates(
+    site: Site, host: str, names: list[str], to: str = TLS, authority: str = "ca"
+) -> None:
     files = " ".join(f"{name}.crt {name}.key" for name in names)
     site.run(host, f"mkdir -p {to} && cd {site.lab}/{authority} && cp ca.crt {files} {to}")
 
 
 def set_options(site: Site, host: str, program: str, options: str) -> None:
     site.run(host, "mkdir -p /etc/sysconfig")
-    site.write(host, f"/etc/sysconfig/coordinatool-{program}", f"COORDINATOOL_{program.upper()}_OPTS={options}\n")
+    line = f"COORDINATOOL_{program.upper()}_OPTS={options}\n"
+    site.write(host, f"/etc/sysconfig/coordinatool-{program}", line)
 
 
 def start_servers(site: Site) -> None:
@@ -96,13 +99,15 @@ def start_etcd(site: Site) -> None:
 
         site.run(host, "systemctl disable --now etcd redis-server redis-sentinel && rm -rf /var/lib/etcd/*")
         install_certificates(site, host, ["etcd"], "/etc/etcd", "etcd-ca")
-        site.write(host, "/etc/default/etcd", "".join(f"ETCD_{key}={value}\n" for key, value in settings.items()))
+        lines = [f"ETCD_{key}={value}\n" for key, value in settings.items()]
+        site.write(host, "/etc/default/etcd", "".join(lines))
         site.run(host, "chown -R etcd /etc/etcd && systemctl enable --now --no-block etcd")
 
 
 def ha_configuration() -> str:
     members = ", ".join(f"https://{host}:2379" for host in layout.MANAGERS)
-    lines = ["cluster:", "  manage: true", f"  etcd: [{members}]", f"  etcd_certificate: {ETCD_TLS}/manager.crt"]
+    lines = ["cluster:", "  manage: true", f"  etcd: [{members}]"]
+    lines.append(f"  etcd_certificate: {ETCD_TLS}/manager.crt")
 
     lines.append("hosts:")
     for host in layout.SERVERS:
@@ -136,7 +141,8 @@ def start_managers(site: Site) -> None:
 
 
 def start_hsm(site: Site) -> None:
-    site.run("mds1", "lctl set_param mdt.*.hsm_control=enabled mdt.*.hsm.max_requests=1000 mdt.*.hsm.loop_period=1")
+    parameters = "mdt.*.hsm_control=enabled mdt.*.hsm.max_requests=1000 mdt.*.hsm.loop_period=1"
+    site.run("mds1", f"lctl set_param {parameters}")
     site.run("mgmt1", "cat >> /etc/redis/redis.conf", "bind 0.0.0.0\nprotected-mode no\n")
     site.run("mgmt1", "systemctl enable --now redis-server")
 

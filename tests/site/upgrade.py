@@ -39,7 +39,7 @@ def packages_of(host: str) -> list[str]:
 
 
 class BusySite(Site):
-    """A site whose load restores and rewrites old files, so that each release reads the copies of the other."""
+    """A site whose load restores and rewrites old files, so that each release reads the other's copies."""
 
     def __init__(self, directory: Path) -> None:
         super().__init__(directory)
@@ -78,7 +78,9 @@ class BusySite(Site):
         wait("the load has advanced", lambda: len(self.requests()) >= before + 8)
 
     def leading_manager(self) -> str:
-        leaders = wait("a manager leads", lambda: [one for one in self.ha_status()["managers"] if one["leads"]])
+        leaders = wait(
+            "a manager leads", lambda: [one for one in self.ha_status()["managers"] if one["leads"]]
+        )
         return str(leaders[0]["host"])
 
     def active_daemon(self) -> str:
@@ -121,7 +123,7 @@ def with_last(hosts: list[str], last: str) -> list[str]:
 
 
 def read_steps() -> list[Step]:
-    """Takes the order and the commands from the page, and finds each step's hosts by the unit that it restarts."""
+    """Takes the order and the commands from the page, and finds each step's hosts by its unit."""
     hosts_by_unit: dict[str, Callable[[BusySite], list[str]]] = {
         "coordinatool-agent": lambda _: layout.SERVERS,
         "coordinatool-ha": lambda site: with_last(layout.MANAGERS, site.leading_manager()),
@@ -176,7 +178,7 @@ def switch_host(site: BusySite, host: str, step: Step, release: str) -> None:
 def check_policy_engine(site: Site) -> None:
     name = f"{layout.MOUNT}/auto-{os.urandom(6).hex()}"
     site.run("login1", f"date > {name}")
-    wait("the policy engine has archived a file", lambda: "archived" in site.run("login1", f"lfs hsm_state {name}"))
+    wait("the engine has archived a file", lambda: "archived" in site.run("login1", f"lfs hsm_state {name}"))
 
 
 def check_web(site: Site) -> None:
@@ -186,7 +188,7 @@ def check_web(site: Site) -> None:
         header = "Authorization: Bearer $(cat /root/token)"
         return site.run(WEB_HOST, f'curl -fsSk -H @- https://{WEB_HOST}:8043{path} <<< "{header}"')
 
-    wait("the web UI shows the targets and the movers", lambda: "OST0003" in get("/ha") and "mover2" in get("/hsm"))
+    wait("the web UI shows the site", lambda: "OST0003" in get("/ha") and "mover2" in get("/hsm"))
 
 
 def check_no_replaced_program_runs(site: Site, hosts: list[str]) -> None:
