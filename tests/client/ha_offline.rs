@@ -298,6 +298,8 @@ fn certificates_are_issued_and_shown() {
         rows.iter().map(|row| (row["name"].as_str().unwrap(), row["role"].as_str().unwrap())).collect();
     assert_eq!(roles, [("ca", "authority"), ("mgmt", "manager"), ("oss1", "agent"), ("oss2", "agent")]);
     assert_eq!(rows[2]["also"], serde_json::json!(["10.0.0.1"]));
+    let ran = ha(&["ca", "issue", "web", "--dir", dir, "--role", "web"]);
+    assert!(ran.out.contains("/etc/coordinatool-web") && !ran.out.contains("coordinatool/tls"), "{ran:?}");
     // A server has the CA certificate but not the CA key.
     std::fs::remove_file(Path::new(dir).join("ca.key")).unwrap();
     assert_eq!(ha(&["ca", "show", "--dir", dir]).code, Some(0));

@@ -158,6 +158,7 @@ fn is_without_leader(response: &Response<Incoming>) -> bool {
 }
 
 fn certificate_error(why: &io::Error) -> ApiError {
+    let why = coordinatool_tls::pki::describe_failure(why);
     let errors =
         vec![format!("TLS certificate verification failed between this client and the server: {why}")];
     ApiError::Refused { status: StatusCode::FORBIDDEN, errors }

@@ -5,18 +5,21 @@ use std::path::Path;
 use std::time::{Duration, SystemTime};
 
 use coordinatool_base::error::Result;
-use coordinatool_cli_common::console::say;
+use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::text::hosts;
 use coordinatool_tls::pki::authority::Request;
 use coordinatool_tls::pki::{Authority, Identity, Paths, Role};
 
-use crate::options::{CertCommand, Issue, RoleName};
+use crate::options::{AUTHORITY_DIRECTORY, CertCommand, Issue, RoleName};
 use crate::outcome::Outcome;
 use crate::output::cert;
 use crate::output::cert::CertificateInfo;
 
 /// Where agents, managers and the HSM daemon read their certificates by default.
 const TLS_DIRECTORY: &str = "/etc/coordinatool/tls";
+
+/// Where the web UI reads its certificate by default.
+const WEB_DIRECTORY: &str = "/etc/coordinatool-web";
 
 /// The files of the certificate authority are `ca.crt` and `ca.key`.
 const AUTHORITY_NAME: &str = "ca";
@@ -43,12 +46,28 @@ fn init(dir: &Path, name: &str) -> Outcome {
         say("next: run `ctool cert issue manager --role manager` with the same --dir, and set \
              etcd_certificate in ha.yaml to that certificate");
     } else {
+        warn_of_other_authority(dir);
         say("next, for HA: run `ctool cert issue manager --role manager`, and `ctool cert issue HOST...` \
              for all servers");
         say("for HSM: run `ctool cert issue HOST --role server`, and `ctool cert issue ID... --role mover` \
              for all movers");
     }
     Outcome::Done
+}
+
+/// Warns if this host already has an authority or trusts one, apart from the new one in `dir`.
+fn warn_of_other_authority(dir: &Path) {
+    let new = Authority::paths(dir).certificate.canonicalize().ok();
+    for directory in [AUTHORITY_DIRECTORY, TLS_DIRECTORY] {
+        let Ok(other) = Authority::paths(Path::new(directory)).certificate.canonicalize() else { continue };
+        if Some(&other) != new.as_ref() {
+            return print_error(&format!(
+                "warning: {} is another certificate authority; services reject each other unless all their \
+                 certificates are from the same one",
+                other.display()
+            ));
+        }
+    }
 }
 
 /// Runs `ctool cert issue`: writes a certificate and a key for each host, and prints where to copy them.
@@ -76,6 +95,8 @@ fn issue(options: &Issue) -> Outcome {
         "a separate directory on that host, such as /etc/coordinatool/etcd; do not replace the \
          certificates that the agents trust"
             .to_owned()
+    } else if options.role == RoleName::Web {
+        format!("{WEB_DIRECTORY} on the web UI's host, with the group coordinatool-web and the mode 640")
     } else {
         format!("{TLS_DIRECTORY} on that host")
     };

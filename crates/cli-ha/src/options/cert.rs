@@ -4,13 +4,16 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand, ValueEnum};
 
+/// The default directory of the certificate authority.
+pub(crate) const AUTHORITY_DIRECTORY: &str = "/etc/coordinatool/ca";
+
 /// The subcommands of `ctool cert`.
 #[derive(Debug, Subcommand)]
 pub enum CertCommand {
     /// Create a certificate authority (CA) for the cluster
     Init {
         /// Directory for the CA. Its key, ca.key, can sign any certificate; keep it off the servers
-        #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
+        #[arg(long, value_name = "DIR", default_value = AUTHORITY_DIRECTORY)]
         dir: PathBuf,
         /// Name of the cluster
         #[arg(long, value_name = "CLUSTER")]
@@ -23,7 +26,7 @@ pub enum CertCommand {
     /// List the certificates in a directory with their roles and expiry dates
     Show {
         /// Directory to list
-        #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
+        #[arg(long, value_name = "DIR", default_value = AUTHORITY_DIRECTORY)]
         dir: PathBuf,
         /// Print JSON: a list of objects with name, role, until (nanoseconds since the epoch), also and notes
         #[arg(long)]
@@ -38,7 +41,7 @@ pub struct Issue {
     #[arg(required = true, value_name = "HOST")]
     pub hosts: Vec<String>,
     /// Directory of the CA
-    #[arg(long, value_name = "DIR", default_value = "/etc/coordinatool/ca")]
+    #[arg(long, value_name = "DIR", default_value = AUTHORITY_DIRECTORY)]
     pub dir: PathBuf,
     /// Role that the certificate grants
     #[arg(long, value_enum, default_value = "agent")]

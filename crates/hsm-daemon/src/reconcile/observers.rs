@@ -118,9 +118,9 @@ pub(crate) enum ObserverError {
     ConnectTimeout,
     #[error("cannot connect: {0}")]
     Connect(#[source] io::Error),
-    #[error(
-        "the TLS handshake failed: {0}; the observer needs --certificate, with a certificate for this name"
-    )]
+    #[error("the observer does not use TLS; start it with --certificate")]
+    NoTls,
+    #[error("the TLS handshake failed: {0}")]
     Handshake(#[source] io::Error),
     #[error(transparent)]
     Request(#[from] axum::http::Error),
@@ -249,8 +249,9 @@ impl Observers {
             .await
             .map_err(|_| ObserverError::ConnectTimeout)?
             .map_err(ObserverError::Connect)?;
-        let stream =
-            endpoint.connect(&[address.host.as_str()], stream).await.map_err(ObserverError::Handshake)?;
+        let stream = endpoint.connect(&[address.host.as_str()], stream).await.map_err(|error| {
+            if pki::is_not_tls(&error) { ObserverError::NoTls } else { ObserverError::Handshake(error) }
+        })?;
 
         let request = Request::get(format!("/api/v1/hsm/{}/{list}", address::segment(&self.fsname)))
             .header(header::HOST, address.to_string())

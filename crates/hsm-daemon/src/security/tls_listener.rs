@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
 use coordinatool_system::rate_limited_log::RateLimitedLog;
+use coordinatool_tls::mover::handshake::is_from_other_authority;
 use rustls::server::Acceptor;
 use rustls::{CertificateError, ServerConnection};
 use tokio::io::{AsyncReadExt, AsyncWriteExt};
@@ -183,6 +184,10 @@ fn explain(error: &io::Error) -> String {
     match error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>()) {
         Some(rustls::Error::InvalidMessage(_)) => format!("the peer is not using TLS ({error})"),
         Some(rustls::Error::InvalidCertificate(CertificateError::Other(reason))) => reason.0.to_string(),
+        Some(rustls::Error::InvalidCertificate(reason)) if is_from_other_authority(reason) => format!(
+            "invalid peer certificate: it is from another certificate authority than the one in tls_ca \
+             ({reason})"
+        ),
         Some(rustls::Error::InvalidCertificate(reason)) => format!("invalid peer certificate: {reason}"),
         Some(rustls::Error::AlertReceived(alert)) => {
             format!("the peer rejected the handshake and may not trust this daemon (TLS alert {alert:?})")

@@ -11,7 +11,7 @@ use rustls::sign::{CertifiedKey, SingleCertAndKey};
 use rustls::{AlertDescription, CertificateError, ClientConfig, RootCertStore};
 
 use super::files::{self, FileError};
-use super::handshake::{OnlyThisKey, SignedServers, refused};
+use super::handshake::{OnlyThisKey, SignedServers, is_from_other_authority, refused};
 use super::protocol::{ALPN_CERTIFICATE, OUR_URIS, SERVER_URI, provider};
 use super::psk::Psk;
 
@@ -78,6 +78,10 @@ pub fn explain(error: &rustls::Error) -> String {
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => {
             format!("the server's certificate is not valid: {}", reason.0)
         }
+        rustls::Error::InvalidCertificate(reason) if is_from_other_authority(reason) => format!(
+            "the server's certificate is not valid: it is from another certificate authority than the one in \
+             tls_ca ({reason})"
+        ),
         rustls::Error::InvalidCertificate(reason) => {
             format!("the server's certificate is not valid: {reason}")
         }

@@ -23,6 +23,12 @@ pub(crate) fn refused(reason: impl Into<String>) -> rustls::Error {
     CertificateError::Other(OtherError(Arc::new(Refused(reason.into())))).into()
 }
 
+/// Returns whether a certificate was rejected because no trusted authority has signed it. The reason is
+/// `BadSignature` if a trusted authority has the same name as the issuer.
+pub fn is_from_other_authority(reason: &CertificateError) -> bool {
+    matches!(reason, CertificateError::UnknownIssuer | CertificateError::BadSignature)
+}
+
 /// Implements `verify_tls12_signature` for a verifier that rejects TLS 1.2.
 macro_rules! no_tls12 {
     () => {

@@ -72,6 +72,12 @@ impl Request {
     }
 }
 
+/// A new certificate and its private key, both in PEM format.
+pub struct Issued {
+    pub certificate: String,
+    pub key: String,
+}
+
 impl Authority {
     /// Creates an authority for a cluster, valid for ten years. Creates the directory if necessary, and fails
     /// if it already contains an authority.
@@ -119,9 +125,7 @@ impl Authority {
         if !is_usable_as_file_name(&request.name) {
             return Err(Error::Name(request.name.clone()));
         }
-        let parameters = certificate_parameters(request)?;
-        let key = KeyPair::generate().map_err(Error::other)?;
-        let certificate = parameters.signed_by(&key, &self.issuer).map_err(Error::other)?;
+        let issued = self.sign(request)?;
 
         // Check both files first, so that a refusal leaves no half of a pair. For a renewal, one existing
         // file is enough, so that an incomplete pair can be repaired.
@@ -135,9 +139,29 @@ impl Authority {
         }
 
         let write = if request.renew { replace_file } else { create_file };
-        write(&paths.key, &key.serialize_pem(), KEY_MODE)?;
-        write(&paths.certificate, &certificate.pem(), CERTIFICATE_MODE)?;
+        write(&paths.key, &issued.key, KEY_MODE)?;
+        write(&paths.certificate, &issued.certificate, CERTIFICATE_MODE)?;
         Ok(paths)
+    }
+
+    /// Issues a certificate without writing a file.
+    pub fn sign(&self, request: &Request) -> Result<Issued, Error> {
+        let mut parameters = certificate_parameters(request)?;
+        let role_uri = request.role.uri().try_into().map_err(Error::other)?;
+        parameters.subject_alt_names.push(SanType::URI(role_uri));
+        self.sign_new_key(&parameters)
+    }
+
+    /// Like [`Self::sign`], for a program that knows no roles, such as redis. The role of `request` only
+    /// selects the sides of a connection, so the certificate gives no access to a coordinatool service.
+    pub fn sign_without_role(&self, request: &Request) -> Result<Issued, Error> {
+        self.sign_new_key(&certificate_parameters(request)?)
+    }
+
+    fn sign_new_key(&self, parameters: &CertificateParams) -> Result<Issued, Error> {
+        let key = KeyPair::generate().map_err(Error::other)?;
+        let certificate = parameters.signed_by(&key, &self.issuer).map_err(Error::other)?;
+        Ok(Issued { certificate: certificate.pem(), key: key.serialize_pem() })
     }
 
     /// Returns the paths of the authority's own certificate and key.
@@ -153,21 +177,18 @@ fn is_usable_as_file_name(name: &str) -> bool {
         && name != "ca"
 }
 
-/// Returns the content of a certificate for `request`: its validity, names, role and permitted uses. The role
-/// is stored as a URI among the alternative names.
+/// Returns the content of a certificate for `request`: its validity, names and permitted uses.
 fn certificate_parameters(request: &Request) -> Result<CertificateParams, Error> {
     let mut params = CertificateParams::default();
     params.not_before = request.from.into();
     params.not_after = (request.from + request.valid).into();
 
-    // The holder's names and role.
+    // The holder's names.
     params.distinguished_name.push(DnType::CommonName, request.name.as_str());
     for name in std::iter::once(&request.name).chain(&request.other_names) {
         params.subject_alt_names.push(alternative_name(name)?);
     }
     params.subject_alt_names.extend(request.addresses.iter().copied().map(SanType::IpAddress));
-    let role_uri = request.role.uri().try_into().map_err(Error::other)?;
-    params.subject_alt_names.push(SanType::URI(role_uri));
 
     // The key cannot sign certificates, and works only on the side of a connection that the role needs.
     params.is_ca = IsCa::ExplicitNoCa;

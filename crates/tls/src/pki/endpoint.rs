@@ -11,6 +11,7 @@ use tokio::io::{AsyncRead, AsyncWrite};
 use tokio_rustls::{TlsAcceptor, TlsConnector, client, server};
 
 use super::error::Error;
+use super::failure::with_cause;
 use super::identity::Identity;
 use super::paths::Paths;
 use super::peer::{Facts, Peer, Trust};
@@ -66,7 +67,7 @@ impl Endpoint {
     {
         let config =
             self.refreshed_identity().await?.server_config(&self.0.trust).map_err(io::Error::other)?;
-        accept(config, stream).await
+        accept(config, stream).await.map_err(|error| self.with_cause(error))
     }
 
     /// Performs an API server's side of the handshake, which accepts any certificate from a trusted
@@ -80,7 +81,7 @@ impl Endpoint {
             .await?
             .server_config_for(|_| Ok::<(), Infallible>(()))
             .map_err(io::Error::other)?;
-        accept(config, stream).await
+        accept(config, stream).await.map_err(|error| self.with_cause(error))
     }
 
     /// Performs a server's side of a handshake without a client certificate. The caller must authenticate the
@@ -107,7 +108,7 @@ impl Endpoint {
             .await?
             .client_config(expected, &self.0.trust)
             .map_err(io::Error::other)?;
-        connect(config, stream).await
+        connect(config, stream).await.map_err(|error| self.with_cause(error))
     }
 
     /// Performs a client's side of the handshake with the API server on `host`.
@@ -115,8 +116,8 @@ impl Endpoint {
     where
         S: AsyncRead + AsyncWrite + Unpin,
     {
-        connect(self.refreshed_identity().await?.api_client_config(host).map_err(io::Error::other)?, stream)
-            .await
+        let config = self.refreshed_identity().await?.api_client_config(host).map_err(io::Error::other)?;
+        connect(config, stream).await.map_err(|error| self.with_cause(error))
     }
 
     /// Returns the configuration for connecting to a third-party server, such as etcd, with standard host
@@ -183,6 +184,10 @@ impl Endpoint {
             // On timeout, keep using the certificate that was loaded earlier.
             Err(_) => Ok(self.identity()),
         }
+    }
+
+    fn with_cause(&self, error: io::Error) -> io::Error {
+        with_cause(error, &self.0.paths.authority)
     }
 
     fn lock(&self) -> MutexGuard<'_, Current> {

@@ -1,4 +1,4 @@
-//! The errors of certificates and of TLS connections.
+//! The errors of loading and issuing certificates.
 
 use std::path::{Path, PathBuf};
 
@@ -42,14 +42,4 @@ impl From<FileError> for Error {
     fn from(error: FileError) -> Self {
         Self::File { path: error.path, what: error.what }
     }
-}
-
-/// Returns whether an I/O error comes from TLS: one side rejected the other's certificate, or the peer does
-/// not use TLS.
-///
-/// A client sees the rejection of its certificate only on its first read, because the TLS 1.3 handshake does
-/// not wait for the server to verify it.
-pub fn is_distrust(error: &std::io::Error) -> bool {
-    let inner = error.get_ref().and_then(|inner| inner.downcast_ref::<rustls::Error>());
-    inner.is_some()
 }

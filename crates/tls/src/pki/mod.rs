@@ -20,6 +20,7 @@ pub mod authority;
 mod endpoint;
 mod error;
 mod expiry;
+mod failure;
 mod identity;
 mod paths;
 pub mod peer;
@@ -33,8 +34,9 @@ mod x509;
 #[cfg(feature = "certificates")]
 pub use authority::Authority;
 pub use endpoint::Endpoint;
-pub use error::{Error, is_distrust};
+pub use error::Error;
 pub use expiry::Expiry;
+pub use failure::{describe_failure, is_distrust, is_not_tls};
 pub use identity::{Identity, anonymous_client_config, no_resumption};
 pub use paths::Paths;
 pub use peer::{Peer, Trust};

@@ -170,11 +170,26 @@ fn certificates_from_another_authority_are_rejected() {
     let theirs = site();
     let agent = endpoint(Role::Agent, ours.path(), "oss1");
     let manager = endpoint(Role::Manager, theirs.path(), "mgs");
-    assert_refused(talk(&agent, &manager, &["oss1"]), "alert", "certificate");
+    let trusted_by = |site: &tempfile::TempDir| site.path().join("ca.crt").display().to_string();
+    assert_refused(talk(&agent, &manager, &["oss1"]), "certificate authority", &trusted_by(&theirs));
     // The agent also rejects the foreign manager if that manager trusts the agent's authority.
     let mixed = Paths { authority: ours.path().join("ca.crt"), ..Paths::in_directory(theirs.path(), "mgs") };
     let manager = Endpoint::open(Role::Manager, mixed, Trust::default()).unwrap();
-    assert_refused(talk(&agent, &manager, &["oss1"]), "certificate", "alert");
+    assert_refused(talk(&agent, &manager, &["oss1"]), &trusted_by(&ours), "alert");
+}
+
+#[test]
+fn a_peer_without_tls_is_told_from_a_rejected_certificate() {
+    let site = site();
+    let agent = endpoint(Role::Agent, site.path(), "oss1");
+    let manager = endpoint(Role::Manager, site.path(), "mgs");
+    let (near, mut far) = tokio::io::duplex(1 << 16);
+    let error = run(async {
+        far.write_all(b"HTTP/1.1 400 Bad Request\r\n\r\n").await.unwrap();
+        manager.connect(&["oss1"], near).await.unwrap_err()
+    });
+    assert!(is_not_tls(&error) && is_distrust(&error), "{error}");
+    assert!(!is_not_tls(&talk(&agent, &manager, &["oss2"]).1.unwrap_err()));
 }
 
 #[test]

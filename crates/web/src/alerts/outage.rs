@@ -197,10 +197,18 @@ pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &st
     }
 
     let may_be_outage = in_manager.is_none() && in_pacemaker.is_none() && !unknown_targets.is_empty();
-    AlertSubject::server(name)
+    let alert = AlertSubject::server(name)
         .alert(Fault::ObserverSilent, if may_be_outage { Critical } else { Warning }, "lost", text)
         .with_since(server.targets_read_at)
-        .with_targets(unknown_targets)
+        .with_targets(unknown_targets);
+    if server.has_tls_mismatch {
+        return alert.with_advice(
+            "The observer is running, but its TLS settings do not match those of the web UI. If the \
+             observers have --certificate, set `observe_tls: yes` in web.conf, and issue all certificates \
+             from one authority.",
+        );
+    }
+    alert
         .with_advice(
             "The observer is the service that collects the server's metrics. If the server is up, run on it:",
         )

@@ -498,6 +498,21 @@ fn the_symptoms_of_a_failover_raise_no_alerts_of_their_own() {
 }
 
 #[test]
+fn an_observer_with_other_tls_settings_is_not_restarted() {
+    for has_tls_mismatch in [false, true] {
+        let mut simulation = Simulation::new();
+        let mut silent = (*simulation.site.servers["s2"]).clone();
+        silent.connection = ConnectionState::Lost("failed".to_owned());
+        silent.has_tls_mismatch = has_tls_mismatch;
+        simulation.site.update_server("s2", silent.into(), simulation.now);
+
+        let alerts = rules::find(&simulation.site);
+        let alert = alerts.iter().find(|alert| alert.kind == Fault::ObserverSilent).unwrap();
+        assert_eq!(alert.command().is_none(), has_tls_mismatch);
+    }
+}
+
+#[test]
 fn neither_a_gap_in_the_readings_nor_a_restart_counts_as_a_mount() {
     let mut after_gap = Simulation::new();
     after_gap.run(10, |facts| log(facts, "s1", "hung_threads", None));

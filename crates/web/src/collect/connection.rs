@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http_client::{self as client, ErrorResponse, connect_tcp};
-use coordinatool_tls::pki::Endpoint;
+use coordinatool_tls::pki::{Endpoint, is_distrust};
 use hyper::body::Bytes;
 use hyper::http::request::Builder;
 use hyper::{Request, StatusCode};
@@ -32,6 +32,16 @@ pub(crate) enum Security {
     /// The agent certificate of the server with this name.
     Agent(Endpoint, String),
     Api(Endpoint),
+}
+
+/// An observer that was queried without TLS did not respond with HTTP.
+#[derive(Debug, thiserror::Error)]
+#[error("its response is not HTTP, so it probably requires TLS")]
+struct RequiresTls;
+
+/// Returns whether a request failed because the TLS settings of the two sides do not match.
+pub(super) fn is_tls_mismatch(error: &io::Error) -> bool {
+    is_distrust(error) || error.get_ref().is_some_and(|inner| inner.is::<RequiresTls>())
 }
 
 /// An HTTP connection that is opened on demand and reused until it fails.
@@ -134,7 +144,8 @@ impl Connection {
                 Some(open) => open,
                 None => self.connect().await?,
             };
-            let (status, body) = open.fetch(request, MAX_RESPONSE_BYTES).await?;
+            let fetched = open.fetch(request, MAX_RESPONSE_BYTES).await;
+            let (status, body) = fetched.map_err(|error| self.exchange_error(error))?;
             self.open = Some(open);
             if status.is_success() { Ok(body) } else { Err(rejection(status, &body, is_lone_daemon)) }
         };
@@ -142,6 +153,16 @@ impl Connection {
             io::Error::new(io::ErrorKind::TimedOut, format!("no response within {} s", time_limit.as_secs()))
         };
         tokio::time::timeout(time_limit, exchange).await.map_err(late)?
+    }
+
+    fn exchange_error(&self, error: client::Error) -> io::Error {
+        match (&self.security, &error) {
+            // A TLS server answers a plain request with a TLS alert, which is not valid HTTP.
+            (Security::None, client::Error::Request(cause)) if cause.is_parse() => {
+                io::Error::new(io::ErrorKind::InvalidData, RequiresTls)
+            }
+            _ => error.into(),
+        }
     }
 
     async fn connect(&self) -> io::Result<client::Connection> {

@@ -8,6 +8,7 @@ use coordinatool_tls::pki::Endpoint;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
 
+use super::connection::is_tls_mismatch;
 use super::{Connection, Security, SharedState, logs};
 use crate::config::HostPort;
 use crate::history::SLOT_SECONDS;
@@ -51,9 +52,11 @@ async fn poll_forever(name: String, mut connection: Connection, state: Arc<Share
     loop {
         server = Arc::new(match poll_once(&mut connection, name.clone(), server.clone()).await {
             Ok(next) => next,
-            Err(error) => {
-                Server { connection: ConnectionState::Lost(error.to_string()), ..(*server).clone() }
-            }
+            Err(error) => Server {
+                connection: ConnectionState::Lost(error.to_string()),
+                has_tls_mismatch: is_tls_mismatch(&error),
+                ..(*server).clone()
+            },
         });
         let events = state.change_metrics(|site| site.update_server(&name, server.clone(), now()));
         state.add_events(events);

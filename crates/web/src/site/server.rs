@@ -26,6 +26,8 @@ const STALE_AFTER_SECONDS: u64 = 35;
 #[derive(Debug, Clone, Default)]
 pub struct Server {
     pub(crate) connection: ConnectionState,
+    /// Whether the last poll failed because the TLS settings of the observer and the web UI do not match.
+    pub(crate) has_tls_mismatch: bool,
     /// The Unix time of the observer's last response.
     pub(crate) responded_at: u64,
     /// The status of each source, by source name.
@@ -154,6 +156,7 @@ impl Server {
         let report: Report<'_> = serde_json::from_slice(response)?;
         let mut next = Self {
             connection: ConnectionState::Responding,
+            has_tls_mismatch: false,
             responded_at: now,
             sources: BTreeMap::new(),
             ..self.clone()
