@@ -128,6 +128,7 @@ for part in "${parts[@]}"; do
 		program coordinatool-client
 		alias_of coordinatool-client ctool
 		page ctool.1
+		page coordinatool-site.yaml.5
 		page coordinatool-client.1
 		page coordinatool-client-ha.1
 		completions ctool

@@ -130,6 +130,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_bindir}/coordinatool-client
 %{_bindir}/ctool
 %{_mandir}/man1/ctool.1*
+%{_mandir}/man5/coordinatool-site.yaml.5*
 %{_datadir}/bash-completion/completions/ctool
 %{_datadir}/zsh/site-functions/_ctool
 %{_datadir}/fish/vendor_completions.d/ctool.fish

@@ -11,5 +11,6 @@ mod ha_support;
 mod halo;
 mod output;
 mod queue;
+mod setup;
 mod support;
 mod terminal;

@@ -14,6 +14,10 @@ const BUILD_STEP: &str = "build";
 const TIME_LIMIT: Duration = Duration::from_secs(45 * 60);
 const FULL_TIME_LIMIT: Duration = Duration::from_secs(3 * 60 * 60);
 
+/// What the simulated site needs in addition to the packages of the tests, which the build installs.
+const SITE_REQUIREMENTS: &[Requirement] =
+    &[Requirement::File("/usr/bin/python3", "python3"), Requirement::Program("openssl", "openssl")];
+
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
     /// Quick checks and the build. They finish before the other stages start.
@@ -84,6 +88,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     steps.extend([
         // Unoptimized: this only checks that the benchmark still works.
         Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
+        Step { requirements: SITE_REQUIREMENTS, ..Step::new("site", Foreground, "tests/demo_site.sh") },
         Step::new("clippy", Background, clippy),
         Step {
             requirements: &[Requirement::Library("libclang-", "libclang-dev")],
@@ -96,6 +101,10 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             Step::new("packages", Foreground, "tests/packages.sh"),
             // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
             Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
+            Step {
+                requirements: SITE_REQUIREMENTS,
+                ..Step::new("site-full", Foreground, "tests/demo_site.sh --full")
+            },
             Step::new("rhel8", Foreground, "tests/rhel8.sh"),
             Step::new("lustre:2.17.0", Foreground, &tests_on("2.17.0")),
             Step::new("lustre:2.17.57", Foreground, &tests_on("2.17.57")),

@@ -35,6 +35,8 @@ pub(crate) fn run(command: Command) -> ExitCode {
         #[cfg(feature = "ha")]
         Command::Site(args) => args.run(ha::commands::fs::changes::site),
         #[cfg(feature = "ha")]
+        Command::Setup(command) => coordinatool_setup::run(&command, ha::commands::operator_confirms),
+        #[cfg(feature = "ha")]
         Command::Cert(command) => ha::commands::cert::run(&command).into(),
     }
 }

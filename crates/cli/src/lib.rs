@@ -17,6 +17,7 @@
 //! | some of these for an ordinary user | [`users`], which calls the services with a MUNGE credential |
 //! | `request`, `mover`, `hsm` | [`hsm`], which calls the daemon's API |
 //! | `ha`, `fs`, `job`, `site`, `cert` | the crate `coordinatool-cli-ha`, with the feature `ha` |
+//! | `setup` | the crate `coordinatool-setup`, with the feature `ha` |
 //! | `-Q`, `--lock` and the other C options | `c_client`, with [`connection`], [`queue`] and [`mover`] |
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`

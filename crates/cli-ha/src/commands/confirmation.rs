@@ -99,7 +99,7 @@ fn prompt_to_continue() -> bool {
 }
 
 /// Prompts for confirmation. Returns false if there is no terminal.
-pub(crate) fn operator_confirms() -> bool {
+pub fn operator_confirms() -> bool {
     require_terminal(YES_HINT).is_ok() && prompt_to_continue()
 }
 

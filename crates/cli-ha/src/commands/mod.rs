@@ -20,3 +20,5 @@ pub mod status;
 mod storage;
 pub mod submit;
 pub mod validate;
+
+pub use confirmation::operator_confirms;

@@ -6,7 +6,7 @@ const GROUPS: [(&str, &[&str]); 5] = [
     ("HSM", &["file", "copy", "request", "mover", "hsm"]),
     ("Data", &["policy", "find", "du", "undelete", "recover"]),
     ("HA", &["ha", "fs", "job", "site"]),
-    ("Setup", &["cert", "psk", "completion"]),
+    ("Setup", &["setup", "cert", "psk", "completion"]),
 ];
 
 /// A command line and its description.

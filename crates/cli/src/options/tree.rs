@@ -129,6 +129,18 @@ pub enum Command {
     ]))]
     Site(WithManager<ha::SiteCommand>),
 
+    /// Configure all hosts of a site from one file
+    ///
+    /// The site file lists the hosts by role; see coordinatool-site.yaml(5). From it, these commands generate
+    /// the configuration files and certificates of every host, and start its services.
+    #[cfg(feature = "ha")]
+    #[command(subcommand, after_help = examples(&[
+        ("Write a first site file, to be edited", "ctool setup init"),
+        ("Configure and start all hosts", "ctool setup apply"),
+        ("Apply a change while a server is off", "ctool setup apply --skip oss3"),
+    ]))]
+    Setup(coordinatool_setup::SetupCommand),
+
     /// Create a certificate authority and issue certificates
     #[cfg(feature = "ha")]
     #[command(subcommand, after_help = examples(&[

@@ -1,0 +1,137 @@
+//! The three-way comparison of one file: as setup last generated it, as it is, and as the bundle has it.
+
+use coordinatool_ha_model::config::may_be_secret;
+use coordinatool_yaml::{Node, Value};
+
+use super::state::Version;
+use super::text::{self, Line};
+use crate::bundle::{File, FileKind, digest};
+use crate::report::Change;
+
+/// The only setting in the configuration files that coordinatool's packages install.
+const PACKAGED_SETTING: &str = "plain_role mover";
+
+/// A file on the host.
+#[derive(Clone, Default)]
+pub(crate) struct Found {
+    pub content: String,
+    /// Whether its mode or its group differs from the bundle's.
+    pub has_other_permissions: bool,
+}
+
+/// The change of a file, and its content afterwards.
+pub(super) struct Decision {
+    pub change: Change,
+    pub content: String,
+}
+
+/// Returns `None` if the file is already as the bundle has it.
+pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &File) -> Option<Decision> {
+    let generated = |change| Some(Decision { change, content: wanted.content.clone() });
+    let Some(found) = found else { return generated(Change::Create) };
+
+    // The mode of a configuration file is the administrator's choice, but that of a key is not.
+    if found.content == wanted.content {
+        if found.has_other_permissions && !wanted.kind.is_editable() {
+            return generated(Change::RestorePermissions);
+        }
+        return None;
+    }
+
+    let Some(base) = base else {
+        let is_default = wanted.kind.is_editable() && has_no_settings(&found.content);
+        return generated(if is_default { Change::ReplaceDefault } else { Change::Conflict });
+    };
+    if digest(&found.content) == base.digest {
+        return generated(Change::Update);
+    }
+
+    // The file was edited.
+    let merged = match &base.text {
+        Some(base) if wanted.kind == FileKind::HaConfiguration => {
+            merge_ha(base, &found.content, &wanted.content)
+        }
+        Some(base) => text::merge(base, &found.content, &wanted.content),
+        None => None,
+    };
+    match merged {
+        _ if digest(&wanted.content) == base.digest => {
+            Some(Decision { change: Change::KeepEdit, content: found.content.clone() })
+        }
+        Some(content) if content == found.content => Some(Decision { change: Change::KeepEdit, content }),
+        Some(content) => Some(Decision { change: Change::Merge, content }),
+        None => generated(Change::Conflict),
+    }
+}
+
+/// Returns whether a file has only comments, or only the setting with which coordinatool's package has it.
+pub(crate) fn has_no_settings(text: &str) -> bool {
+    text.lines()
+        .map(str::trim)
+        .all(|line| line.is_empty() || line.starts_with('#') || line == PACKAGED_SETTING)
+}
+
+/// A manager that was not running during a change writes that change into its own file, in its own layout and
+/// with a comment that must stay. So the values are compared before the lines.
+fn merge_ha(base: &str, found: &str, wanted: &str) -> Option<String> {
+    if has_same_values(found, wanted) {
+        return Some(found.to_owned());
+    }
+
+    // Comments at the ends of lines cannot be carried over, so the lines decide if there are any.
+    let is_comment = |line: &&str| line.trim_start().starts_with('#');
+    let mut own_lines = found.lines().filter(|line| !base.lines().any(|other| other == *line));
+    if !has_same_values(found, base) || own_lines.any(|line| !is_comment(&line) && line.contains('#')) {
+        return text::merge(base, found, wanted);
+    }
+    let comments = found.lines().filter(is_comment).filter(|line| !base.lines().any(|other| other == *line));
+    Some(comments.flat_map(|line| [line, "\n"]).collect::<String>() + wanted)
+}
+
+fn has_same_values(one: &str, other: &str) -> bool {
+    match (coordinatool_yaml::parse(one, 0), coordinatool_yaml::parse(other, 0)) {
+        (Ok(one), Ok(other)) => is_same(&one, &other),
+        _ => false,
+    }
+}
+
+fn is_same(one: &Node, other: &Node) -> bool {
+    match (&one.value, &other.value) {
+        (Value::List(one), Value::List(other)) => {
+            one.len() == other.len() && one.iter().zip(other).all(|(one, other)| is_same(one, other))
+        }
+        (Value::Map(entries), Value::Map(others)) => {
+            entries.len() == others.len()
+                && entries
+                    .iter()
+                    .all(|(key, one)| other.get(&key.text).is_some_and(|other| is_same(one, other)))
+        }
+        (Value::Scalar { text, .. }, _) => other.text() == Some(text),
+        _ => false,
+    }
+}
+
+/// Returns the lines by which the file changes, for display. Keys and passwords have none.
+///
+/// A line that setup has not generated is hidden if it may hold a secret.
+pub(super) fn difference(base: Option<&Version>, old: &str, new: &str, wanted: &File) -> Vec<String> {
+    if !wanted.kind.is_editable() {
+        return Vec::new();
+    }
+
+    let generated = [base.and_then(|base| base.text.as_deref()).unwrap_or_default(), &wanted.content];
+    let mut lines = Vec::new();
+    for line in text::difference(old, new) {
+        let (sign, line) = match line {
+            Line::Removed(line) => ('-', line),
+            Line::Added(line) => ('+', line),
+        };
+        if may_be_secret(line, line) && !generated.iter().any(|text| text.lines().any(|other| other == line))
+        {
+            lines.push(format!("{sign} (a line that may contain a secret)"));
+        } else {
+            lines.push(format!("{sign} {line}"));
+        }
+    }
+    lines
+}

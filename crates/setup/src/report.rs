@@ -1,0 +1,172 @@
+//! The changes that a bundle causes on its host. A report contains no secret.
+
+use serde::{Deserialize, Serialize};
+
+use crate::service::Service;
+
+#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Report {
+    /// Every file that is not already as the bundle has it.
+    pub files: Vec<FileReport>,
+    /// In the order in which they run.
+    pub actions: Vec<UnitAction>,
+    /// The services whose ports will be opened in firewalld.
+    pub firewall: Vec<Service>,
+    /// The reasons why the bundle cannot be installed.
+    pub obstacles: Vec<Obstacle>,
+    /// The obstacles that `--overwrite` has removed.
+    pub overridden: Vec<Obstacle>,
+    /// The installed certificate that expires first.
+    pub first_expiry: Option<Expiry>,
+}
+
+impl Report {
+    /// Returns whether an installation would change anything.
+    pub(crate) fn has_changes(&self) -> bool {
+        self.files.iter().any(|file| file.change != Change::KeepEdit)
+            || !self.overridden.is_empty()
+            || self.actions.iter().any(|unit| !unit.action.is_postponed())
+    }
+
+    /// Returns whether a service cannot start yet.
+    pub(crate) fn has_postponed_start(&self) -> bool {
+        self.actions.iter().any(|unit| unit.action.is_postponed())
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct FileReport {
+    pub path: String,
+    pub change: Change,
+    /// The differing lines of a configuration file, with `-` or `+` in front.
+    pub difference: Vec<String>,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Change {
+    Create,
+    /// The file is as setup last wrote it.
+    Update,
+    /// The file is as its package installed it.
+    ReplaceDefault,
+    /// The file was edited, and setup changes other lines.
+    Merge,
+    /// The file was edited, and setup has no change for it.
+    KeepEdit,
+    /// The file's edits conflict with setup's changes, or setup has not written it.
+    Conflict,
+    /// Like [`Self::Conflict`], with `--overwrite`.
+    Overwrite,
+    RestorePermissions,
+    Remove,
+    /// The host no longer needs the file, but it was edited and stays.
+    Abandon,
+}
+
+impl Change {
+    pub(crate) fn is_removal(self) -> bool {
+        matches!(self, Self::Remove | Self::Abandon)
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct UnitAction {
+    pub service: Service,
+    pub unit: String,
+    pub action: Action,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Action {
+    /// Stops the unit, writes its [seed](crate::bundle::Unit::seed), and starts it.
+    Initialize,
+    Start,
+    Restart,
+    Reload,
+    Enable,
+    /// Stops and disables a unit that the host no longer needs.
+    Stop,
+    /// Like [`Self::Stop`], for a unit whose successor has another mount point and needs the same ports.
+    Replace,
+    AwaitMount(String),
+    AwaitDirectory(String),
+}
+
+impl Action {
+    pub(crate) fn is_postponed(&self) -> bool {
+        matches!(self, Self::AwaitMount(_) | Self::AwaitDirectory(_))
+    }
+}
+
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Expiry {
+    pub path: String,
+    /// Seconds since the epoch.
+    pub time: u64,
+    pub date: String,
+}
+
+/// A reason why a bundle cannot be installed.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Obstacle {
+    #[error("the bundle is for {expected}, but this host is {found} and has no address of that name")]
+    OtherHost { expected: String, found: String },
+    #[error(
+        "{0} is a loopback address on this host, so movers cannot reach the HSM daemon; correct /etc/hosts"
+    )]
+    LoopbackName(String),
+    #[error("this host was set up with the keys of another site")]
+    OtherSite,
+    #[error("this host has newer certificates than the bundle")]
+    OlderKeys,
+    #[error("the package {0} is not installed")]
+    MissingPackage(String),
+    #[error("the fence agent {0} is not installed")]
+    MissingFenceAgent(String),
+    #[error("redis {0} is too old for TLS with host names; install 6.2 or later (RHEL 8: module redis:6)")]
+    OldRedis(String),
+    #[error("setup can run redis and etcd only on Debian, RHEL 8, RHEL 9 and their derivatives")]
+    UnknownPlatform,
+    #[error("{0} has manual edits that conflict with the changes")]
+    EditedFile(String),
+    #[error("{0} was written by hand, or is in use")]
+    ForeignFile(String),
+    #[error("the site stops using redis, which holds the HSM queue")]
+    DropsRedis,
+    #[error("the site stops using etcd, which holds the managers' state")]
+    DropsEtcd,
+}
+
+impl Obstacle {
+    /// Returns the choices of the administrator, if `--overwrite` is one of them.
+    fn choices(&self) -> Option<&'static str> {
+        Some(match self {
+            Self::OtherSite => {
+                "run setup on the host that has the directories ca and site-secrets, or pass --overwrite to \
+                 replace all keys, which interrupts the services"
+            }
+            Self::OlderKeys => {
+                "use a current bundle, or pass --overwrite if you have restored ca and site-secrets from a \
+                 backup"
+            }
+            Self::EditedFile(_) => {
+                "pass --overwrite to replace the file and keep a copy, and repeat the edits"
+            }
+            Self::ForeignFile(_) => "pass --overwrite to replace the file and keep a copy",
+            Self::DropsRedis => "wait until no request is queued or running, and pass --overwrite",
+            Self::DropsEtcd => "run `ctool ha etcd detach` on the remaining manager, and pass --overwrite",
+            _ => return None,
+        })
+    }
+
+    pub(crate) fn can_be_overridden(&self) -> bool {
+        self.choices().is_some()
+    }
+
+    pub(crate) fn with_advice(&self) -> String {
+        self.choices().map_or_else(|| self.to_string(), |choices| format!("{self}; {choices}"))
+    }
+}

@@ -1,0 +1,405 @@
+#!/usr/bin/python3 -B
+"""Sets up the simulated site of lab.py with the commands of docs/start/site.md, and then tests it.
+
+Each scenario begins and ends with a healthy site. After a failure, the directory with the logs is kept.
+"""
+
+import argparse
+import json
+import re
+import shutil
+import subprocess
+import sys
+import tempfile
+import time
+from collections.abc import Callable
+from functools import partial
+from pathlib import Path
+
+import lab
+import layout
+from client import BMC_PASSWORD
+from driver import SITE_FILE, Failure, Site, require, wait
+
+SOURCE = Path(__file__).resolve().parents[2]
+# The installation of the packages is one of them.
+MAX_TYPED_COMMANDS = 10
+SITE_HOSTS = [*layout.MANAGERS, *layout.SERVERS, "hsm1", "hsm2", "mover1", "mover2", "policy1"]
+HOME_SERVERS = {target: hosts[0] for target, hosts in layout.TARGETS.items()}
+MOVER = "coordinatool-native-mover@mnt-lustre"
+
+# The requests of a lost mover would otherwise wait for ten minutes. The rule shows that the engine works.
+TEST_SETTINGS = """\
+  rules:
+    - {name: auto, action: archive, quiet: 1s, when: name == "auto-*"}
+hsm:
+  lease_ms: 15000
+  client_grace_ms: 15000
+  failover_timeout_ms: 6000
+"""
+
+GREETING = f"""\
+This shell is on mgmt1 of a simulated site. The packages are installed, and the file system `{layout.FSNAME}` is
+mounted. Follow docs/start/site.md from the section "Set it up".
+
+  hosts        {" ".join(SITE_HOSTS)}
+  spare hosts  mgmt4 oss5 oss6 mover3, and the Lustre client login1
+  BMCs         HOST-bmc, with the user fence and the password {BMC_PASSWORD}
+
+  ssh HOST COMMAND             run a command on another host
+  power off|on|reinstall HOST  switch a host's power, or also erase its disk
+
+The mock servers have no cgroups and few statistics, which causes some warnings.
+Type `exit` to stop the site and remove its files.
+"""
+
+
+def follow_the_manual(site: Site) -> None:
+    page = (SOURCE / "docs/start/site.md").read_text()
+    section = re.sub(r"(?m)^   ", "", page.partition("\n## Set it up\n")[2].partition("\n#")[0])
+    commands = "".join(re.findall(r"```sh\n(.*?)```", section, re.DOTALL)).splitlines()
+    require(0 < len(commands) < MAX_TYPED_COMMANDS, f"the manual needs {len(commands)} commands")
+
+    # The editor leaves the site file as it is, so the page must show that file.
+    site.write("mgmt1", "/usr/local/bin/vi", f'#!/bin/sh\necho {BMC_PASSWORD} > "$2"\n')
+    site.run("mgmt1", "chmod +x /usr/local/bin/vi")
+    for command in commands:
+        if command.startswith("coordinatool-web"):
+            output = site.run("mgmt1", command, "correct-horse\n")
+        else:
+            output = site.type("mgmt1", command, "y\n")
+        require(BMC_PASSWORD not in output and "PRIVATE KEY" not in output, f"`{command}` has shown a secret")
+
+    lines = [line.partition("#")[0].rstrip() for line in site.read("mgmt1", SITE_FILE).splitlines()]
+    shown = re.findall(r"```text\n(.*?)```", section, re.DOTALL)[0]
+    require(list(filter(None, lines)) == shown.splitlines(), "the page shows another site file than init writes")
+
+    wait("all standbys are ready", site.has_all_standbys)
+    require(len(site.ha_status()["groups"]) == len(layout.TARGETS), "the managers do not control all targets")
+    site.round_trip()
+    check_web(site)
+    site.setup("status")
+
+
+def change_settings(site: Site) -> None:
+    site.write("mgmt1", SITE_FILE, site.read("mgmt1", SITE_FILE) + TEST_SETTINGS)
+    with site.under_load():
+        site.setup("apply -y")
+    check_policy_engine(site)
+
+
+def check_policy_engine(site: Site) -> None:
+    name = f"{layout.MOUNT}/auto-{time.monotonic_ns()}"
+    site.run("login1", f"date > {name}")
+    check = f"ctool policy run auto >/dev/null; lfs hsm_state {name}"
+    wait("the policy engine has archived a file", lambda: "archived" in site.run("policy1", check))
+
+
+def check_web(site: Site) -> None:
+    """Waits until the web UI, with a certificate from the present authority, reaches all services."""
+    token = site.run("mgmt1", "coordinatool-web user add check --token").strip()
+    curl = "curl -fsS -H @- --cacert /etc/coordinatool/ca/ca.crt https://mgmt1:8043"
+
+    def get(path: str) -> str:
+        return site.run("mgmt1", f"{curl}{path}", f"Authorization: Bearer {token}")
+
+    # The manager reports the targets, and the daemon the movers.
+    wait("the web UI shows the site", lambda: f"{layout.FSNAME}-OST0003" in get("/ha") and "mover2" in get("/hsm"))
+    outages = {"observer_silent", "hsm_daemon_down", "policy_engine_down"}
+    wait(
+        "the web UI reaches all services",
+        lambda: not outages & {alert["fault"] for alert in json.loads(get("/api/v1/site"))["alerts"]},
+    )
+
+
+def lose(site: Site, host: str) -> None:
+    wait("all standbys are ready", site.has_all_standbys)
+    with site.under_load():
+        site.power("off", host)
+        wait("all targets are mounted", lambda: site.mounted().keys() == layout.TARGETS.keys())
+
+        def is_replaced() -> bool:
+            leaders = site.leaders()
+            return host not in (leaders.manager, leaders.daemon, leaders.redis)
+
+        wait(f"no service relies on {host}", is_replaced)
+        site.round_trip()
+
+        # A server without targets is fenced too, and must stay off until then.
+        if layout.is_server(host):
+            wait(f"{host} is fenced", lambda: any(one["id"] == host and one["fenced"] for one in site.ha_status()["hosts"]))
+            site.ctool(f"ha power on {host}")
+            site.ctool(f"ha reset {host}")
+        site.power("on", host)
+        wait(f"{host} is back", site.has_all_standbys)
+        if layout.is_server(host):
+            site.ctool(f"ha failback --onto {host}")
+    require(site.mounted() == HOME_SERVERS, f"the targets are on {site.mounted()}")
+
+
+def lose_the_redis_master(site: Site) -> None:
+    lose(site, site.leaders().redis)
+
+
+def lose_each_host(site: Site) -> None:
+    for host in SITE_HOSTS:
+        print(f"  {host}", flush=True)
+        lose(site, host)
+    check_policy_engine(site)
+    check_web(site)
+
+
+def served_certificates(site: Site) -> dict[str, str]:
+    """Returns the serial number of the certificate that each server presents."""
+    servers = ["mgmt2:6379", "mgmt2:26379", "mgmt2:2379", "mgmt2:5126", "oss1:8000", "oss1:32221", "hsm1:5125"]
+    servers += ["policy1:5128"]
+    read = "openssl s_client -connect {} </dev/null 2>/dev/null | openssl x509 -noout -serial"
+    return {server: site.run("mgmt1", read.format(server)) for server in servers}
+
+
+def renew(site: Site) -> None:
+    before = served_certificates(site)
+    with site.undisturbed("redis-sentinel"):
+        site.setup("renew -y")
+    stale = [server for server, serial in served_certificates(site).items() if serial == before[server]]
+    require(not stale, f"these servers still present their old certificates: {stale}")
+
+
+def replace_authority(site: Site) -> None:
+    old = "/root/old"
+    site.run("mgmt1", f"rm -rf {old}; cp -r /etc/coordinatool/tls {old}")
+    with site.undisturbed("redis-sentinel", "etcd"):
+        site.setup("replace-authority -y")
+
+    # The old key is useless, even for a client that trusts the new authority.
+    site.run("mgmt1", f"cp /etc/coordinatool/tls/ca.crt {old}/")
+    for command in ("ha status --server mgmt2", "hsm status --server hsm1"):
+        site.run("mgmt1", f"! ctool {command} --certificate {old}/client.crt")
+
+    # These need new connections to redis, the movers and the policy engine.
+    with site.under_load():
+        site.ctool("hsm switchover --server hsm1,hsm2")
+        site.run("oss1", "systemctl restart coordinatool-agent")
+        wait("all standbys are ready", site.has_all_standbys)
+    check_policy_engine(site)
+    site.setup("status")
+
+
+def add_and_remove_hosts(site: Site) -> None:
+    original = site.read("mgmt1", SITE_FILE)
+    site.write("mgmt1", SITE_FILE, original.replace("oss[1-4]", "oss[1-6]").replace("mover[1-2]", "mover[1-3]"))
+
+    # The skipped manager updates its ha.yaml by itself, which must not look like a conflicting edit.
+    with site.undisturbed():
+        site.setup("apply -y --skip mgmt3")
+        wait("mgmt3 has updated its file", lambda: "oss6" in site.read("mgmt3", "/etc/coordinatool/ha.yaml"))
+        site.setup("apply -y")
+        wait("the new servers are connected", lambda: site.has_all_standbys() and len(site.ha_status()["hosts"]) == 8)
+        wait("mover3 is connected", lambda: "mover3" in site.ctool("mover list --server hsm1,hsm2"))
+
+    site.write("mgmt1", SITE_FILE, original)
+    with site.undisturbed("coordinatool-agent", "coordinatool-observer", MOVER):
+        site.setup("apply -y")
+    require(len(site.ha_status()["hosts"]) == len(layout.SERVERS), "the managers still have the removed servers")
+    for host in ("oss5", "mover3"):
+        require(not site.run(host, "find /etc/coordinatool -name '*.key'"), f"{host} has kept its keys")
+
+
+def keep_manual_edits(site: Site) -> None:
+    path = "/etc/coordinatool/services.conf"
+    generated = site.read("mgmt2", path)
+    site.edit("mgmt2", path, "web: mgmt1", "web: edited")
+    site.setup("apply -y")
+    edited = site.read("mgmt2", path)
+    require("edited" in edited, "a manual edit was lost")
+
+    site.edit("mgmt1", SITE_FILE, "web: mgmt1", "web: mgmt[1-2]")
+    site.setup("apply -y", code=1)
+    require(site.read("mgmt1", path) == generated, "a conflict on one host has not stopped the others")
+    site.setup("apply -y --overwrite")
+    require(site.read("mgmt2", f"{path}.saved") == edited, "the edited file was not saved")
+
+    site.edit("mgmt1", SITE_FILE, "web: mgmt[1-2]", "web: mgmt1")
+    site.setup("apply -y")
+    require(site.read("mgmt2", path) == generated, "the file is not as before")
+
+
+def survive_being_killed(site: Site) -> None:
+    """Kills a replacement of the authority after one more restart or reload each time, until it completes."""
+    before = site.read("mgmt1", "/etc/coordinatool/ca/ca.crt")
+    with site.undisturbed("redis-sentinel", "etcd"):
+        for allowed_events in (1, 9, 9):
+            first_event = len(site.events())
+            site.run("mgmt1", "setsid ctool setup replace-authority -y >/root/killed.log 2>&1 & echo $! >/root/pid")
+            wait("setup has made progress", lambda: len(site.events()) >= first_event + allowed_events)
+            site.run("mgmt1", "kill -KILL -- -$(cat /root/pid)")
+
+            # As with ssh, a step that has begun on another host runs to its end.
+            for host in layout.MANAGERS:
+                site.run(host, "flock /var/lib/coordinatool-setup/lock true")
+        site.setup("replace-authority -y")
+    require(site.read("mgmt1", "/etc/coordinatool/ca/ca.crt") != before, "the authority is unchanged")
+    site.setup("status")
+
+
+def install_bundles(site: Site) -> None:
+    with site.undisturbed("redis-sentinel"):
+        site.setup("bundle /root/bundles --renew")
+        site.run("mgmt1", "ssh oss2 ctool setup install -y - < /root/bundles/oss1.bundle", code=1)
+        install = 'ssh "$host" ctool setup install -y - < "/root/bundles/$host.bundle"'
+        site.run("mgmt1", f"for host in $(cat /root/bundles/order); do {install} || exit; done")
+    site.setup("status")
+
+
+def replace_managers(site: Site) -> None:
+    with site.under_load():
+        site.power("reinstall", "mgmt2")
+        site.setup("apply -y")
+        wait("mgmt2 is back", site.has_all_standbys)
+
+        site.power("off", "mgmt3")
+        site.setup("apply -y", code=1)
+        site.edit("mgmt1", SITE_FILE, "mgmt[1-3]", "mgmt[1-2,4]")
+        site.setup("apply -y --skip mgmt3")
+        site.managers = ["mgmt1", "mgmt2", "mgmt4"]
+
+    # The two new members must form a majority.
+    lose(site, "mgmt1")
+
+
+def protect_keys(site: Site) -> None:
+    """A mover's key opens neither etcd nor redis, and no secret is in a process list."""
+    tls = "--cacert /dev/stdin --cert /etc/coordinatool/tls/mover.crt --key /etc/coordinatool/tls/mover.key"
+    authority = site.read("mgmt1", "/etc/coordinatool/etcd/ca.crt")
+    site.run("mover1", f"! curl -fsS {tls} https://mgmt1:2379/health", authority)
+    reply = site.run("mover1", f"redis-cli --tls {tls.replace('/dev/stdin', '/etc/coordinatool/tls/ca.crt')} -h mgmt1 PING")
+    require("NOAUTH" in reply, f"redis has answered a mover: {reply}")
+
+    password = site.read("hsm1", "/etc/coordinatool/secrets/redis-password").strip()
+    for host in ("mgmt1", "hsm1"):
+        processes = site.run(host, "cat /proc/[0-9]*/cmdline 2>/dev/null || true")
+        require(password not in processes and BMC_PASSWORD not in processes, f"{host} shows a secret")
+
+
+def grow_a_small_site(site: Site) -> None:
+    """Begins with one manager and one HSM node, on hosts that are not quite ready, and adds the standbys."""
+    site.run("mds1", "lctl set_param -P mdt.*.hsm_control=enabled mdt.*.hsm.loop_period=1")
+    site.setup("init")
+    site.write("mgmt1", "/etc/coordinatool/site-secrets/bmc-password", BMC_PASSWORD)
+    small = site.read("mgmt1", SITE_FILE).partition("# The keys of policy.yaml")[0]
+    for old, new in (("mgmt[1-3]", "mgmt1"), ("hsm[1-2]", "hsm1"), ("mover[1-2]", "hsm1"), ("policy: policy1", "")):
+        small = small.replace(old, new)
+    site.write("mgmt1", SITE_FILE, small)
+
+    # Each obstacle stops the command before it changes any host.
+    site.write("hsm1", "/etc/coordinatool.conf", "host elsewhere\n")
+    site.setup("apply -y", code=1)
+    unit = "/usr/lib/systemd/system/coordinatool-observer.service"
+    site.run("oss4", f"mv {unit} /root/unit")
+    site.setup("apply -y --overwrite", code=1)
+    site.run("oss4", f"mv /root/unit {unit}")
+    site.run("mgmt1", "! test -e /etc/coordinatool/ca && ! ssh oss1 test -e /etc/coordinatool/tls")
+
+    # HA starts although Lustre is not mounted. The web UI can read its files despite the umask.
+    site.run("hsm1", f"umount {layout.MOUNT}")
+    site.write("oss1", "/usr/bin/firewall-cmd", '#!/bin/sh\necho "$@" >> /root/firewall\n')
+    site.run("oss1", "chmod +x /usr/bin/firewall-cmd")
+    site.run("mgmt1", "umask 077; ctool setup apply -y --overwrite", code=1)
+    site.ctool(f"fs import {layout.FSNAME} -y")
+    opened = site.read("oss1", "/root/firewall").split()
+    require({"--add-port=8000/tcp", "--add-service=coordinatool-observer"} <= set(opened), f"firewalld: {opened}")
+
+    site.power("off", "hsm1")
+    site.power("on", "hsm1")
+    site.setup("apply -y")
+    site.round_trip()
+
+    site.edit("mgmt1", SITE_FILE, "managers: mgmt1", "managers: mgmt[1-3]")
+    site.edit("mgmt1", SITE_FILE, "hsm: hsm1", "hsm: hsm[1-2]")
+    site.edit("mgmt1", SITE_FILE, "movers: hsm1", "movers: hsm[1-2]")
+    mounts = len(site.disk_events("mounted"))
+    with site.under_load():
+        site.setup("apply -y")
+        wait("all standbys are ready", site.has_all_standbys)
+    require(len(site.disk_events("mounted")) == mounts, "a target was mounted again")
+    lose(site, "mgmt1")
+    require(len(site.ha_status()["groups"]) == len(layout.TARGETS), "the new managers lack the file system")
+
+
+Scenario = Callable[[Site], None]
+SHORT: list[Scenario] = [follow_the_manual, protect_keys, change_settings, renew, lose_the_redis_master]
+FULL: list[Scenario] = [
+    follow_the_manual,
+    protect_keys,
+    change_settings,
+    lose_each_host,
+    renew,
+    replace_authority,
+    add_and_remove_hosts,
+    keep_manual_edits,
+    install_bundles,
+    survive_being_killed,
+    replace_managers,
+]
+# It needs a site that is not set up yet.
+GROWTH: list[Scenario] = [grow_a_small_site]
+
+
+def run_scenarios(site: Site, scenarios: list[Scenario]) -> None:
+    for scenario in scenarios:
+        print(scenario.__name__, flush=True)
+        start = time.monotonic()
+        scenario(site)
+        print(f"  passed in {time.monotonic() - start:.0f} s", flush=True)
+
+
+def run_in_new_lab(programs: Path, work: Callable[[Site], None]) -> None:
+    directory = Path(tempfile.mkdtemp(prefix="site-")).resolve()
+    process = lab.start(directory, programs.resolve(), SOURCE, is_bare=False)
+    is_kept = False
+    try:
+        wait("the hosts have booted", lambda: (directory / "ready").exists() or process.poll() is not None)
+        require(process.poll() is None, "the simulated site has not started")
+        work(Site(directory))
+    except Failure:
+        is_kept = True
+        print(f"The logs are in {directory}/logs.", file=sys.stderr)
+        raise
+    finally:
+        process.kill()
+        process.wait()
+        if not is_kept:
+            shutil.rmtree(directory, ignore_errors=True)
+
+
+def open_shell(site: Site) -> None:
+    print(GREETING, flush=True)
+    subprocess.run([site.lab / "on", "mgmt1"], check=False)
+
+
+def main() -> None:
+    by_name = {scenario.__name__: scenario for scenario in SHORT + FULL + GROWTH}
+    parser = argparse.ArgumentParser(description=__doc__)
+    parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=", ".join(by_name))
+    parser.add_argument("--full", action="store_true", help="run all scenarios instead of a short selection")
+    parser.add_argument("--shell", action="store_true", help="open a shell on mgmt1, and set up nothing")
+    place = parser.add_mutually_exclusive_group(required=True)
+    place.add_argument("--programs", type=Path, help="the directory of the built programs")
+    place.add_argument("--lab", type=Path, help="the directory of a running lab.py")
+    options = parser.parse_args()
+
+    selected = [by_name[name] for name in options.scenarios]
+    groups = [selected] if selected else [FULL, GROWTH] if options.full else [SHORT]
+    works = [open_shell] if options.shell else [partial(run_scenarios, scenarios=group) for group in groups]
+    try:
+        for work in works:
+            if options.lab:
+                work(Site(options.lab.resolve()))
+            else:
+                run_in_new_lab(options.programs, work)
+    except Failure as failure:
+        sys.exit(f"FAILED: {failure}")
+
+
+if __name__ == "__main__":
+    main()
