@@ -1,6 +1,7 @@
 #!/bin/bash
-# Sets up a site of 14 simulated hosts on this machine with `ctool setup`, renews its certificates, and powers off a
-# host. It needs root, and the Debian packages python3, redis-server, redis-sentinel, etcd-server, curl and openssl.
+# Sets up a site of 14 simulated hosts on this machine with `ctool setup`, renews its certificates, and
+# powers off a host. It needs root, and the Debian packages python3, iproute2, redis-server, redis-sentinel,
+# etcd-server, curl and openssl.
 #
 #     --full    run all scenarios, including the loss of each host
 #     --shell   open a shell on a site that is not set up yet, to follow docs/start/site.md yourself

@@ -130,7 +130,8 @@ fn parse<'a>(path: &'a str, text: &str, is_daemon_host: bool) -> Option<&'a str>
 
 #[test]
 fn the_programs_accept_the_generated_files() {
-    let one_host = "hosts: {hsm: a, movers: a, policy: a, web: a, mds: b}\nmount: /m\narchive: {2: [/a, /b]}\n\
+    let one_host = "hosts: {hsm: a, movers: a, policy: a, web: a, mds: b}\nmount: /m\n\
+                    archive: {2: [/a, /b]}\n\
                     policy: {changelog_user: {0: cl1, 1: cl3}, exclude: ['name == \"a: #b\"']}\n\
                     hsm: {archive_id: [2, 3]}\nweb: {reverse_dns: yes}";
     let purge = "hosts: {policy: a}\nmount: /m\npolicy: {changelog_user: none}";

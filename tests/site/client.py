@@ -32,8 +32,12 @@ def systemctl(lab: Path, arguments: list[str]) -> int:
 
 
 def journalctl(lab: Path, arguments: list[str]) -> int:
-    options = dict(zip(arguments, arguments[1:])) | dict(word.split("=", 1) for word in arguments if "=" in word)
-    unit = options.get("-u") or options.get("_SYSTEMD_UNIT") or sys.exit("usage: journalctl -u UNIT [-n LINES]")
+    options = dict(zip(arguments, arguments[1:])) | dict(
+        word.split("=", 1) for word in arguments if "=" in word
+    )
+    unit = (
+        options.get("-u") or options.get("_SYSTEMD_UNIT") or sys.exit("usage: journalctl -u UNIT [-n LINES]")
+    )
     log = lab / "logs" / os.uname().nodename / f"{unit.removesuffix('.service')}.service.log"
     lines = log.read_text(errors="replace").splitlines() if log.exists() else []
     print("\n".join(lines[-int(options.get("-n", 0)) :]))
@@ -50,7 +54,7 @@ def fence_ipmilan(lab: Path, _arguments: list[str]) -> int:
     action = options.get("action", "off")
     if action == "metadata":
         actions = "".join(f'<action name="{name}"/>' for name in ("on", "off", "status", "monitor"))
-        print(f'<resource-agent name="fence_ipmilan"><parameters/><actions>{actions}</actions></resource-agent>')
+        print(f"<resource-agent><parameters/><actions>{actions}</actions></resource-agent>")
         return 0
 
     # The manager gives this agent a dummy password, and its wrapper for ipmitool the file with the real one.

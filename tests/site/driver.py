@@ -76,7 +76,9 @@ class Site:
             check=False,
         )
         output = result.stdout + result.stderr
-        require(result.returncode == code, f"`{command}` on {host} exited with {result.returncode}:\n{output}")
+        require(
+            result.returncode == code, f"`{command}` on {host} exited with {result.returncode}:\n{output}"
+        )
         return output
 
     def type(self, host: str, command: str, keys: str) -> str:
@@ -124,7 +126,7 @@ class Site:
 
     def sentinel(self, host: str, command: str) -> list[str]:
         files = "--cacert ca.crt --cert redis.crt --key redis.key"
-        password = "REDISCLI_AUTH=$(sed -n 's/^masterauth \"\\?\\([0-9a-f]*\\).*/\\1/p' /etc/redis/redis.conf)"
+        password = "REDISCLI_AUTH=$(grep ^masterauth /etc/redis/redis.conf | grep -Eo '[0-9a-f]{64}')"
         client = f"cd /etc/coordinatool-redis && {password} redis-cli -e --tls {files} -h {host} -p 26379"
         return self.run(host, f"{client} SENTINEL {command} coordinatool").splitlines()
 
@@ -137,7 +139,9 @@ class Site:
         return servers
 
     def disk_events(self, kind: str) -> list[str]:
-        return [line for line in (self.lab / "site/ledger").read_text().splitlines() if line.split()[1] == kind]
+        return [
+            line for line in (self.lab / "site/ledger").read_text().splitlines() if line.split()[1] == kind
+        ]
 
     def events(self) -> list[tuple[str, ...]]:
         return [tuple(line.split()) for line in (self.lab / "events").read_text().splitlines()]
@@ -168,7 +172,9 @@ class Site:
         require([daemon["healthy"] for daemon in daemons] == [True, True], f"daemons: {daemons}")
         for host in self.managers:
             replicas = self.sentinel(host, "REPLICAS")
-            links = [replicas[index + 1] for index, word in enumerate(replicas) if word == "master-link-status"]
+            links = [
+                replicas[index + 1] for index, word in enumerate(replicas) if word == "master-link-status"
+            ]
             require(links.count("ok") == 2, f"replicas according to {host}: {links}")
         return True
 
@@ -227,5 +233,7 @@ class Site:
 
         require(self.leaders() == before, f"a failover has occurred:\n{before}\n{self.leaders()}")
         ends = [event for event in self.events()[first_event:] if event[1] in ("stop", "exit", "power-off")]
-        unexpected = [event for event in ends if event[1] != "stop" or event[2].removesuffix(".service") not in may_stop]
+        unexpected = [
+            event for event in ends if event[1] != "stop" or event[2].removesuffix(".service") not in may_stop
+        ]
         require(not unexpected, f"services were interrupted: {unexpected}")

@@ -73,7 +73,10 @@ class Host:
         shared = [(path, path) for path in (self.source, self.programs, self.lab)]
         shared += [(self.programs, PROGRAMS), (Path(__file__).parent, SCRIPTS)]
         if self.name in layout.LUSTRE_CLIENTS:
-            shared += [(self.lab / "lustre", Path(layout.MOUNT)), (self.lab / "archive", Path(layout.ARCHIVE))]
+            shared += [
+                (self.lab / "lustre", Path(layout.MOUNT)),
+                (self.lab / "archive", Path(layout.ARCHIVE)),
+            ]
         for source, target in shared:
             inside = root / target.relative_to("/")
             inside.mkdir(parents=True, exist_ok=True)
@@ -101,8 +104,8 @@ class Host:
         # HSM and changelogs are in the embedded Lustre, and everything else is in the mock servers.
         embedded = f"LUSTRE_SIM_ROOT={self.lab}/lustre exec {self.lab}/lustre/.lustre/bin"
         if layout.is_server(self.name):
-            lctl = f'case "$*" in *hsm*|*changelog*) {embedded}/lctl "$@";; esac\nexec {self.mock_root}/bin/lctl "$@"'
-            write("/usr/sbin/lctl", f"#!/bin/sh\n{lctl}\n", 0o755)
+            choice = f'case "$*" in *hsm*|*changelog*) {embedded}/lctl "$@";; esac'
+            write("/usr/sbin/lctl", f'#!/bin/sh\n{choice}\nexec {self.mock_root}/bin/lctl "$@"\n', 0o755)
             agent = "resource.d/lustre/Lustre"
             write(f"/usr/lib/ocf/{agent}", (self.source / "tests/ha_agents/ocf" / agent).read_text(), 0o755)
         if self.name in layout.LUSTRE_CLIENTS:
@@ -131,7 +134,12 @@ class Host:
                 groups.write(f"coordinatool-web:x:{WEB_ACCOUNT_ID}:\n")
 
     def environment(self) -> dict[str, str]:
-        environment = {"PATH": PATH, "HOME": "/root", "LANG": "C.UTF-8", "TERM": os.environ.get("TERM", "dumb")}
+        environment = {
+            "PATH": PATH,
+            "HOME": "/root",
+            "LANG": "C.UTF-8",
+            "TERM": os.environ.get("TERM", "dumb"),
+        }
         if self.name in layout.LUSTRE_CLIENTS:
             environment["LD_PRELOAD"] = str(PROGRAMS / "liblustreapi.so")
             environment["LUSTRE_SIM_CLIENT"] = str(layout.number(self.name))

@@ -61,11 +61,24 @@ class Lab:
     def start_lustre(self) -> None:
         root = self.directory / "lustre"
         ready = self.directory / "lustre-ready"
-        options = ["--fsname", layout.FSNAME, "--mdts", "1", "--osts", "4", "--root", root, "--ready-file", ready]
+        options = [
+            "--fsname",
+            layout.FSNAME,
+            "--mdts",
+            "1",
+            "--osts",
+            "4",
+            "--root",
+            root,
+            "--ready-file",
+            ready,
+        ]
         # Each host mounts its root directory here, so the server sees the clients' files below this path.
         options += ["--mount", f"{self.directory}/root{layout.MOUNT}"]
         with open(self.directory / "logs/lustre.log", "wb") as log:
-            server = subprocess.Popen([self.programs / "lustre-sim", "serve", *options], stdout=log, stderr=log)
+            server = subprocess.Popen(
+                [self.programs / "lustre-sim", "serve", *options], stdout=log, stderr=log
+            )
         while not ready.exists():
             if server.poll() is not None:
                 sys.exit(f"the embedded Lustre has exited; see {log.name}")
@@ -130,11 +143,35 @@ class Lab:
         # The hardware address stays the same, because the other hosts have cached it.
         peer = f"lan address 02:00:00:00:00:{layout.number(host):02x} netns {host}"
         ip(f"netns add {host}", f"link add {host} up master switch type veth peer name {peer}")
-        ip("link set lo up", "link set lan up", f"address add {layout.address(host)}/24 dev lan", namespace=host)
+        ip(
+            "link set lo up",
+            "link set lan up",
+            f"address add {layout.address(host)}/24 dev lan",
+            namespace=host,
+        )
 
         # bash is the host's process 1, and collects the orphans.
-        enter = ["nsenter", f"--net=/run/netns/{host}", "unshare", "--mount", "--uts", "--ipc", "--pid", "--fork"]
-        first = ["bash", "-c", '"$@"; exit', "init", sys.executable, "-B", SCRIPTS / "host.py", self.directory, host]
+        enter = [
+            "nsenter",
+            f"--net=/run/netns/{host}",
+            "unshare",
+            "--mount",
+            "--uts",
+            "--ipc",
+            "--pid",
+            "--fork",
+        ]
+        first = [
+            "bash",
+            "-c",
+            '"$@"; exit',
+            "init",
+            sys.executable,
+            "-B",
+            SCRIPTS / "host.py",
+            self.directory,
+            host,
+        ]
         self.running[host] = subprocess.Popen([*enter, *first], stdin=subprocess.DEVNULL)
 
     def wait_booted(self, host: str) -> int:
@@ -152,7 +189,7 @@ class Lab:
             return
         rpc.record_event(self.directory, host, "power-off")
 
-        # The link goes first, so that no peer learns of the end. The kernel kills all processes with process 1.
+        # The link goes first, so that no peer learns of the end. All processes die with process 1.
         ip(f"link delete {host}", f"netns delete {host}")
         os.kill(self.wait_booted(host), signal.SIGKILL)
         self.running.pop(host).wait()
@@ -160,7 +197,11 @@ class Lab:
             self.control_site("power-off", host)
 
     def handle(self, words: list[str], streams: list[int]) -> int:
-        if len(words) != 2 or words[0] not in ("on", "off", "reinstall", "status") or words[1] not in layout.HOSTS:
+        if (
+            len(words) != 2
+            or words[0] not in ("on", "off", "reinstall", "status")
+            or words[1] not in layout.HOSTS
+        ):
             usage = f"usage: power on|off|reinstall|status HOST\nThe hosts are {' '.join(layout.HOSTS)}.\n"
             os.write(streams[2], usage.encode())
             return 1
@@ -212,7 +253,9 @@ def start(directory: Path, programs: Path, source: Path, is_bare: bool) -> subpr
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("directory", metavar="DIR", type=Path, help="a directory that does not exist yet")
     parser.add_argument("--programs", type=Path, required=True, help="the directory of the built programs")
     parser.add_argument("--source", type=Path, default=SCRIPTS.parents[1], help="the checkout with the units")

@@ -39,8 +39,8 @@ hsm:
 """
 
 GREETING = f"""\
-This shell is on mgmt1 of a simulated site. The packages are installed, and the file system `{layout.FSNAME}` is
-mounted. Follow docs/start/site.md from the section "Set it up".
+This shell is on mgmt1 of a simulated site. The packages are installed, and the file system
+`{layout.FSNAME}` is mounted. Follow docs/start/site.md from the section "Set it up".
 
   hosts        {" ".join(SITE_HOSTS)}
   spare hosts  mgmt4 oss5 oss6 mover3, and the Lustre client login1
@@ -72,7 +72,9 @@ def follow_the_manual(site: Site) -> None:
 
     lines = [line.partition("#")[0].rstrip() for line in site.read("mgmt1", SITE_FILE).splitlines()]
     shown = re.findall(r"```text\n(.*?)```", section, re.DOTALL)[0]
-    require(list(filter(None, lines)) == shown.splitlines(), "the page shows another site file than init writes")
+    require(
+        list(filter(None, lines)) == shown.splitlines(), "the page shows another site file than init writes"
+    )
 
     wait("all standbys are ready", site.has_all_standbys)
     require(len(site.ha_status()["groups"]) == len(layout.TARGETS), "the managers do not control all targets")
@@ -104,7 +106,10 @@ def check_web(site: Site) -> None:
         return site.run("mgmt1", f"{curl}{path}", f"Authorization: Bearer {token}")
 
     # The manager reports the targets, and the daemon the movers.
-    wait("the web UI shows the site", lambda: f"{layout.FSNAME}-OST0003" in get("/ha") and "mover2" in get("/hsm"))
+    wait(
+        "the web UI shows the site",
+        lambda: f"{layout.FSNAME}-OST0003" in get("/ha") and "mover2" in get("/hsm"),
+    )
     outages = {"observer_silent", "hsm_daemon_down", "policy_engine_down"}
     wait(
         "the web UI reaches all services",
@@ -127,7 +132,10 @@ def lose(site: Site, host: str) -> None:
 
         # A server without targets is fenced too, and must stay off until then.
         if layout.is_server(host):
-            wait(f"{host} is fenced", lambda: any(one["id"] == host and one["fenced"] for one in site.ha_status()["hosts"]))
+            wait(
+                f"{host} is fenced",
+                lambda: any(one["id"] == host and one["fenced"] for one in site.ha_status()["hosts"]),
+            )
             site.ctool(f"ha power on {host}")
             site.ctool(f"ha reset {host}")
         site.power("on", host)
@@ -151,7 +159,15 @@ def lose_each_host(site: Site) -> None:
 
 def served_certificates(site: Site) -> dict[str, str]:
     """Returns the serial number of the certificate that each server presents."""
-    servers = ["mgmt2:6379", "mgmt2:26379", "mgmt2:2379", "mgmt2:5126", "oss1:8000", "oss1:32221", "hsm1:5125"]
+    servers = [
+        "mgmt2:6379",
+        "mgmt2:26379",
+        "mgmt2:2379",
+        "mgmt2:5126",
+        "oss1:8000",
+        "oss1:32221",
+        "hsm1:5125",
+    ]
     servers += ["policy1:5128"]
     read = "openssl s_client -connect {} </dev/null 2>/dev/null | openssl x509 -noout -serial"
     return {server: site.run("mgmt1", read.format(server)) for server in servers}
@@ -187,20 +203,27 @@ def replace_authority(site: Site) -> None:
 
 def add_and_remove_hosts(site: Site) -> None:
     original = site.read("mgmt1", SITE_FILE)
-    site.write("mgmt1", SITE_FILE, original.replace("oss[1-4]", "oss[1-6]").replace("mover[1-2]", "mover[1-3]"))
+    site.write(
+        "mgmt1", SITE_FILE, original.replace("oss[1-4]", "oss[1-6]").replace("mover[1-2]", "mover[1-3]")
+    )
 
     # The skipped manager updates its ha.yaml by itself, which must not look like a conflicting edit.
     with site.undisturbed():
         site.setup("apply -y --skip mgmt3")
         wait("mgmt3 has updated its file", lambda: "oss6" in site.read("mgmt3", "/etc/coordinatool/ha.yaml"))
         site.setup("apply -y")
-        wait("the new servers are connected", lambda: site.has_all_standbys() and len(site.ha_status()["hosts"]) == 8)
+        wait(
+            "the new servers are connected",
+            lambda: site.has_all_standbys() and len(site.ha_status()["hosts"]) == 8,
+        )
         wait("mover3 is connected", lambda: "mover3" in site.ctool("mover list --server hsm1,hsm2"))
 
     site.write("mgmt1", SITE_FILE, original)
     with site.undisturbed("coordinatool-agent", "coordinatool-observer", MOVER):
         site.setup("apply -y")
-    require(len(site.ha_status()["hosts"]) == len(layout.SERVERS), "the managers still have the removed servers")
+    require(
+        len(site.ha_status()["hosts"]) == len(layout.SERVERS), "the managers still have the removed servers"
+    )
     for host in ("oss5", "mover3"):
         require(not site.run(host, "find /etc/coordinatool -name '*.key'"), f"{host} has kept its keys")
 
@@ -225,14 +248,14 @@ def keep_manual_edits(site: Site) -> None:
 
 
 def survive_being_killed(site: Site) -> None:
-    """Kills a replacement of the authority after one more restart or reload each time, until it completes."""
+    """Kills a replacement of the authority three times, each time after a few more restarts."""
     before = site.read("mgmt1", "/etc/coordinatool/ca/ca.crt")
     with site.undisturbed("redis-sentinel", "etcd"):
         for allowed_events in (1, 9, 9):
             first_event = len(site.events())
-            site.run("mgmt1", "setsid ctool setup replace-authority -y >/root/killed.log 2>&1 & echo $! >/root/pid")
+            site.run("mgmt1", "setsid ctool setup replace-authority -y >killed.log 2>&1 & echo $! >pid")
             wait("setup has made progress", lambda: len(site.events()) >= first_event + allowed_events)
-            site.run("mgmt1", "kill -KILL -- -$(cat /root/pid)")
+            site.run("mgmt1", "kill -KILL -- -$(cat pid)")
 
             # As with ssh, a step that has begun on another host runs to its end.
             for host in layout.MANAGERS:
@@ -269,10 +292,16 @@ def replace_managers(site: Site) -> None:
 
 def protect_keys(site: Site) -> None:
     """A mover's key opens neither etcd nor redis, and no secret is in a process list."""
-    tls = "--cacert /dev/stdin --cert /etc/coordinatool/tls/mover.crt --key /etc/coordinatool/tls/mover.key"
-    authority = site.read("mgmt1", "/etc/coordinatool/etcd/ca.crt")
-    site.run("mover1", f"! curl -fsS {tls} https://mgmt1:2379/health", authority)
-    reply = site.run("mover1", f"redis-cli --tls {tls.replace('/dev/stdin', '/etc/coordinatool/tls/ca.crt')} -h mgmt1 PING")
+    site.write("mover1", "etcd-ca.crt", site.read("mgmt1", "/etc/coordinatool/etcd/ca.crt"))
+    health = "curl -fsS https://mgmt1:2379/health"
+    site.run(
+        "mgmt1", f"cd /etc/coordinatool/etcd; {health} --cacert ca.crt --cert manager.crt --key manager.key"
+    )
+    key = "--cert mover.crt --key mover.key"
+    site.run("mover1", f"cd /etc/coordinatool/tls; ! {health} --cacert /root/etcd-ca.crt {key}")
+    reply = site.run(
+        "mover1", f"cd /etc/coordinatool/tls; redis-cli --tls --cacert ca.crt {key} -h mgmt1 PING"
+    )
     require("NOAUTH" in reply, f"redis has answered a mover: {reply}")
 
     password = site.read("hsm1", "/etc/coordinatool/secrets/redis-password").strip()
@@ -287,7 +316,12 @@ def grow_a_small_site(site: Site) -> None:
     site.setup("init")
     site.write("mgmt1", "/etc/coordinatool/site-secrets/bmc-password", BMC_PASSWORD)
     small = site.read("mgmt1", SITE_FILE).partition("# The keys of policy.yaml")[0]
-    for old, new in (("mgmt[1-3]", "mgmt1"), ("hsm[1-2]", "hsm1"), ("mover[1-2]", "hsm1"), ("policy: policy1", "")):
+    for old, new in (
+        ("mgmt[1-3]", "mgmt1"),
+        ("hsm[1-2]", "hsm1"),
+        ("mover[1-2]", "hsm1"),
+        ("policy: policy1", ""),
+    ):
         small = small.replace(old, new)
     site.write("mgmt1", SITE_FILE, small)
 
@@ -307,7 +341,9 @@ def grow_a_small_site(site: Site) -> None:
     site.run("mgmt1", "umask 077; ctool setup apply -y --overwrite", code=1)
     site.ctool(f"fs import {layout.FSNAME} -y")
     opened = site.read("oss1", "/root/firewall").split()
-    require({"--add-port=8000/tcp", "--add-service=coordinatool-observer"} <= set(opened), f"firewalld: {opened}")
+    require(
+        {"--add-port=8000/tcp", "--add-service=coordinatool-observer"} <= set(opened), f"firewalld: {opened}"
+    )
 
     site.power("off", "hsm1")
     site.power("on", "hsm1")

@@ -88,7 +88,9 @@ class Unit:
         for kind, parent in (("Runtime", "/run"), ("State", "/var/lib")):
             for name in self.settings(f"{kind}Directory"):
                 directory = Path(parent, name)
-                directory.mkdir(int(self.setting(f"{kind}DirectoryMode", "755"), 8), parents=True, exist_ok=True)
+                directory.mkdir(
+                    int(self.setting(f"{kind}DirectoryMode", "755"), 8), parents=True, exist_ok=True
+                )
                 shutil.chown(directory, user.pw_uid, gid)
                 environment[f"{kind.upper()}_DIRECTORY"] = str(directory)
 
@@ -122,7 +124,9 @@ class Unit:
                 self.state = "activating"
                 threading.Thread(target=self.supervise, daemon=True).start()
             if blocks:
-                self.changed.wait_for(lambda: self.state == "active" or self.exits > exits, START_TIMEOUT_SECONDS)
+                self.changed.wait_for(
+                    lambda: self.state == "active" or self.exits > exits, START_TIMEOUT_SECONDS
+                )
             return self.state == "active" or not blocks
 
     def supervise(self) -> None:
@@ -133,7 +137,9 @@ class Unit:
                 if not self.is_wanted:
                     return self.set_state("inactive")
                 self.record("start")
-                process = self.spawn(self.setting("ExecStart", ""), self.environment(), self.adapt(self.name)[1])
+                process = self.spawn(
+                    self.setting("ExecStart", ""), self.environment(), self.adapt(self.name)[1]
+                )
                 self.process = process
                 if self.setting("Type", "simple") != "notify":
                     self.set_state("active")
@@ -226,7 +232,9 @@ class Manager:
                 return 0, "\n".join(properties(unit) for unit in units)
             case "is-active" | "status":
                 units = units or [self.unit(link.name) for link in sorted(ENABLED.iterdir())]
-                lines = [unit.state if verb == "is-active" else f"{unit.name}: {unit.state}" for unit in units]
+                lines = [
+                    unit.state if verb == "is-active" else f"{unit.name}: {unit.state}" for unit in units
+                ]
                 return (0 if all(unit.state == "active" for unit in units) else 3), "\n".join(lines) + "\n"
             case "is-enabled":
                 lines = ["enabled\n" if unit.is_enabled() else "disabled\n" for unit in units]

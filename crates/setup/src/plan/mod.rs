@@ -14,6 +14,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_model::config::Problem;
 use coordinatool_yaml::Node;
 use serde::{Deserialize, Serialize};
+use serde_json::json;
 
 pub(crate) use self::certificates::{Purpose, Signer};
 use self::configuration::REDIS_PASSWORD;
@@ -148,25 +149,26 @@ fn certificate_files(site: &Site, host: &str, material: &Material<'_>) -> Vec<Fi
 }
 
 fn inventory(site: &Site, material: &Material<'_>) -> String {
-    let entry = |host: &str, path: &str, expires: u64, is_authority: bool| serde_json::json!({"host": host, "path": path, "expires": expires, "is_authority": is_authority});
-
     let mut entries = Vec::new();
     let mut signers = BTreeSet::new();
     for host in site.all_hosts() {
         for (purpose, credential) in material.credentials.get(&host).into_iter().flatten() {
             let [authority, certificate, _] = purpose.files();
-            entries.push(entry(&host, &certificate, credential.expires, false));
+            entries.push(inventory_entry(&host, &certificate, credential.expires, false));
 
             // All hosts have the same authorities, so each is listed only once.
             if signers.insert(purpose.signer())
                 && let Some(trusted) = material.trusted.get(&purpose.signer())
             {
-                entries.push(entry(&host, &authority, trusted.expires, true));
+                entries.push(inventory_entry(&host, &authority, trusted.expires, true));
             }
         }
     }
-    let lines: Vec<String> = entries.iter().map(ToString::to_string).collect();
-    format!("[\n{}\n]\n", lines.join(",\n"))
+    format!("[\n{}\n]\n", entries.join(",\n"))
+}
+
+fn inventory_entry(host: &str, path: &str, expires: u64, is_authority: bool) -> String {
+    json!({"host": host, "path": path, "expires": expires, "is_authority": is_authority}).to_string()
 }
 
 fn fence_agents(site: &Site) -> Vec<String> {
