@@ -110,11 +110,12 @@ def check_web(site: Site) -> None:
         "the web UI shows the site",
         lambda: f"{layout.FSNAME}-OST0003" in get("/ha") and "mover2" in get("/hsm"),
     )
+
+    def faults() -> set[str]:
+        return {alert["fault"] for alert in json.loads(get("/api/v1/site"))["response"]["alerts"]}
+
     outages = {"observer_silent", "hsm_daemon_down", "policy_engine_down"}
-    wait(
-        "the web UI reaches all services",
-        lambda: not outages & {alert["fault"] for alert in json.loads(get("/api/v1/site"))["alerts"]},
-    )
+    wait("the web UI reaches all services", lambda: not outages & faults())
 
 
 def lose(site: Site, host: str) -> None:
@@ -397,7 +398,7 @@ def run_in_new_lab(programs: Path, work: Callable[[Site], None]) -> None:
         wait("the hosts have booted", lambda: (directory / "ready").exists() or process.poll() is not None)
         require(process.poll() is None, "the simulated site has not started")
         work(Site(directory))
-    except Failure:
+    except Exception:
         is_kept = True
         print(f"The logs are in {directory}/logs.", file=sys.stderr)
         raise
