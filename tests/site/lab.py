@@ -150,7 +150,7 @@ class Lab:
             namespace=host,
         )
 
-        # bash is the host's process 1, and collects the orphans.
+        # bash is the host's process 1, and collects the orphans. It would report each power-off.
         enter = [
             "nsenter",
             f"--net=/run/netns/{host}",
@@ -164,7 +164,7 @@ class Lab:
         first = [
             "bash",
             "-c",
-            '"$@"; exit',
+            'exec 3>&2 2>/dev/null; "$@" 2>&3; exit',
             "init",
             sys.executable,
             "-B",
