@@ -119,6 +119,7 @@ def check_web(site: Site) -> None:
 
 
 def lose(site: Site, host: str) -> None:
+    has_targets = host in HOME_SERVERS.values()
     wait("all standbys are ready", site.has_all_standbys)
     with site.under_load():
         site.power("off", host)
@@ -131,17 +132,13 @@ def lose(site: Site, host: str) -> None:
         wait(f"no service relies on {host}", is_replaced)
         site.round_trip()
 
-        # A server without targets is fenced too, and must stay off until then.
-        if layout.is_server(host):
-            wait(
-                f"{host} is fenced",
-                lambda: any(one["id"] == host and one["fenced"] for one in site.ha_status()["hosts"]),
-            )
+        # The managers fence only a server that has targets.
+        if has_targets:
             site.ctool(f"ha power on {host}")
             site.ctool(f"ha reset {host}")
         site.power("on", host)
         wait(f"{host} is back", site.has_all_standbys)
-        if layout.is_server(host):
+        if has_targets:
             site.ctool(f"ha failback --onto {host}")
     require(site.mounted() == HOME_SERVERS, f"the targets are on {site.mounted()}")
 

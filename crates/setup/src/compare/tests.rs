@@ -54,6 +54,7 @@ impl Host {
     /// Returns the actions that the installation needs after it has written the files.
     fn install(&mut self, bundle: &Bundle, overwrite: bool) -> Vec<Action> {
         self.write_files(bundle, overwrite, usize::MAX);
+        self.state.settle(|path| Some(self.facts.files.get(path)?.content.as_str()));
         let actions = self.report(bundle).actions.into_iter().map(|unit| unit.action).collect();
         for unit in &bundle.units {
             let name = self.facts.unit_name(unit);
