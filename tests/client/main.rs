@@ -14,6 +14,7 @@ mod monitoring;
 mod output;
 mod prompts;
 mod queue;
+mod setup;
 mod site;
 mod support;
 mod support_bundle;
