@@ -74,6 +74,15 @@ pub enum Reason {
     NoMatch,
     #[error("an earlier rule applies to the file")]
     EarlierRule,
+    #[error("the directory is in the top levels, which `keep_levels` keeps")]
+    TopLevel,
+    #[error("the directory is not empty")]
+    NotEmpty,
+    #[error(
+        "the file belongs to root or is in a user's sticky directory, so its owner must be allowed to write \
+         to it and to its directory"
+    )]
+    OwnerCannotRemove,
 }
 
 /// One rule of a policy at one moment.

@@ -256,7 +256,7 @@ impl Amount {
     }
 
     pub fn add(&mut self, other: Self) {
-        self.files += other.files;
+        self.files = self.files.saturating_add(other.files);
         self.bytes = self.bytes.saturating_add(other.bytes);
     }
 }

@@ -10,10 +10,12 @@ use std::path::PathBuf;
 
 use coordinatool_lustre::guard::open_trusted_directory;
 use coordinatool_policy_core::ports::{Draft, PublishedLists, Result};
+use coordinatool_system::random;
 use rustix::fs::{
     AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, mkdirat, openat, renameat, statat, symlinkat, unlinkat,
 };
 use rustix::io::Errno;
+use rustix::process::geteuid;
 
 use crate::client::Lustre;
 use crate::errors::IoResultExt;
@@ -21,7 +23,7 @@ use crate::quarantine::{list, open_below};
 
 pub(crate) const LIST_DIRECTORY: &str = ".coordinatool-purge";
 const DRAFT_PREFIX: &str = ".draft-";
-const EPOCH_PREFIX: &str = ".epoch-";
+const MARKER_PREFIX: &str = ".marker-";
 const TOP_MODE: Mode = Mode::from_bits_retain(0o755);
 /// Users cannot see who else has a list.
 const RULE_MODE: Mode = Mode::from_bits_retain(0o711);
@@ -65,8 +67,8 @@ impl ListFiles<'_> {
                 }
                 lists.owners.extend(name.parse::<u32>().ok());
                 lists
-                    .epochs
-                    .extend(name.strip_prefix(EPOCH_PREFIX).and_then(|epoch| epoch.parse::<u64>().ok()));
+                    .markers
+                    .extend(name.strip_prefix(MARKER_PREFIX).and_then(|text| text.parse::<u64>().ok()));
             }
             Ok(())
         });
@@ -74,20 +76,24 @@ impl ListFiles<'_> {
         Ok(lists)
     }
 
-    pub fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()> {
-        let result = self.open_top().and_then(|top| {
-            let Some(top) = top else { return Ok(()) };
-            unlinkat(open_below(&top, rule)?, epoch_name(epoch), AtFlags::empty())
-                .none_on_errno(Errno::NOENT)
-                .map(drop)
+    pub fn add_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        let result = self.open_for_writing(rule).and_then(|directory| {
+            // Only the name matters. A symbolic link needs no OST.
+            symlinkat(".", &directory, marker_name(marker)).none_on_errno(Errno::EXIST)?;
+            Ok(fsync(directory)?)
         });
         result.or_cannot(|| format!("update {}", self.describe(rule)))
     }
 
-    pub fn create_draft(&self, draft: &Draft, epoch: u64, text: &str) -> Result<()> {
+    pub fn remove_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        let result = self.open_for_writing(rule).and_then(|directory| {
+            unlinkat(directory, marker_name(marker), AtFlags::empty()).none_on_errno(Errno::NOENT).map(drop)
+        });
+        result.or_cannot(|| format!("update {}", self.describe(rule)))
+    }
+
+    pub fn create_draft(&self, draft: &Draft, text: &str) -> Result<()> {
         self.write_list(draft, |directory| {
-            // Only the name matters. A symbolic link needs no OST.
-            symlinkat(".", directory, epoch_name(epoch)).none_on_errno(Errno::EXIST)?;
             open_draft(directory, draft, OFlags::CREATE | OFlags::EXCL)?.write_all(text.as_bytes())
         })
     }
@@ -113,29 +119,42 @@ impl ListFiles<'_> {
 
     /// Returns `None` before the first list.
     fn open_top(&self) -> io::Result<Option<OwnedFd>> {
-        let mount = &self.0.mount;
-        if statat(mount.root(), LIST_DIRECTORY, AtFlags::SYMLINK_NOFOLLOW)
-            .none_on_errno(Errno::NOENT)?
-            .is_none()
-        {
+        if !self.owner_of_top()?.is_some_and(is_trusted) {
             return Ok(None);
         }
-        open_trusted_directory(mount, LIST_DIRECTORY, TOP_MODE).map(Some)
+        open_trusted_directory(&self.0.mount, LIST_DIRECTORY, TOP_MODE).map(Some)
     }
 
-    /// Calls `work` with the rule's directory, and creates that if necessary.
-    fn write_list(&self, draft: &Draft, work: impl FnOnce(&OwnedFd) -> io::Result<()>) -> Result<()> {
-        let result = open_trusted_directory(&self.0.mount, LIST_DIRECTORY, TOP_MODE).and_then(|top| {
-            if statat(&top, &draft.rule, AtFlags::SYMLINK_NOFOLLOW).none_on_errno(Errno::NOENT)?.is_none() {
-                mkdirat(&top, &draft.rule, RULE_MODE)?;
-            }
+    fn owner_of_top(&self) -> io::Result<Option<u32>> {
+        let stat = statat(self.0.mount.root(), LIST_DIRECTORY, AtFlags::SYMLINK_NOFOLLOW);
+        Ok(stat.none_on_errno(Errno::NOENT)?.map(|stat| stat.st_uid))
+    }
 
-            // The umask, or an administrator, may have closed the way to the lists.
-            let directory = open_below(&top, &draft.rule)?;
-            ensure_mode(&top, TOP_MODE)?;
-            ensure_mode(&directory, RULE_MODE)?;
-            work(&directory)
-        });
+    /// Opens the rule's directory, and creates it if necessary.
+    fn open_for_writing(&self, rule: &str) -> io::Result<OwnedFd> {
+        // Where users can write to the root, one of them can have taken the name.
+        let mount = &self.0.mount;
+        if let Some(owner) = self.owner_of_top()?.filter(|owner| !is_trusted(*owner)) {
+            let new_name = format!("{LIST_DIRECTORY}.{:016x}", random()?);
+            renameat(mount.root(), LIST_DIRECTORY, mount.root(), &new_name)?;
+            tracing::warn!("renamed {LIST_DIRECTORY} to {new_name}, because it belongs to the user {owner}");
+        }
+
+        let top = open_trusted_directory(mount, LIST_DIRECTORY, TOP_MODE)?;
+        if statat(&top, rule, AtFlags::SYMLINK_NOFOLLOW).none_on_errno(Errno::NOENT)?.is_none() {
+            mkdirat(&top, rule, RULE_MODE)?;
+        }
+
+        // The umask, or an administrator, may have closed the way to the lists.
+        let directory = open_below(&top, rule)?;
+        ensure_mode(&top, TOP_MODE)?;
+        ensure_mode(&directory, RULE_MODE)?;
+        Ok(directory)
+    }
+
+    /// Calls `work` with the rule's directory.
+    fn write_list(&self, draft: &Draft, work: impl FnOnce(&OwnedFd) -> io::Result<()>) -> Result<()> {
+        let result = self.open_for_writing(&draft.rule).and_then(|directory| work(&directory));
         result.or_cannot(|| format!("write {}", self.path(&draft.rule, draft.owner).display()))
     }
 
@@ -151,8 +170,12 @@ fn ensure_mode(directory: &OwnedFd, mode: Mode) -> io::Result<()> {
     Ok(())
 }
 
-fn epoch_name(epoch: u64) -> String {
-    format!("{EPOCH_PREFIX}{epoch}")
+fn is_trusted(owner: u32) -> bool {
+    owner == 0 || owner == geteuid().as_raw()
+}
+
+fn marker_name(marker: u64) -> String {
+    format!("{MARKER_PREFIX}{marker}")
 }
 
 fn draft_name(draft: &Draft) -> String {

@@ -97,12 +97,14 @@ impl<'a> Names<'a> {
     /// Removes the names in the batches of the quarantine from `links`, and returns how many of them are
     /// current.
     fn remove_batch_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
+        // A single name must be the current one.
+        let is_single_name = links.len() == 1;
         let mut current = 0;
         for link in links.extract_if(.., |link| batch::is_file_name(&link.name, fid)).collect::<Vec<_>>() {
             match self.visible_directory(link.parent).none_on_errno(Errno::NOENT)? {
                 // A user has chosen this name.
                 Some(Some(_)) => links.push(link),
-                Some(None) => current += u32::from(self.leads_to(&link, fid)?),
+                Some(None) => current += u32::from(is_single_name || self.leads_to(&link, fid)?),
                 None => {}
             }
         }

@@ -4,42 +4,40 @@ use std::collections::HashMap;
 use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
+use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_lustre::{attributes, removal};
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::ports::{
-    Creation, Error, Examined, InodeUsage, Lookup, Needs, Place, Privilege, PurgeFiles, Removal, Result,
+    Creation, Credentials, DirectoryPath, Error, Examined, InodeUsage, Lookup, Needs, Parent, Place,
+    PurgeFiles, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch::Name;
+use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, paths};
 use coordinatool_system::parallel;
 use parking_lot::Mutex;
-use rustix::fs::{AtFlags, Dir, Mode, StatVfsMountFlags, fstat, fstatvfs, statat};
+use rustix::fs::{AtFlags, Dir, StatVfsMountFlags, fstat, fstatvfs, statat};
 use rustix::io::Errno;
-use rustix::thread::{CapabilitySet, CapabilitySets, capabilities, set_capabilities};
 
 use crate::attributes::{PROJECT_XATTR, apply_stat};
 use crate::client::{DirectoryEntry, Lustre};
+use crate::credentials::with_credentials;
 use crate::errors::{IoResultExt, quoted};
 use crate::file_system::read_tested_xattr;
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
 use crate::quarantine::place_of;
 use crate::walk::Tree;
+use crate::{mds_clock, project_links};
 
 /// One thread of the MDT works through a request, so several small requests are faster than a large one.
-const MAX_FIDS_PER_REQUEST: usize = 64;
+const MIN_FIDS_PER_REQUEST: usize = 16;
+const MAX_FIDS_PER_REQUEST: usize = 128;
 
-/// The directories of one batch, by their paths.
-type Parents = Mutex<HashMap<Vec<u8>, Parent>>;
-
-#[derive(Clone, Copy)]
-struct Parent {
-    fid: Fid,
-    is_sticky_for_root: bool,
-}
+/// The directories of one call, by their paths. Each has a lock of its own, so that only one thread reads it.
+type Parents = Mutex<HashMap<Vec<u8>, Arc<Mutex<Option<Parent>>>>>;
 
 impl PurgeFiles for Lustre {
     fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
@@ -57,16 +55,23 @@ impl PurgeFiles for Lustre {
         })
     }
 
-    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>> {
+    fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>> {
+        parallel::map(self.threads, directories, |&fid| {
+            self.directory_path(fid).or_cannot(|| format!("read the path of the directory {fid}"))
+        })
+    }
+
+    fn remove(&self, fids: &[Fid], credentials: Credentials, within: Duration) -> Result<Vec<Removal>> {
         let started = Instant::now();
-        let request_fids = fids.len().div_ceil(self.threads.max(1)).clamp(1, MAX_FIDS_PER_REQUEST);
+        let request_fids =
+            fids.len().div_ceil(self.threads.max(1)).clamp(MIN_FIDS_PER_REQUEST, MAX_FIDS_PER_REQUEST);
         let requests: Vec<_> = fids.chunks(request_fids).collect();
 
         let replies = parallel::map(self.threads, &requests, |fids| {
             if started.elapsed() >= within {
                 return Ok(vec![Removal::TooLate; fids.len()]);
             }
-            let results = with_privilege(privilege, || removal::remove(&self.mount, fids))
+            let results = with_credentials(credentials, || removal::remove(&self.mount, fids))
                 .or_cannot(|| "remove files by FID".to_owned())?;
             Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
         });
@@ -81,6 +86,8 @@ impl PurgeFiles for Lustre {
             }
             None => Ok(Creation::NameInUse),
         });
+        // An immutable directory takes no name.
+        let linked = linked.none_on_errno(Errno::PERM).map(|linked| linked.unwrap_or(Creation::NameInUse));
         linked.or_cannot(|| format!("give {fid} its name {} back", quoted(&name.path)))
     }
 
@@ -89,25 +96,17 @@ impl PurgeFiles for Lustre {
             fstatvfs(self.mount.root()).or_cannot(|| format!("count the inodes of {}", self.fsname()))?;
         Ok(InodeUsage { used: usage.f_files.saturating_sub(usage.f_ffree), total: usage.f_files })
     }
-}
 
-/// Capabilities belong to a thread. A request carries them to the MDT, also when it is resent or replayed.
-fn with_privilege<T>(privilege: Privilege, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    if privilege == Privilege::Full {
-        return call();
+    fn mds_time(&self) -> Result<Timestamp> {
+        self.in_state_directory("read the clock of the MDS", mds_clock::read)
     }
-    let full = capabilities(None)?;
-    set_capabilities(None, CapabilitySets { effective: full.effective - CapabilitySet::FOWNER, ..full })?;
-    let result = call();
-    set_capabilities(None, full)?;
-    result
 }
 
 fn classify(fid: Fid, result: std::result::Result<(), Errno>) -> Removal {
     match result {
         Ok(()) => Removal::Removed,
         Err(Errno::BUSY) => Removal::Open,
-        Err(Errno::PERM | Errno::NOTEMPTY | Errno::NOENT | Errno::REMCHG) => Removal::Stopped,
+        Err(Errno::PERM | Errno::ACCESS | Errno::NOTEMPTY | Errno::NOENT | Errno::REMCHG) => Removal::Stopped,
         Err(errno) => Removal::Failed(Error::Lustre(format!("cannot remove {fid}: {errno}"))),
     }
 }
@@ -163,7 +162,6 @@ impl Lustre {
 
         Ok(Examined {
             is_empty_directory: file_type == FileType::Directory && self.is_empty(fid)?,
-            mdt: MdtIndex(self.mount.mdt_of(fid)?),
             details: Details {
                 fid,
                 attributes: info.attributes,
@@ -171,14 +169,16 @@ impl Lustre {
                 xattrs,
                 allocated_bytes: info.allocated_bytes,
             },
-            parents: parents.iter().map(|parent| parent.fid).collect(),
-            has_sticky_parent: parents.iter().any(|parent| parent.is_sticky_for_root),
+            parents,
             places,
         })
     }
 
     /// Before Lustre 2.15, the project needs an open file. If that fails, it is unknown.
     fn project(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Option<u32>> {
+        if let Some(project) = project_links::pending_project(dir_entry)? {
+            return Ok(Some(project));
+        }
         if self.has_project_xattr {
             return Ok(dir_entry.xattr(PROJECT_XATTR)?.as_deref().and_then(xattrs::project));
         }
@@ -191,16 +191,25 @@ impl Lustre {
 
     fn parent_of(&self, path: &[u8], parents: &Parents) -> io::Result<Parent> {
         let path = paths::split(path).0;
-        if let Some(parent) = parents.lock().get(path) {
-            return Ok(*parent);
+        let known = Arc::clone(parents.lock().entry(path.to_vec()).or_default());
+        let mut known = known.lock();
+        if let Some(parent) = *known {
+            return Ok(parent);
         }
 
         let directory = self.directory_at(path)?;
         let stat = fstat(&directory)?;
-        let is_sticky_for_root = Mode::from_raw_mode(stat.st_mode).contains(Mode::SVTX) && stat.st_uid != 0;
-        let parent = Parent { fid: attributes::fid(directory)?, is_sticky_for_root };
-        parents.lock().insert(path.to_vec(), parent);
-        Ok(parent)
+        let permissions = (stat.st_mode & 0o7777) as u16;
+        let fid = attributes::fid(directory)?;
+        Ok(*known.insert(Parent { fid, uid: stat.st_uid, gid: stat.st_gid, permissions }))
+    }
+
+    fn directory_path(&self, directory: Fid) -> io::Result<DirectoryPath> {
+        if let Some(path) = self.path(directory, 0).none_on_errno(Errno::NOENT)?.flatten() {
+            return Ok(DirectoryPath::Known(path));
+        }
+        let exists = self.info(directory)?.is_some_and(|info| info.attributes.links > 0);
+        Ok(if exists { DirectoryPath::Unknown } else { DirectoryPath::Deleted })
     }
 
     fn is_empty(&self, directory: Fid) -> io::Result<bool> {

@@ -1,12 +1,19 @@
 //! Implements the port [`Quarantine`] in `.coordinatool-policy/quarantine`.
 //!
-//! A batch's record is split into the targets of the symbolic links `record.0`, `record.1` and so on. They
-//! need no OST, so a purge works when the OSTs are full.
+//! A batch is a directory with these entries:
+//!
+//! | Name | Content |
+//! |---|---|
+//! | `record.N` | A symbolic link whose target is a part of the record. It needs no OST, which may be full. |
+//! | `mdt.N` | A directory on that MDT, with the names of the MDT's files. |
+//! | `mdt.N/test` | A symbolic link on which the protection of that directory was tested. |
 
-use std::ffi::CString;
+use std::collections::{BTreeMap, BTreeSet};
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
+use coordinatool_lustre::attributes;
 use coordinatool_lustre::removal::{self, set_append_only};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
@@ -24,13 +31,16 @@ use crate::claim::STATE_DIRECTORY;
 use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::names::is_internal;
+use crate::project_links::repair_project;
 use crate::purge::names_in;
 
 const QUARANTINE: &str = "quarantine";
-/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so a batch belongs to
-/// `nobody`, who cannot enter the directories above it.
+/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so the directories of a batch
+/// belong to `nobody`, who cannot enter the directories above them.
 const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
+const MDT_PREFIX: &str = "mdt.";
+const TEST_LINK: &CStr = c"test";
 /// The target of a symbolic link must fit in one block of ldiskfs.
 const RECORD_PART_BYTES: usize = 4000;
 
@@ -41,7 +51,7 @@ pub(crate) fn place_of(path: Vec<u8>) -> Place {
     }
     let path = String::from_utf8_lossy(&path);
     match path.split('/').collect::<Vec<_>>()[..] {
-        [STATE_DIRECTORY, QUARANTINE, batch, _file] => {
+        [STATE_DIRECTORY, QUARANTINE, batch, _mdt, _file] => {
             QuarantineBatch::parse(batch).map_or(Place::Internal, Place::InQuarantine)
         }
         _ => Place::Internal,
@@ -59,14 +69,15 @@ impl Quarantine for Lustre {
         })
     }
 
-    fn create_protected(&self, batch: &QuarantineBatch, mdt: MdtIndex, record: &str) -> Result<()> {
-        let directory = self.in_state_directory("create a batch of the quarantine", |state| {
+    fn create_protected(&self, batch: &QuarantineBatch, fids: &[Fid], record: &str) -> Result<()> {
+        let top = self.in_state_directory("create a batch of the quarantine", |state| {
             mkdirat(state, QUARANTINE, Mode::RWXU).none_on_errno(Errno::EXIST)?;
-            self.create_on(mdt, &open_below(state, QUARANTINE)?, &batch.to_string())
+            let quarantine = open_below(state, QUARANTINE)?;
+            mkdirat(&quarantine, batch.to_string(), Mode::RWXU)?;
+            open_below(&quarantine, &batch.to_string())
         })?;
 
-        let result =
-            self.protect_and_fill(&directory, record).or_cannot(|| format!("prepare the batch {batch}"));
+        let result = self.fill(batch, &top, fids, record).or_cannot(|| format!("prepare the batch {batch}"));
         // A sweep removes the batch if this fails too.
         if result.is_err()
             && let Err(error) = self.unprotect(batch).and_then(|()| self.remove_if_empty(batch))
@@ -77,10 +88,13 @@ impl Quarantine for Lustre {
     }
 
     fn unprotect(&self, batch: &QuarantineBatch) -> Result<()> {
-        self.in_batch(batch, "clear the flags of", |directory| {
-            set_append_only(directory, false)?;
-            // The directory has just changed, so this commits everything that the MDT has done before.
-            Ok(fsync(directory)?)
+        self.in_batch(batch, "clear the flags of", |top| {
+            self.for_each(&names_with_prefix(top, MDT_PREFIX)?, |name| {
+                let directory = open_below(top, name)?;
+                set_append_only(&directory, false)?;
+                // The directory has just changed, so this commits everything that the MDT has done before.
+                Ok(fsync(directory)?)
+            })
         })
     }
 
@@ -92,16 +106,16 @@ impl Quarantine for Lustre {
     }
 
     fn record(&self, batch: &QuarantineBatch) -> Result<Option<String>> {
-        self.in_batch(batch, "read the record of", |directory| {
-            let names = list(directory)?;
-            if names.iter().all(is_part_of_record) {
+        self.in_batch(batch, "read the record of", |top| {
+            if !has_files(top)? {
                 return Ok(None);
             }
 
-            let mut record = Vec::new();
-            for number in 0..names.iter().filter(|name| is_part_of_record(name)).count() {
-                record.extend(DirectoryEntry::new(directory.as_fd(), record_part(number))?.link_target()?);
-            }
+            let numbers = Vec::from_iter(0..names_with_prefix(top, RECORD_PREFIX)?.len());
+            let parts = parallel::map(self.threads, &numbers, |number| {
+                DirectoryEntry::new(top.as_fd(), record_part(*number))?.link_target()
+            });
+            let record = parts.into_iter().collect::<io::Result<Vec<_>>>()?.concat();
             String::from_utf8(record).map(Some).map_err(|_| unknown_format("the record"))
         })
     }
@@ -109,14 +123,18 @@ impl Quarantine for Lustre {
     fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()> {
         self.in_state_directory(&format!("remove the batch {batch}"), |state| {
             let quarantine = open_below(state, QUARANTINE)?;
-            let directory = open_below(&quarantine, &batch.to_string())?;
-            let names = list(&directory)?;
-            if !names.iter().all(is_part_of_record) {
+            let top = open_below(&quarantine, &batch.to_string())?;
+            if has_files(&top)? {
                 return Ok(());
             }
 
-            for name in names {
-                unlinkat(&directory, name, AtFlags::empty())?;
+            // The record goes last, because another engine can still add a file.
+            self.for_each(&names_with_prefix(&top, MDT_PREFIX)?, |name| {
+                unlinkat(open_below(&top, name)?, TEST_LINK, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
+                Ok(unlinkat(&top, name, AtFlags::REMOVEDIR)?)
+            })?;
+            for name in list(&top)? {
+                unlinkat(&top, name, AtFlags::empty())?;
             }
             Ok(unlinkat(&quarantine, batch.to_string(), AtFlags::REMOVEDIR)?)
         })
@@ -124,6 +142,7 @@ impl Quarantine for Lustre {
 
     fn link(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Linking>> {
         let results = self.for_each_in_batch(batch, fids, "link", |fid, name| {
+            let name = name.ok_or(Errno::NOENT)?;
             let file = self.entry_by_fid(fid)?;
             match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
                 Ok(()) => Ok(Linking::Linked),
@@ -132,7 +151,16 @@ impl Quarantine for Lustre {
                 Err(errno) => Err(errno.into()),
             }
         });
-        match self.in_batch(batch, "sync", |directory| Ok(fsync(directory)?)) {
+
+        // The record can be on another MDT than the files.
+        let synced = self.in_batch(batch, "sync", |top| {
+            let mut directories = vec![top.try_clone()?];
+            for name in names_with_prefix(top, MDT_PREFIX)? {
+                directories.push(open_below(top, &name)?);
+            }
+            self.for_each(&directories, |directory| Ok(fsync(directory)?))
+        });
+        match synced {
             Ok(()) => results,
             Err(error) => vec![Err(error); fids.len()],
         }
@@ -140,6 +168,7 @@ impl Quarantine for Lustre {
 
     fn attributes(&self, batch: &QuarantineBatch, fids: &[Fid]) -> Vec<Result<Option<Attributes>>> {
         self.for_each_in_batch(batch, fids, "check", |fid, name| {
+            let Some(name) = name else { return Ok(None) };
             match name.info().none_on_errno(Errno::NOENT)? {
                 Some(info) if info.fid != fid => Err(io::Error::other("its name leads to another file")),
                 info => Ok(info.map(|info| info.attributes)),
@@ -148,9 +177,13 @@ impl Quarantine for Lustre {
     }
 
     fn unlink(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
-        self.in_batch(batch, &format!("take {fid} out of"), |directory| {
-            unlinkat(directory, batch::file_name(fid), AtFlags::empty()).none_on_errno(Errno::NOENT).map(drop)
-        })
+        let results = self.for_each_in_batch(batch, &[fid], "unlink", |_, name| {
+            let Some(name) = name else { return Ok(()) };
+            // An interrupted undelete can have left the file with the project of its directory.
+            repair_project(name).none_on_errno(Errno::NOENT)?;
+            unlinkat(name.directory, &name.name, AtFlags::empty()).none_on_errno(Errno::NOENT).map(drop)
+        });
+        results.into_iter().collect()
     }
 
     fn batches_of(&self, fid: Fid) -> Result<Vec<QuarantineBatch>> {
@@ -159,21 +192,36 @@ impl Quarantine for Lustre {
 }
 
 impl Lustre {
-    /// Creates a directory that is on `mdt` and has no stripes. The MDT of a file would not reliably see the
-    /// flag of any other directory.
-    fn create_on(&self, mdt: MdtIndex, quarantine: &OwnedFd, name: &str) -> io::Result<OwnedFd> {
-        let dir_entry = DirectoryEntry::new(quarantine.as_fd(), name)?;
-        mkdirat(quarantine, name, Mode::RWXU)?;
+    fn fill(&self, batch: &QuarantineBatch, top: &OwnedFd, fids: &[Fid], record: &str) -> io::Result<()> {
+        for (number, part) in record.as_bytes().chunks(RECORD_PART_BYTES).enumerate() {
+            symlinkat(part, top, record_part(number))?;
+        }
 
-        // The default layout of directories has decided, and is usually right. Running `lfs` takes longer.
-        if !self.is_plain_directory_on(mdt, &dir_entry)? {
-            unlinkat(quarantine, name, AtFlags::REMOVEDIR)?;
-            let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
-            self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{QUARANTINE}/{name}"))?;
-            if !self.is_plain_directory_on(mdt, &dir_entry)? {
-                unlinkat(quarantine, name, AtFlags::REMOVEDIR)?;
-                return Err(io::Error::other(format!("Lustre has not placed it on {}", self.mdt_name(mdt))));
+        let mdts: BTreeSet<_> = fids.iter().map(|fid| self.mount.mdt_of(*fid)).collect::<io::Result<_>>()?;
+        self.for_each(&Vec::from_iter(mdts), |mdt| {
+            self.protect(&self.create_on(MdtIndex(*mdt), batch, top)?)
+        })
+    }
+
+    /// Creates a directory of the batch that is on `mdt` and has no stripes. The MDT of a file would not
+    /// reliably see the flag of any other directory, and each link would need both MDTs.
+    fn create_on(&self, mdt: MdtIndex, batch: &QuarantineBatch, top: &OwnedFd) -> io::Result<OwnedFd> {
+        let name = &mdt_directory(mdt.0);
+        let dir_entry = DirectoryEntry::new(top.as_fd(), name.as_str())?;
+
+        // A new directory is usually on the MDT of its parent. Running `lfs` takes longer.
+        if self.mount.mdt_of(attributes::fid(top)?)? == mdt.0 {
+            mkdirat(top, name, Mode::RWXU)?;
+            if self.is_plain_directory_on(mdt, &dir_entry)? {
+                return dir_entry.open(DIRECTORY_FLAGS);
             }
+            unlinkat(top, name, AtFlags::REMOVEDIR)?;
+        }
+
+        let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
+        self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}/{name}"))?;
+        if !self.is_plain_directory_on(mdt, &dir_entry)? {
+            return Err(io::Error::other(format!("Lustre has not placed it on {}", self.mdt_name(mdt))));
         }
         dir_entry.open(DIRECTORY_FLAGS)
     }
@@ -183,19 +231,14 @@ impl Lustre {
         Ok(stripes.is_none() && self.mount.mdt_of(directory.info()?.fid)? == mdt.0)
     }
 
-    fn protect_and_fill(&self, directory: &OwnedFd, record: &str) -> io::Result<()> {
-        fchmod(directory, Mode::RWXU | Mode::SVTX)?;
-        if geteuid().is_root() {
-            fchown(directory, Some(Uid::from_raw_unchecked(BATCH_OWNER)), None)?;
-        }
+    fn protect(&self, directory: &OwnedFd) -> io::Result<()> {
+        close_to_removals(directory)?;
         set_append_only(directory, true)?;
-        for (number, part) in record.as_bytes().chunks(RECORD_PART_BYTES).enumerate() {
-            symlinkat(part, directory, record_part(number))?;
-        }
 
-        // Users' files would be deleted at once if the MDT ignored the flag, so test it on the record.
-        let first_part = DirectoryEntry::new(directory.as_fd(), record_part(0))?.info()?.fid;
-        match removal::remove(&self.mount, &[first_part])?.pop() {
+        // The flag is the second barrier. It also stops a removal whose file has just got another owner.
+        symlinkat(".", directory, TEST_LINK)?;
+        let test_link = DirectoryEntry::new(directory.as_fd(), TEST_LINK.to_bytes())?.info()?.fid;
+        match removal::remove(&self.mount, &[test_link])?.pop() {
             Some(Err(Errno::PERM)) => Ok(()),
             Some(Err(errno)) => Err(errno.into()),
             _ => Err(io::Error::other("the MDT removes names from an append-only directory")),
@@ -224,23 +267,74 @@ impl Lustre {
         })
     }
 
-    /// Calls `work` in parallel with each file and its name in the batch.
+    /// Calls `work` in parallel, and returns the first error.
+    fn for_each<T: Sync>(&self, items: &[T], work: impl Fn(&T) -> io::Result<()> + Sync) -> io::Result<()> {
+        parallel::map(self.threads, items, work).into_iter().collect()
+    }
+
+    /// Calls `work` in parallel with each file and its name in the batch. The name is `None` if the batch has
+    /// no directory on the file's MDT.
     fn for_each_in_batch<T: Send + Clone>(
         &self,
         batch: &QuarantineBatch,
         fids: &[Fid],
         verb: &str,
-        work: impl Fn(Fid, &DirectoryEntry<'_>) -> io::Result<T> + Sync,
+        work: impl Fn(Fid, Option<&DirectoryEntry<'_>>) -> io::Result<T> + Sync,
     ) -> Vec<Result<T>> {
-        let results = self.in_batch(batch, "open", |directory| {
-            Ok(parallel::map(self.threads, fids, |&fid| {
-                DirectoryEntry::new(directory.as_fd(), batch::file_name(fid))
-                    .and_then(|name| work(fid, &name))
-                    .or_cannot(|| format!("{verb} {fid} in the batch {batch}"))
-            }))
+        let results = self.in_batch(batch, "open", |top| {
+            let mdts: Vec<_> = fids.iter().map(|fid| self.mount.mdt_of(*fid)).collect::<io::Result<_>>()?;
+            let mut directories = BTreeMap::new();
+            for mdt in BTreeSet::from_iter(&mdts) {
+                directories.insert(*mdt, open_below(top, &mdt_directory(*mdt)).none_on_errno(Errno::NOENT)?);
+            }
+
+            let mut results = parallel::map(self.threads, &in_turns(&mdts), |&position| {
+                let fid = fids[position];
+                let directory = directories.get(&mdts[position]).and_then(Option::as_ref);
+                let name = directory.map(|fd| DirectoryEntry::new(fd.as_fd(), batch::file_name(fid)));
+                let result = name.transpose().and_then(|name| work(fid, name.as_ref()));
+                (position, result.or_cannot(|| format!("{verb} {fid} in the batch {batch}")))
+            });
+            results.sort_by_key(|(position, _)| *position);
+            Ok(results.into_iter().map(|(_, result)| result).collect())
         });
         results.unwrap_or_else(|error| vec![Err(error); fids.len()])
     }
+}
+
+/// Returns the positions in an order in which the MDTs take turns. Linux adds only one name at a time to a
+/// directory, so the threads would otherwise all wait for the same one.
+fn in_turns(mdts: &[u32]) -> Vec<usize> {
+    let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
+    let mut turns = Vec::new();
+    for (position, mdt) in mdts.iter().enumerate() {
+        let count = counts.entry(*mdt).or_default();
+        *count += 1;
+        turns.push((*count, position));
+    }
+    turns.sort_unstable();
+    turns.into_iter().map(|(_, position)| position).collect()
+}
+
+/// Makes a directory sticky and read-only, so that removing a name needs `CAP_DAC_OVERRIDE`, and for another
+/// user's file also `CAP_FOWNER`. Only tests run the engine as another user, who could then add no name either.
+pub(crate) fn close_to_removals(directory: &OwnedFd) -> io::Result<()> {
+    if geteuid().is_root() {
+        fchmod(directory, Mode::RUSR | Mode::XUSR | Mode::SVTX)?;
+        fchown(directory, Some(Uid::from_raw_unchecked(BATCH_OWNER)), None)?;
+    }
+    Ok(())
+}
+
+fn has_files(top: &OwnedFd) -> io::Result<bool> {
+    for directory in names_with_prefix(top, MDT_PREFIX)? {
+        for name in names_in(Dir::new(open_below(top, &directory)?)?) {
+            if name?.as_c_str() != TEST_LINK {
+                return Ok(true);
+            }
+        }
+    }
+    Ok(false)
 }
 
 pub(crate) fn open_below(directory: &OwnedFd, name: &str) -> io::Result<OwnedFd> {
@@ -255,6 +349,11 @@ fn record_part(number: usize) -> String {
     format!("{RECORD_PREFIX}{number}")
 }
 
-fn is_part_of_record(name: &CString) -> bool {
-    name.as_bytes().starts_with(RECORD_PREFIX.as_bytes())
+fn mdt_directory(mdt: u32) -> String {
+    format!("{MDT_PREFIX}{mdt}")
+}
+
+fn names_with_prefix(directory: &OwnedFd, prefix: &str) -> io::Result<Vec<String>> {
+    let names = list(directory)?.into_iter().filter_map(|name| name.into_string().ok());
+    Ok(names.filter(|name| name.starts_with(prefix)).collect())
 }

@@ -21,8 +21,8 @@ use rustix::process::geteuid;
 use crate::attributes::timestamps;
 use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, quoted};
-use crate::reference;
 use crate::saved_xattrs::{self, InheritedAcls};
+use crate::{project_links, reference};
 
 pub(crate) const UNFINISHED_DIRECTORY_MODE: Mode = UNFINISHED.union(Mode::RWXU);
 const NEW_FILE_FLAGS: OFlags =
@@ -106,8 +106,9 @@ impl Lustre {
     }
 
     pub(crate) fn link_at(&self, fid: Fid, dir_entry: &DirectoryEntry<'_>) -> io::Result<Creation> {
-        let is_linked = link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
-            || dir_entry.is_name_of(fid)?;
+        let is_linked =
+            project_links::link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
+                || dir_entry.is_name_of(fid)?;
         Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
     }
 
@@ -341,18 +342,4 @@ pub(crate) fn prepare_import(
         hui_mode: restored_mode(attributes)?.bits(),
         hui_archive_id: attributes.hsm.archive.0,
     })
-}
-
-fn link(file: &DirectoryEntry<'_>, new: &DirectoryEntry<'_>) -> io::Result<()> {
-    let attempt = || fs::linkat(file.directory, &file.name, new.directory, &new.name, AtFlags::empty());
-    if attempt().none_on_errno(Errno::XDEV)?.is_some() {
-        return Ok(());
-    }
-    // A project directory accepts links only to files of the same project (`mdd_link`).
-    let file = file.open(OFlags::NONBLOCK)?;
-    let project = attributes::project(&file)?;
-    attributes::set_project(&file, attributes::project(new.directory)?, false)?;
-    let linked = attempt();
-    attributes::set_project(&file, project, false)?;
-    Ok(linked?)
 }

@@ -106,7 +106,8 @@ impl<'bed> Engine<'bed> {
         self.spawn_command(command);
     }
 
-    fn spawn_command(&mut self, command: Command) {
+    /// Like [`Self::spawn`], for a [`Self::command`] that the caller has changed.
+    pub fn spawn_command(&mut self, command: Command) {
         self.process = Some(Process::spawn(&self.name, command, &self.bed.log_path(&self.name)));
         self.bed.wait("the policy engine responds", || {
             assert!(self.process().is_running(), "the policy engine has exited");

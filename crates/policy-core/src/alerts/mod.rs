@@ -346,11 +346,6 @@ fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
     let (kind, advice, action) = match reason {
         // These are part of normal operation.
         Blocked::IndexIncomplete | Blocked::SlotsReserved => return None,
-        Blocked::ClockJump if rule.state.purge.as_ref().is_some_and(|purge| purge.is_clock_unconfirmed) => (
-            AlertKind::ClockJump,
-            "; the clock has advanced by days, so this rule waits until you start it with `ctool policy run`",
-            Some(SuggestedAction::CheckClock),
-        ),
         Blocked::ClockJump | Blocked::ClockAhead => {
             (AlertKind::ClockJump, "", Some(SuggestedAction::CheckClock))
         }
@@ -398,9 +393,10 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
         let action = SuggestedAction::RunRule { rule: name.clone() };
         alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
     }
-    if let Some(error) = &purge.quarantine_error {
-        let text =
-            format!("rule {name} cannot empty its quarantine, so the files there keep their space: {error}");
+    if let Some(problem) = &purge.quarantine_problem {
+        let text = format!(
+            "rule {name} cannot empty its quarantine, so the files there keep their space: {problem}"
+        );
         alerts.push(AlertKind::QuarantineFailed.warning(name, text, None));
     }
     if purge.quarantined.files > 0 && rule.mode != Mode::Active {

@@ -21,8 +21,8 @@ pub use self::file_system::{
 };
 pub use self::index::{Batch, BatchId, Deferral, Index, PAGE_ROWS, Queue, QueueSize, Transaction};
 pub use self::purge::{
-    Draft, Examined, InodeUsage, Linking, Needs, Place, Privilege, PublishedLists, PurgeEvent, PurgeFiles,
-    PurgeLists, PurgeLog, PurgePorts, Quarantine, Removal,
+    Credentials, DirectoryPath, Draft, Examined, InodeUsage, Linking, Needs, Parent, Place, PublishedLists,
+    PurgeEvent, PurgeFiles, PurgeLists, PurgeLog, PurgePorts, Quarantine, Removal,
 };
 pub use self::recovery::{
     DamagedFiles, DefaultLayouts, DirectoryInfo, OldCopies, OldCopy, Target, TargetDirectory,

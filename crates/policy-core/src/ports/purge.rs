@@ -9,11 +9,11 @@ use serde::Serialize;
 
 use super::{Creation, Lookup, Result};
 use crate::Fid;
-use crate::documents::MdtIndex;
 use crate::file::{Attributes, Details};
 use crate::policy::Rule;
 use crate::purge::ListedFile;
 use crate::purge::batch::{Name, PurgedFile, QuarantineBatch};
+use crate::time::Timestamp;
 
 #[derive(Clone, Copy)]
 pub struct PurgePorts<'a> {
@@ -31,25 +31,44 @@ pub trait PurgeFiles {
     /// `None` if the file has fewer, or if one is unknown.
     fn first_places(&self, files: &[(Fid, usize)]) -> Vec<Result<Option<Vec<Place>>>>;
 
+    /// Returns the present paths of directories.
+    fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>>;
+
     /// Removes the names of each file, oldest first, and stops at the first one that cannot be removed
     /// (`mdt_rmfid_one`). Starts nothing later than `within` after this call.
     ///
     /// After an error, the MDT may have removed names, and may still do so.
-    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>>;
+    fn remove(&self, fids: &[Fid], credentials: Credentials, within: Duration) -> Result<Vec<Removal>>;
 
     /// Gives a file one of its former names. Succeeds if the file already has this name.
     fn put_back(&self, fid: Fid, name: &Name) -> Result<Creation>;
 
     fn inodes(&self) -> Result<InodeUsage>;
+
+    /// Reads the clock of an MDS.
+    fn mds_time(&self) -> Result<Timestamp>;
 }
 
-/// Whether a removal has `CAP_FOWNER`, which overrides the sticky bit of a directory.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub enum Privilege {
-    /// Stops at a name in any batch, unless root owns the file. This holds even if the batch has lost its
-    /// append-only flag, which ldiskfs does not store before Lustre 2.17 (LU-16569).
-    Reduced,
-    Full,
+/// The ids and capabilities with which the MDT removes names.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub enum Credentials {
+    /// Cannot remove another user's file from a sticky directory, such as a batch.
+    RootWithoutFowner,
+    /// Has no capability that overrides a mode, and so cannot write to a batch.
+    Owner {
+        uid: u32,
+        gid: u32,
+    },
+    Root,
+}
+
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub enum DirectoryPath {
+    /// Relative to the root.
+    Known(Vec<u8>),
+    /// The path is too long, or the MDT lacks a part of it.
+    Unknown,
+    Deleted,
 }
 
 /// The attributes that cost a call of their own, and that a policy tests.
@@ -63,14 +82,20 @@ pub struct Needs {
 pub struct Examined {
     /// Its `paths` are `None` unless all places are visible.
     pub details: Details,
-    /// The FID of the directory of each of `details.paths`.
-    pub parents: Vec<Fid>,
-    /// One of these directories is sticky and belongs to a user, so that a removal needs [`Privilege::Full`].
-    pub has_sticky_parent: bool,
+    /// The directory of each of `details.paths`.
+    pub parents: Vec<Parent>,
     /// `None` if any of them is unknown.
     pub places: Option<Vec<Place>>,
-    pub mdt: MdtIndex,
     pub is_empty_directory: bool,
+}
+
+/// The directory of one name of a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Parent {
+    pub fid: Fid,
+    pub uid: u32,
+    pub gid: u32,
+    pub permissions: u16,
 }
 
 /// Where one name of a file is.
@@ -87,8 +112,8 @@ pub enum Place {
 pub enum Removal {
     /// The file has no name any more.
     Removed,
-    /// The MDT has stopped at a name: its directory is append-only, a user has just removed it, or it is a
-    /// directory that is not empty.
+    /// The MDT has stopped at a name: the credentials do not allow its removal, its directory is append-only,
+    /// a user has just removed it, or it is a directory that is not empty.
     Stopped,
     /// The MDT has stopped because a process has the file open. It tests that before each name, so any number
     /// of names can be gone.
@@ -108,9 +133,9 @@ pub struct InodeUsage {
 pub trait Quarantine {
     fn batches(&self) -> Result<Vec<QuarantineBatch>>;
 
-    /// Creates the batch on `mdt`, with its record. Returns only after a test has shown that
+    /// Creates an empty batch for these files, with its record. Returns only after a test has shown that
     /// [`PurgeFiles::remove`] cannot remove a name from it.
-    fn create_protected(&self, batch: &QuarantineBatch, mdt: MdtIndex, record: &str) -> Result<()>;
+    fn create_protected(&self, batch: &QuarantineBatch, fids: &[Fid], record: &str) -> Result<()>;
 
     /// Ends the protection, so that the batch can be renamed and its names removed. Returns when the MDT has
     /// committed all earlier removals. After a crash, it could replay them with other results.
@@ -156,10 +181,13 @@ pub trait PurgeLists {
     /// Deletes the rule's drafts, so that an engine that was replaced can publish no list any more.
     fn discard_drafts(&self, rule: &str) -> Result<PublishedLists>;
 
-    /// Also adds `epoch` to the rule's [`PublishedLists::epochs`].
-    fn start_draft(&self, rule: &Rule, epoch: u64, owner: u32) -> Result<Draft>;
+    /// Returns when the marker is durable.
+    fn add_marker(&self, rule: &str, marker: u64) -> Result<()>;
 
-    fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()>;
+    /// Succeeds if the marker does not exist.
+    fn remove_marker(&self, rule: &str, marker: u64) -> Result<()>;
+
+    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft>;
 
     /// Adds files with their paths. A path that the owner may not learn is left out.
     fn append(&self, draft: &Draft, files: &[(ListedFile, Option<Vec<u8>>)]) -> Result<()>;
@@ -171,8 +199,8 @@ pub trait PurgeLists {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct PublishedLists {
     pub owners: BTreeSet<u32>,
-    /// The [`crate::purge::PurgeState::epoch`] of each index from which lists have been written.
-    pub epochs: BTreeSet<u64>,
+    /// They identify the state of the index that has last changed the rule's lists or batches.
+    pub markers: BTreeSet<u64>,
 }
 
 /// A list that its owner cannot read yet.

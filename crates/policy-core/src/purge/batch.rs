@@ -41,6 +41,9 @@ pub enum BatchState {
     Quarantined,
     /// The files are being deleted, so undelete must not rely on them.
     Expired,
+    /// The files must survive, but their names are taken or their directories are gone. They stay until they
+    /// get a name.
+    Stranded,
 }
 
 const STATES: Keywords<BatchState> = Keywords {
@@ -49,6 +52,7 @@ const STATES: Keywords<BatchState> = Keywords {
         ("unfinished", BatchState::Unfinished),
         ("quarantined", BatchState::Quarantined),
         ("expired", BatchState::Expired),
+        ("stranded", BatchState::Stranded),
     ],
 };
 
@@ -82,6 +86,14 @@ impl fmt::Display for QuarantineBatch {
         let state = STATES.word(*state);
         write!(f, "{state}-{epoch}-{}-{}-{serial}-{files}-{bytes}-{rule}", start.0, period.as_secs())
     }
+}
+
+pub fn total_amount<'b>(batches: impl IntoIterator<Item = &'b QuarantineBatch>) -> Amount {
+    let mut total = Amount::default();
+    for batch in batches {
+        total.add(batch.amount());
+    }
+    total
 }
 
 /// Returns the name that a file has in a batch.
@@ -129,7 +141,7 @@ impl PurgedFile {
     }
 }
 
-pub fn encode_record(files: &[PurgedFile]) -> String {
+pub fn encode_record<'f>(files: impl IntoIterator<Item = &'f PurgedFile>) -> String {
     let mut record = format!("{RECORD_HEADER}\n");
     for PurgedFile { fid, attributes, names, .. } in files {
         let Attributes { file_type, permissions, uid, gid, size, atime, mtime, ctime, .. } = attributes;

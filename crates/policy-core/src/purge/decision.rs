@@ -1,8 +1,6 @@
 //! Decides whether a file or a directory is old enough for a purge rule. The notice is a further condition,
 //! which the run tests.
 
-use std::time::Duration;
-
 use super::Purge;
 use crate::condition::{FileView, Predicate, Truth};
 use crate::decision::{Decider, Reason, Verdict};
@@ -19,8 +17,9 @@ impl Decider<'_> {
         self.delayed(verdict, purge.last_use(file.attributes).plus(age))
     }
 
-    /// Does not test whether the directory is empty. `age` is the time for which it must have been unchanged.
-    pub(crate) fn purges_directory(&self, purge: &Purge, directory: &FileView<'_>, age: Duration) -> Verdict {
+    /// Does not test whether the directory is empty.
+    pub fn purges_directory(&self, purge: &Purge, directory: &FileView<'_>) -> Verdict {
+        let Some(age) = purge.empty_directories else { return Verdict::Ineligible(Reason::NoMatch) };
         let attributes = directory.attributes;
         if attributes.file_type != FileType::Directory {
             return Verdict::Ineligible(Reason::NoMatch);
@@ -28,7 +27,7 @@ impl Decider<'_> {
 
         let by_level = match directory.path {
             None => Verdict::Unknown,
-            Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::Excluded),
+            Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::TopLevel),
             Some(_) => Verdict::Eligible,
         };
         let verdict = by_level.min(self.selects(directory)).min(self.unless_exempt(purge, directory));
@@ -97,7 +96,7 @@ mod tests {
         let decider = Decider { policy: &policy, rule, now: Timestamp(NOW) };
         let view = FileView::at(Some(path.as_bytes()), attributes, None);
         match attributes.file_type {
-            FileType::Directory => decider.purges_directory(purge, &view, purge.empty_directories.unwrap()),
+            FileType::Directory => decider.purges_directory(purge, &view),
             _ => decider.purges_file(purge, &view),
         }
     }

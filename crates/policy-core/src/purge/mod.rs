@@ -7,13 +7,15 @@
 //! revokes its lock. No check before that call can therefore prove that a file is unused. So a purge has two
 //! steps:
 //!
-//! 1. The file gets a further name in a *batch*: a sticky, append-only directory that only root can reach.
-//!    `rmfid` removes the user's names, unless the file is open, and stops at the name in the batch.
-//! 2. The times are now final. A file that was used gets its names back. A second `rmfid` deletes the others,
-//!    at once or at the end of the quarantine.
+//! 1. The file gets a further name in a *batch*: a directory that only root can reach. `rmfid` removes the
+//!    user's names, unless the file is open. Its credentials make it stop at the name in the batch.
+//! 2. The times and paths are now final. A file that was used or protected gets its names back. A second
+//!    `rmfid` deletes the others, at once or at the end of the quarantine.
 
 pub mod batch;
+mod credentials;
 mod decision;
+mod empty_directories;
 mod notice;
 pub mod notifications;
 mod rescue;
@@ -23,10 +25,11 @@ pub mod undelete;
 use std::fmt;
 use std::time::Duration;
 
+pub use self::empty_directories::EmptyDirectories;
 pub use self::notice::{ListedFile, Notice, Publication, listed, withdraw_lists_of_other_rules};
 pub use self::rescue::return_used_files;
 pub(crate) use self::state::PurgeBookkeeping;
-pub use self::state::PurgeState;
+pub use self::state::{PurgeState, QuarantineProblem};
 use crate::condition::Condition;
 use crate::file::Attributes;
 use crate::policy::{Action, Policy, Rule, Watermark};

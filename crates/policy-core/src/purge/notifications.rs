@@ -31,6 +31,15 @@ impl Announcement {
     pub fn mark_as_sent(&self, rule: &str, index: &dyn Index) -> Result<()> {
         documents::commit(index, &sent_key(rule, self.owner), &self.number, Transaction::default())
     }
+
+    /// Stores that a delivery has failed. It is then repeated until it succeeds, even after the date.
+    pub fn mark_as_failed(&self, rule: &str, index: &dyn Index) -> Result<()> {
+        documents::commit(index, &failed_key(rule, self.owner), &self.number, Transaction::default())
+    }
+}
+
+fn failed_key(rule: &str, owner: u32) -> String {
+    format!("purge/{rule}/failed/{owner}")
 }
 
 fn sent_key(rule: &str, owner: u32) -> String {
@@ -46,7 +55,7 @@ pub struct Unsent {
 
 impl Unsent {
     /// Returns the announcements that have not been sent, unless the rule has made none since the last call.
-    /// Those whose date has passed are left out.
+    /// Those whose date has passed before any attempt are left out: the rule had no `notify` then.
     pub fn find(&mut self, rule: &str, index: &dyn Index, now: Timestamp) -> Result<Vec<Announcement>> {
         let bookkeeping: PurgeBookkeeping = documents::load(index, &PurgeBookkeeping::key(rule))?;
         let mut unsent = Vec::new();
@@ -56,9 +65,9 @@ impl Unsent {
 
         for owner in bookkeeping.announced_owners {
             let announcement: Announcement = documents::load(index, &Announcement::key(rule, owner))?;
-            if announcement.due > now
-                && documents::load::<u64>(index, &sent_key(rule, owner))? != announcement.number
-            {
+            let sent: u64 = documents::load(index, &sent_key(rule, owner))?;
+            let failed: u64 = documents::load(index, &failed_key(rule, owner))?;
+            if sent != announcement.number && (announcement.due > now || failed > sent) {
                 unsent.push(announcement);
             }
         }

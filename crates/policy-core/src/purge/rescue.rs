@@ -3,16 +3,15 @@
 use super::batch::{self, BatchState, QuarantineBatch};
 use crate::ports::{PurgeEvent, PurgePorts, Result};
 
-/// Can run at any time: a new name comes after the one in the batch, where a late removal stops.
-pub fn return_used_files(ports: PurgePorts<'_>) -> Result<()> {
-    for batch in ports.quarantine.batches()?.iter().filter(|batch| batch.state == BatchState::Unfinished) {
-        // The batch may belong to a run in progress, which renames it. The rule's sweep reports lasting
-        // errors.
-        if let Err(error) = return_files_of(batch, ports) {
+/// Can run at any time, because it only adds names. Errors are left to the rule's sweep, which reports them.
+pub fn return_used_files(batches: &[QuarantineBatch], ports: PurgePorts<'_>) {
+    for batch in batches {
+        if matches!(batch.state, BatchState::Unfinished | BatchState::Expired)
+            && let Err(error) = return_files_of(batch, ports)
+        {
             tracing::debug!("{error}");
         }
     }
-    Ok(())
 }
 
 fn return_files_of(batch: &QuarantineBatch, ports: PurgePorts<'_>) -> Result<()> {

@@ -33,14 +33,7 @@ impl QuarantineUndeleter<'_> {
     /// Gives the file of `record` the name `path`, whose directory must exist. `record` can stand for one of
     /// the file's hard links. An interrupted call can be repeated.
     pub fn undelete(&self, record: &Deleted, path: &[u8]) -> Result<FromQuarantine> {
-        let fid = match record.copy {
-            _ if record.attributes.file_type == FileType::Directory => {
-                return Ok(FromQuarantine::NotQuarantined);
-            }
-            CopyState::Absent | CopyState::Kept => record.fid,
-            CopyState::HardLinkOf(fid) => fid,
-            _ => return Ok(FromQuarantine::NotQuarantined),
-        };
+        let Some(fid) = quarantined_fid(record) else { return Ok(FromQuarantine::NotQuarantined) };
         let batches = self.quarantine.batches_of(fid)?;
         let Some(batch) = batches.first() else { return Ok(FromQuarantine::NotQuarantined) };
 
@@ -76,7 +69,7 @@ impl QuarantineUndeleter<'_> {
         if batches.is_empty() || is_any_expired(&batches) {
             return Ok(Some(Refusal::QuarantineEnded));
         }
-        for batch in batches.iter().filter(|batch| batch.state == BatchState::Quarantined) {
+        for batch in batches.iter().filter(|batch| batch.state != BatchState::Unfinished) {
             // This fails if the engine has just renamed the batch. The engine then removes the name itself,
             // as it does in an unfinished batch.
             if let Err(error) = self.quarantine.unlink(batch, fid) {
@@ -105,6 +98,23 @@ impl QuarantineUndeleter<'_> {
             self.index.compare_and_set_copy_state(fid, copy, CopyState::HardLinkOf(fid))?;
         }
         Ok(())
+    }
+}
+
+/// Returns whether undelete would find the file of `record` in the quarantine.
+pub fn is_in_quarantine(record: &Deleted, quarantine: &dyn Quarantine) -> Result<bool> {
+    let Some(fid) = quarantined_fid(record) else { return Ok(false) };
+    let batches = quarantine.batches_of(fid)?;
+    Ok(!batches.is_empty() && !is_any_expired(&batches))
+}
+
+/// Returns the FID that the file of `record` has if it is in the quarantine, or `None` if it cannot be there.
+fn quarantined_fid(record: &Deleted) -> Option<Fid> {
+    match record.copy {
+        _ if record.attributes.file_type == FileType::Directory => None,
+        CopyState::Absent | CopyState::Kept => Some(record.fid),
+        CopyState::HardLinkOf(fid) => Some(fid),
+        _ => None,
     }
 }
 

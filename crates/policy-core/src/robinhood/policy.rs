@@ -263,7 +263,10 @@ impl Policy<'_> {
         }
 
         if groups.is_empty() {
-            return Err(self.rules.place.error("none of its rules can match a regular file"));
+            return Err(self.rules.place.error(match self.kind {
+                Kind::PurgeDirectories => "none of its rules removes empty directories with `common.rmdir`",
+                _ => "none of its rules can match a regular file",
+            }));
         }
         Ok(groups)
     }
@@ -284,9 +287,20 @@ impl Policy<'_> {
             &policy_params_key,
         ])?;
 
+        // A command can delete whole trees, which no purge rule does. Later rules must still leave its
+        // classes alone.
+        let action = self.action(block)?;
+        if self.kind == Kind::PurgeDirectories && action.value_and_arguments()?.0 == "cmd" {
+            let name = rule.id()?;
+            notes.insert(format!("the rule `{name}` was NOT converted, because it runs a command"));
+            let classes = self.target_classes(rule)?.into_iter();
+            let condition = Formula::Constant(false);
+            let case = |(_, class)| Case { class, condition: condition.clone(), settings: Vec::new() };
+            return Ok(classes.map(case).collect());
+        }
+
         // In a remove policy, `rm_time > AGE` becomes the rule's grace period. A purge has an age too.
         let (condition, age) = self.split_off_age(block.required("condition")?)?;
-        let action = self.action(block)?;
 
         let mut cases = Vec::new();
         for (class_block, class) in self.target_classes(rule)? {

@@ -147,6 +147,26 @@ mod tests {
     }
 
     #[test]
+    fn a_rule_with_a_command_is_left_out_and_keeps_its_directories() {
+        let text = format!(
+            "{RMDIR}
+             FileClass trees {{ definition {{ name == tmp }} }}
+             rmdir_rules {{
+                 rule recursive {{
+                     target_fileclass = trees; action = cmd(\"rm -rf {{fullpath}}\");
+                     condition {{ last_mod > 90d }}
+                 }}
+                 rule default {{ condition {{ last_mod > 30d }} }}
+             }}"
+        );
+        let policy = converted(&text).policy;
+        let [(rule, purge)] = policy.purge_rules().collect::<Vec<_>>()[..] else { panic!() };
+        assert_eq!(purge.empty_directories, Some(30 * DAY));
+        assert_eq!(rule.when.to_string(), r#"not name == "tmp""#);
+        assert!(run(&text).unwrap().notes.iter().any(|note| note.contains("`recursive`")));
+    }
+
+    #[test]
     fn a_policy_without_an_age_or_with_a_command_is_not_converted() {
         for rule in [
             "condition { size > 1 }",

@@ -23,7 +23,7 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 
 use self::freed_space_wait::FreedSpaceWait;
-use self::purge::{PurgeRun, RuleClock, RunKind};
+use self::purge::{MdsClock, PurgeRun, RuleClock, RunKind};
 pub(crate) use self::results::MAX_DEFERRAL;
 use self::results::StepResults;
 use self::run::Run;
@@ -45,8 +45,6 @@ use crate::{Fid, Step};
 const HISTORY_RUNS: usize = 20;
 /// How long destructive rules wait after a jump, so that the clock can be corrected.
 const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
-/// In scan-only mode, a purge rule does not trust a clock that has advanced more than this without it.
-const MAX_UNSEEN_TIME: Duration = Duration::from_secs(2 * 86_400);
 /// The longest time between two sweeps of a purge rule's quarantine.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
 /// The longest time between two commits of a purge rule's uptime. A restart loses at most this much of it.
@@ -117,8 +115,9 @@ pub struct Runner {
     /// The end of the wait after a clock jump.
     clock_jump_wait_end: Mono,
     next_idle_measurement: Mono,
-    /// These two apply only to a purge rule.
+    /// These three apply only to a purge rule.
     rule_clock: RuleClock,
+    mds_clock: MdsClock,
     next_sweep: Mono,
 }
 
@@ -146,6 +145,7 @@ impl Runner {
             clock_jump_wait_end: now.mono,
             next_idle_measurement: now.mono,
             rule_clock: RuleClock { uptime_at_start, started: now.mono },
+            mds_clock: MdsClock::default(),
             next_sweep: now.mono,
         };
 
@@ -172,7 +172,7 @@ impl Runner {
             runner.state.unfreed.clear();
             runner.next_run = now.mono;
             transaction.clear_deferrals.push(rule.name.clone());
-            runner.reset_purge_state(rule, now, &mut transaction);
+            runner.reset_purge_state(rule, &mut transaction);
         }
 
         documents::commit(ports.index, &key, &runner.state, transaction)?;
@@ -180,16 +180,15 @@ impl Runner {
     }
 
     /// Owners were told of the earlier definition of a purge rule, so all notices start again.
-    fn reset_purge_state(&mut self, rule: &Rule, now: Now, transaction: &mut Transaction) {
+    fn reset_purge_state(&mut self, rule: &Rule, transaction: &mut Transaction) {
         let earlier = self.state.purge.take();
         if earlier.is_some() {
             transaction.clear_notices.push(rule.name.clone());
         }
 
         if rule.action.purge().is_some() {
-            let new_epoch = now.wall.0.unsigned_abs() / 1_000_000;
             let PurgeState { uptime, epoch, quarantined, removed_directories, .. } =
-                earlier.unwrap_or(PurgeState { epoch: new_epoch, ..PurgeState::default() });
+                earlier.unwrap_or_default();
             let lists_outdated = true;
             self.state.purge = Some(PurgeState {
                 uptime,
@@ -209,7 +208,11 @@ impl Runner {
 
     /// Returns whether the next step reads the index for candidates, which takes much memory.
     pub fn is_selecting(&self) -> bool {
-        matches!(self.phase, Phase::Selecting(_))
+        match &self.phase {
+            Phase::Selecting(_) => true,
+            Phase::Purging(run) => run.is_selecting(),
+            Phase::Idle | Phase::Acting(_) | Phase::AwaitingFreedSpace(_) => false,
+        }
     }
 
     /// Does one piece of the rule's work, and commits the changes of its state. Only an error of the index or
@@ -254,7 +257,6 @@ impl Runner {
             has_changes |= uptime.since(purge.uptime) >= UPTIME_INTERVAL;
             if has_changes {
                 purge.uptime = uptime;
-                purge.last_seen = Some(now.into());
             }
         }
         if has_changes {
@@ -288,10 +290,8 @@ impl Runner {
             self.end_run(rule, RunEnd::ClockJump, now.into());
         }
         self.last_step = now;
-        let is_clock_unconfirmed = self.is_clock_unconfirmed(now.into(), run_requests);
         let is_requested = run_requests != self.state.run_requests;
-        let must_wait = now.mono < self.clock_jump_wait_end || is_clock_unconfirmed;
-        if rule.action.is_destructive() && must_wait && !is_requested {
+        if rule.action.is_destructive() && now.mono < self.clock_jump_wait_end && !is_requested {
             self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Blocked(Blocked::ClockJump));
         }
@@ -310,6 +310,16 @@ impl Runner {
         if self.takes_files_by_age_with_clock_ahead(context)? {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
+
+        // A purge rule goes by the earlier of two clocks, so that one wrong clock makes no file look older.
+        let mut decider = context.decider;
+        if rule.action.purge().is_some() {
+            let Some(time) = self.mds_clock.earlier_time(context)? else {
+                return Ok(Progress::Blocked(Blocked::ClockAhead));
+            };
+            decider.now = time;
+        }
+        let context = &Context { decider, ports: context.ports };
 
         if !matches!(self.phase, Phase::Idle) {
             self.continue_run(context, mode, now, transaction)
@@ -398,19 +408,6 @@ impl Runner {
     fn has_clock_jumped(&self, now: Now) -> bool {
         let expected = self.last_step.wall_at(now.mono);
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
-    }
-
-    /// Without a changelog, a clock that is far ahead looks like a long downtime. A purge rule then waits for
-    /// a `ctool policy run` from after that moment.
-    fn is_clock_unconfirmed(&mut self, now: Timestamp, run_requests: u64) -> bool {
-        let Some(purge) = &mut self.state.purge else { return false };
-        if self.mdts.is_empty() && purge.last_seen.is_some_and(|seen| now.since(seen) > MAX_UNSEEN_TIME) {
-            purge.is_clock_unconfirmed = true;
-            self.state.run_requests = run_requests;
-        } else if run_requests != self.state.run_requests {
-            purge.is_clock_unconfirmed = false;
-        }
-        purge.is_clock_unconfirmed
     }
 
     /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
@@ -527,7 +524,9 @@ impl Runner {
         space_to_free: Option<SpaceToFree>,
         now: Now,
     ) -> Result<Progress> {
-        let setup = purge::Setup { kind, clock: self.rule_clock, is_scan_only: self.mdts.is_empty() };
+        let clock = self.rule_clock;
+        let started = clock.uptime(now.mono);
+        let setup = purge::Setup { kind, clock, started, is_scan_only: self.mdts.is_empty() };
         let run = PurgeRun::new(context, setup, self.state.purge.get_or_insert_default(), space_to_free)?;
         self.phase = Phase::Purging(Box::new(run));
         self.next_sweep = now.mono + context.decider.rule.every.min(SWEEP_INTERVAL);

@@ -44,12 +44,17 @@ impl<'a> StepResults<'a> {
     }
 
     pub(super) fn done(&mut self, file: &Candidate) {
+        self.count_as_done(file);
+        self.read_again(file.fid);
+    }
+
+    /// Like [`Self::done`], for a change of which the indexer learns in another way.
+    pub(super) fn count_as_done(&mut self, file: &Candidate) {
         tracing::debug!(rule = self.rule.name, fid = %file.fid, "{} succeeded", self.rule.action.name());
         self.report.done.add_file(file.size);
         if file.attempts > 0 {
             self.transaction.drop_deferrals.push((self.rule.name.clone(), file.fid));
         }
-        self.changed.push(Change::ReadAgain(file.fid));
     }
 
     /// Counts a failure, and defers the file's next attempt.

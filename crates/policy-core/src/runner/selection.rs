@@ -68,6 +68,8 @@ pub struct Selection {
     expired_deferrals: Vec<Fid>,
     /// If present, only the files whose notice periods have ended by this uptime of the rule are candidates.
     pub(super) notices_ended_by: Option<Uptime>,
+    /// The files that earlier runs have taken from this run's `max_share`.
+    pub(super) taken_from_share: u64,
 }
 
 /// The result of a [`Selection`].
@@ -256,7 +258,7 @@ impl Selection {
     }
 
     fn file_limit(&self, limits: &Limits) -> usize {
-        file_limit(self.indexed_files, limits)
+        file_limit(self.indexed_files, self.taken_from_share, limits)
     }
 
     /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
@@ -343,10 +345,11 @@ fn take_needed_candidates(
     Ok(())
 }
 
-/// Returns how many of `indexed_files` one run may take.
-pub(super) fn file_limit(indexed_files: u64, limits: &Limits) -> usize {
-    let share = (indexed_files as f64 * limits.max_share_percent / 100.0) as usize;
-    limits.max_files.min(share.max(MIN_SHARE_FILES))
+/// Returns how many of `indexed_files` one run may take. `taken` files have already used a part of the share,
+/// and have left the index.
+pub(super) fn file_limit(indexed_files: u64, taken: u64, limits: &Limits) -> usize {
+    let share = (indexed_files.saturating_add(taken) as f64 * limits.max_share_percent / 100.0) as usize;
+    limits.max_files.min(share.max(MIN_SHARE_FILES).saturating_sub(taken as usize))
 }
 
 pub(super) fn fids_of(candidates: &[Candidate]) -> Vec<Fid> {

@@ -161,12 +161,13 @@ impl SpaceToFree {
     }
 
     /// Counts space that will be freed later, and whose OSTs are unknown. Each group gets a share by its
-    /// size.
+    /// size. `bytes` is all such space, so a further call does not count it twice.
     pub(super) fn count_as_pending(&mut self, bytes: u64) {
         let capacity: f64 = self.groups.iter().map(|group| group.capacity as f64).sum();
         for group in &mut self.groups {
             let share = bytes as f64 * group.capacity as f64 / capacity;
-            group.bytes_to_free = group.bytes_to_free.saturating_sub(share as u64);
+            let excess = group.used.saturating_sub(group.low_watermark);
+            group.bytes_to_free = group.bytes_to_free.min(excess.saturating_sub(share as u64));
         }
     }
 
@@ -175,7 +176,7 @@ impl SpaceToFree {
         !self.groups.is_empty()
     }
 
-    fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
+    pub(super) fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
         for (ost, share) in shares(self.freed_mirrors(file), bytes) {
             if let Some(group) = self.group_of.get(&ost) {
                 let group = &mut self.groups[*group];

@@ -3,6 +3,7 @@
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ACCESS_ACL, DEFAULT_ACL, Link};
 use coordinatool_policy_core::ports::{Change, LostName, NameLoss, Position, Record};
+use coordinatool_policy_core::purge::batch;
 use coordinatool_policy_core::time::RecordTime;
 
 use super::{fid_at, text, u16_at, u32_at, u64_at};
@@ -195,6 +196,8 @@ impl<'a> RawRecord<'a> {
             // The file was open only for reading.
             CL_CLOSE if flags & MDS_FMODE_WRITE == 0 => None,
             CL_CLOSE | CL_TRUNC | CL_MTIME => Some(Change::Written(target)),
+            // A name in a batch of the quarantine changes no row, and an unlink always follows it.
+            CL_HARDLINK if batch::is_file_name(self.name, target) => None,
             CL_UNLINK | CL_RMDIR => Some(unlinked),
             CL_RENAME => Some(Change::ReadAgain(source?)),
             CL_SETATTR if flags & LA_UID != 0 => Some(Change::OwnerChanged(target)),

@@ -17,6 +17,7 @@ const LMD_LMMSIZE: usize = 280;
 const LMD_LMM: usize = 288;
 
 const STX_BLOCKS: usize = 48;
+const STX_BTIME: usize = 80;
 const BLOCK_BYTES: u64 = 512;
 
 const OBD_MD_FLSIZE: u64 = 1 << 4;
@@ -39,6 +40,8 @@ pub struct FileInfo {
     /// same.
     pub allocated_bytes_on_mdt: u64,
     pub has_hsm_state: bool,
+    /// By the clock of the MDS. Lustre reports it from 2.14.
+    pub birth_time: Option<Timestamp>,
     pub components: Vec<Component>,
 }
 
@@ -77,6 +80,7 @@ impl FileInfo {
             allocated_bytes_on_mdt: blocks.saturating_mul(BLOCK_BYTES),
             // The MDT sets this flag exactly if the file has an HSM state.
             has_hsm_state: is_file && valid_fields & OBD_MD_TSTATE != 0,
+            birth_time: time_at(statx, STX_BTIME).filter(|time| time.0 != 0),
             components: components.unwrap_or_default(),
         })
     }

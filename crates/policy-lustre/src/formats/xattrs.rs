@@ -2,6 +2,7 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
+use coordinatool_policy_core::time::Timestamp;
 
 use super::{bytes_at, text};
 
@@ -24,10 +25,7 @@ pub fn project(bytes: &[u8]) -> Option<u32> {
 /// Parses `struct link_ea_header`, which has the byte order of the MDS, and its big-endian entries. The MDT
 /// omits the names that do not fit in 4096 bytes. In a striped directory, the parent is the FID of a stripe.
 pub fn links(bytes: &[u8]) -> Option<Vec<Link>> {
-    let magic = bytes_at(bytes, 0)?;
-    let decode =
-        [u32::from_le_bytes, u32::from_be_bytes].into_iter().find(|decode| decode(magic) == LINK_EA_MAGIC)?;
-    let count = decode(bytes_at(bytes, 4)?);
+    let count = header_field(bytes, 4)?;
     let mut rest = bytes.get(LINKS_HEADER_BYTES..)?;
     let mut links = Vec::new();
     for _ in 0..count {
@@ -42,4 +40,16 @@ pub fn links(bytes: &[u8]) -> Option<Vec<Link>> {
         links.push(Link { parent, name: name.to_vec() });
     }
     Some(links)
+}
+
+/// Returns when the MDT has last omitted a name from `trusted.link`.
+pub fn overflow_time(bytes: &[u8]) -> Option<Timestamp> {
+    header_field(bytes, 16).filter(|seconds| *seconds != 0).map(|seconds| Timestamp(seconds.into()))
+}
+
+fn header_field(bytes: &[u8], offset: usize) -> Option<u32> {
+    let magic = bytes_at(bytes, 0)?;
+    let decode =
+        [u32::from_le_bytes, u32::from_be_bytes].into_iter().find(|decode| decode(magic) == LINK_EA_MAGIC)?;
+    Some(decode(bytes_at(bytes, offset)?))
 }

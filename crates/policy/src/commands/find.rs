@@ -4,7 +4,10 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::policy::FindOptions;
+use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{ArchiveId, FileType};
+use coordinatool_policy_core::ports::Quarantine;
+use coordinatool_policy_core::purge::undelete::is_in_quarantine;
 use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 
@@ -47,6 +50,8 @@ pub(super) struct Listing<'a> {
     site: &'a Site,
     format: Format,
     names: Names,
+    /// Whether the quarantine may have files. `None` until a deleted file is shown.
+    has_quarantine: Option<bool>,
     out: BufWriter<Stdout>,
 }
 
@@ -54,17 +59,30 @@ impl<'a> Listing<'a> {
     pub(super) fn new(site: &'a Site, format: Format) -> Self {
         let out = io::stdout();
         let out = if out.is_terminal() { BufWriter::with_capacity(0, out) } else { BufWriter::new(out) };
-        Self { site, format, names: Names::default(), out }
+        Self { site, format, names: Names::default(), has_quarantine: None, out }
     }
 
     pub(super) fn add(&mut self, file: &Match<'_>) {
         let path = self.site.path_or_fid(file.path, file.fid);
+        let copy = match self.format {
+            Format::Long | Format::Json => file.deleted.map(|deleted| self.copy_of(deleted)),
+            Format::Path | Format::Null => None,
+        };
         exit_on_error(match self.format {
             Format::Path => writeln!(self.out, "{path}"),
             Format::Null => self.out.write_all(path.as_bytes()).and_then(|()| self.out.write_all(b"\0")),
-            Format::Long => writeln!(self.out, "{} {path}", details(file, &mut self.names)),
-            Format::Json => writeln!(self.out, "{}", json(&Record::new(file, path))),
+            Format::Long => writeln!(self.out, "{} {path}", details(file, copy, &mut self.names)),
+            Format::Json => writeln!(self.out, "{}", json(&Record::new(file, path, copy))),
         });
+    }
+
+    /// Costs a request to the MDT, unless the quarantine is empty.
+    fn copy_of(&mut self, file: &Deleted) -> &'static str {
+        let lustre = &self.site.lustre;
+        if !*self.has_quarantine.get_or_insert_with(|| !lustre.batches().is_ok_and(|all| all.is_empty())) {
+            return copy_name(file, false);
+        }
+        is_in_quarantine(file, lustre).map_or("unknown", |is_quarantined| copy_name(file, is_quarantined))
     }
 
     pub(super) fn finish(mut self) {
@@ -81,7 +99,7 @@ fn exit_on_error(written: io::Result<()>) {
     std::process::exit(Exit::Failure as i32);
 }
 
-fn details(file: &Match<'_>, names: &mut Names) -> String {
+fn details(file: &Match<'_>, copy: Option<&str>, names: &mut Names) -> String {
     let attributes = file.attributes;
     let letter = match attributes.file_type {
         FileType::File => 'f',
@@ -89,8 +107,8 @@ fn details(file: &Match<'_>, names: &mut Names) -> String {
         FileType::Symlink => 'l',
         FileType::Special => 's',
     };
-    let end = match file.deleted {
-        Some(deleted) => format!("{} copy={} {}", time(deleted.time), copy_name(deleted), file.fid),
+    let end = match file.deleted.zip(copy) {
+        Some((deleted, copy)) => format!("{} copy={copy} {}", time(deleted.time), file.fid),
         None => time(file.due.unwrap_or(attributes.mtime)),
     };
     format!(
@@ -129,7 +147,7 @@ struct Record {
 }
 
 impl Record {
-    fn new(file: &Match<'_>, path: FilePath) -> Self {
+    fn new(file: &Match<'_>, path: FilePath, copy: Option<&'static str>) -> Self {
         let attributes = file.attributes;
         Self {
             path: file.path.and(Some(path)),
@@ -147,7 +165,7 @@ impl Record {
             state: state_name(attributes),
             archive_id: attributes.hsm.archive,
             deleted: file.deleted.map(|deleted| deleted.time),
-            copy: file.deleted.map(copy_name),
+            copy,
             due: file.due,
         }
     }

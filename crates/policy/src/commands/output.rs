@@ -105,8 +105,10 @@ pub(super) fn state_name(file: &Attributes) -> Option<&'static str> {
     if file.file_type == FileType::File { Some(file.hsm.state().name()) } else { None }
 }
 
-pub(super) fn copy_name(file: &Deleted) -> &'static str {
+/// Describes from where undelete would take the data of a deleted file.
+pub(super) fn copy_name(file: &Deleted, is_quarantined: bool) -> &'static str {
     match file.copy {
+        _ if is_quarantined => "quarantine",
         CopyState::Absent => "none",
         CopyState::Kept => "kept",
         CopyState::Removing => "removing",

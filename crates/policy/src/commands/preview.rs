@@ -13,6 +13,7 @@ use coordinatool_policy_core::file::Amount;
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::Index;
+use coordinatool_policy_core::purge::EmptyDirectories;
 use coordinatool_policy_core::runner::selection::{Candidate, Nominated, Selected, Selection};
 use coordinatool_policy_core::runner::space_to_free::SpaceToFree;
 use coordinatool_policy_core::{Fid, Step};
@@ -41,6 +42,11 @@ struct Preview<'a> {
     /// The notice period of a purge rule.
     #[serde(skip)]
     notice: Option<std::time::Duration>,
+    /// The old empty directories of a purge rule that removes them.
+    #[serde(rename = "empty_directories", skip_serializing_if = "Option::is_none")]
+    directory_count: Option<usize>,
+    #[serde(skip)]
+    directories: Vec<Fid>,
 }
 
 #[derive(Serialize)]
@@ -73,7 +79,8 @@ pub(super) fn run(options: &PreviewOptions) -> Result<Exit> {
         };
 
         if options.list {
-            print_candidates(&site, rule, &preview.decide_files(&site, rule, selected)?, common.json)?;
+            let files = preview.decide_files(&site, rule, selected)?;
+            print_files(&site, rule, preview.with_directories(&files), common.json)?;
         }
         if common.json {
             print_json(&preview);
@@ -104,15 +111,22 @@ fn select(site: &Site, rule: &Rule, space_to_free: Option<SpaceToFree>) -> Resul
     Ok(selection.finish(&rule.limits, &site.index)?)
 }
 
-fn print_candidates(site: &Site, rule: &Rule, candidates: &[Candidate], json: bool) -> Result<()> {
+fn empty_directories(site: &Site, rule: &Rule) -> Result<Vec<Fid>> {
+    let decider = Decider { policy: &site.config.policy, rule, now: site.now };
+    let mut directories = EmptyDirectories::default();
+    while directories.read_next_page(&decider, &site.index)? == Step::Busy {}
+    Ok(directories.found)
+}
+
+/// Each file comes with its size.
+fn print_files(site: &Site, rule: &Rule, files: impl Iterator<Item = (Fid, u64)>, json: bool) -> Result<()> {
     let mut paths = Paths::default();
-    for candidate in candidates {
-        let fid = candidate.fid;
+    for (fid, bytes) in files {
         let path = path_of(site, fid, &mut paths)?;
         if json {
-            print_json(&ListedFile { rule: &rule.name, path, fid: fid.to_string(), size: candidate.size });
+            print_json(&ListedFile { rule: &rule.name, path, fid: fid.to_string(), size: bytes });
         } else {
-            say(&format!("{}  {:>8}  {path}", rule.name, size(candidate.size)));
+            say(&format!("{}  {:>8}  {path}", rule.name, size(bytes)));
         }
     }
     Ok(())
@@ -144,6 +158,9 @@ impl<'a> Preview<'a> {
         let needs_all_candidates = selected.amount.files == selected.candidates.len() as u64;
         let capped = selected.end_if_exhausted == RunEnd::Capped && needs_all_candidates;
 
+        let directories = empty_directories(site, rule)?;
+        let takes_directories = rule.action.purge().is_some_and(|purge| purge.empty_directories.is_some());
+
         let would_act_now = watermark.as_ref().is_none_or(|level| level.reached);
         let preview = Self {
             rule: &rule.name,
@@ -158,8 +175,16 @@ impl<'a> Preview<'a> {
             watermark,
             at_watermark: if would_act_now { None } else { Some(selected.amount) },
             notice: rule.action.purge().filter(|purge| purge.age.is_some()).map(|purge| purge.notice),
+            directory_count: if takes_directories { Some(directories.len()) } else { None },
+            directories,
         };
         Ok((preview, selected))
+    }
+
+    /// Returns the FID and the size of each file, and then of each empty directory.
+    fn with_directories(&self, files: &[Candidate]) -> impl Iterator<Item = (Fid, u64)> {
+        let directories = self.directories.iter().map(|fid| (*fid, 0));
+        files.iter().map(|file| (file.fid, file.size)).chain(directories)
     }
 
     fn add_to(&self, table: &mut Table) {
@@ -186,6 +211,11 @@ impl<'a> Preview<'a> {
         }
         if let Some(notice) = self.notice {
             notes.push(format!("a run lists the matching files, and takes them only {} later", span(notice)));
+        }
+        if let Some(count) = self.directory_count {
+            notes.push(format!(
+                "old empty directories: {count}; parents that become empty follow if they are old"
+            ));
         }
         if self.capped {
             notes.push("the rule's `limits` leave the remaining files to later runs".to_owned());

@@ -62,6 +62,9 @@ pub(super) struct Engine {
     pub passes: PassQueue,
     /// A full OST must not wait for the passes of all other rules.
     pub watermark_passes: PassQueue,
+    /// Held during each step of a purge rule. Two rules would otherwise purge the same excess over a watermark
+    /// at the same time.
+    pub purge_turn: Mutex<()>,
     config: Mutex<Arc<Config>>,
     clients: Mutex<Arc<Clients>>,
 }
@@ -88,6 +91,7 @@ impl Engine {
             previews: Previews::default(),
             passes: PassQueue::default(),
             watermark_passes: PassQueue::default(),
+            purge_turn: Mutex::default(),
             config: Mutex::new(Arc::new(config)),
             clients: Mutex::new(Arc::new(clients)),
         }

@@ -8,6 +8,7 @@ use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
+use coordinatool_policy_core::purge::batch::total_amount;
 use coordinatool_policy_core::purge::{Notify, return_used_files, withdraw_lists_of_other_rules};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
@@ -21,7 +22,7 @@ use super::probe::{self, Probe};
 use super::purge::{DeletionLog, Lists, Notifier};
 use super::settings::Clients;
 use super::term::Term;
-use super::worker::MAX_STEP_TIME;
+use super::worker::{FINISHED, MAX_STEP_TIME};
 use crate::setup;
 
 const IDLE_DELAY: Duration = Duration::from_secs(1);
@@ -29,6 +30,7 @@ const IDLE_DELAY: Duration = Duration::from_secs(1);
 const POLL_DELAY: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 const PROTECTIONS_INTERVAL: Duration = Duration::from_secs(60);
+const PURGE_CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
 /// An idle reader waits this many times as long as it took to find its position in the changelog.
 const READER_IDLE_FACTOR: u32 = 4;
 const MAX_READER_DELAY: Duration = Duration::from_secs(10);
@@ -70,8 +72,8 @@ pub(super) enum Job {
         rule: String,
         notify: Notify,
     },
-    /// Looks after the lists and the quarantine of the purge rules that the policy no longer has.
-    PurgeLeftovers {
+    /// Gives used files their names back after a crash, and withdraws the lists of removed purge rules.
+    PurgeCleanup {
         policy: Arc<Policy>,
     },
     Catalog(CatalogJob),
@@ -111,7 +113,7 @@ impl Job {
         }
         // An engine whose rules are invalid has none, but they will come back.
         if engine.rules_error.lock().is_none() {
-            jobs.push(Self::PurgeLeftovers { policy: Arc::clone(&policy) });
+            jobs.push(Self::PurgeCleanup { policy: Arc::clone(&policy) });
         }
 
         let destinations = catalogs::destinations(engine, config);
@@ -138,7 +140,7 @@ impl Job {
             Self::Protections { .. } => "protections".to_owned(),
             Self::Survey { .. } => "survey".to_owned(),
             Self::Notifier { rule, .. } => format!("notifications {rule}"),
-            Self::PurgeLeftovers { .. } => "purge leftovers".to_owned(),
+            Self::PurgeCleanup { .. } => "purge cleanup".to_owned(),
             Self::Catalog(job) => format!("catalog {}", job.destination),
             Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
@@ -174,8 +176,8 @@ impl Job {
                 let mut notifier = Notifier::new(engine, term, rule, notify)?;
                 Ok(Box::new(move || notifier.step()))
             }
-            Self::PurgeLeftovers { policy } => {
-                Ok(Box::new(move || handle_purge_leftovers(engine, term, policy)))
+            Self::PurgeCleanup { policy } => {
+                Ok(Box::new(move || clean_up_after_purges(engine, term, policy)))
             }
             Self::Catalog(job) => {
                 let mut step = job.start(engine, term)?;
@@ -234,6 +236,11 @@ fn start_runner<'a>(
             return Ok(POLL_DELAY);
         }
 
+        let _purge_turn = match rule.action.purge().map(|_| engine.purge_turn.try_lock_for(POLL_DELAY)) {
+            Some(None) => return Ok(Duration::ZERO),
+            turn => turn,
+        };
+
         // A reload can replace the clients between two steps.
         let clients = engine.clients();
         let purge = Some(PurgePorts { files: &lustre, quarantine: &lustre, lists: &lists, log: &log });
@@ -257,21 +264,20 @@ fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
     Ok(PROTECTIONS_INTERVAL)
 }
 
-fn handle_purge_leftovers(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
+fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
+    // The batch of a running step needs no help.
+    let Some(_purge_turn) = engine.purge_turn.try_lock_for(POLL_DELAY) else { return Ok(IDLE_DELAY) };
     let lustre = &engine.lustre;
     let lists = Lists::new(lustre);
-    return_used_files(PurgePorts {
-        files: lustre,
-        quarantine: lustre,
-        lists: &lists,
-        log: &DeletionLog(engine),
-    })?;
+    let batches = lustre.batches()?;
+    let log = DeletionLog(engine);
+    return_used_files(&batches, PurgePorts { files: lustre, quarantine: lustre, lists: &lists, log: &log });
     withdraw_lists_of_other_rules(policy, &term.index, &lists, &term.claim)?;
 
     // Any other purge rule takes over the quarantine of a removed one.
-    let abandoned = if policy.purge_rules().next().is_none() { engine.lustre.batches()? } else { Vec::new() };
-    *engine.abandoned_files.lock() = abandoned.iter().map(|batch| batch.files).fold(0, u64::saturating_add);
-    Ok(PROTECTIONS_INTERVAL)
+    let has_purge_rule = policy.purge_rules().next().is_some();
+    *engine.abandoned_files.lock() = if has_purge_rule { 0 } else { total_amount(&batches).files };
+    Ok(if has_purge_rule || !batches.is_empty() { PURGE_CLEANUP_INTERVAL } else { FINISHED })
 }
 
 fn runner_ports<'a>(engine: &'a Engine, term: &'a Term, clients: &'a Clients) -> runner::Ports<'a> {

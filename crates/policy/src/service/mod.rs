@@ -37,6 +37,9 @@ use crate::setup;
 
 /// How long workers may take to finish their steps at exit. Abandoning a step is as safe as a crash.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
+/// A file that was used during an abandoned batch would lack its name until the next start, so a purge gets
+/// this long. systemd allows 30 seconds.
+const PURGE_STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {
     raise_file_limit();
@@ -63,7 +66,7 @@ fn system_failure(error: impl Display) -> Failure {
 
 /// Starts the API and the supervisor, and runs until a stop signal. SIGHUP requests a reload. systemd is told
 /// that the service is ready without waiting for this engine to become the active one. At the end, the
-/// workers get at most `STOP_TIMEOUT`, and the undeletes of users may finish their batches.
+/// workers get at most `STOP_TIMEOUT`. A purge and the undeletes of users may finish their batches.
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;
@@ -90,11 +93,25 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     systemd::stopping();
     // Closing the channel makes the supervisor stop.
     drop(reload_sender);
-    if tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_err() {
-        tracing::info!("exiting with unfinished work, which the next start repeats");
-    }
+    let has_stopped =
+        tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_ok();
+
+    let engine = Arc::clone(engine);
+    let purge = spawn_blocking(move || wait_for_purge(&engine));
     user_commands.stop().await;
+    purge.await.map_err(io::Error::other)?;
+    if !has_stopped {
+        tracing::info!("exiting; the next start repeats any unfinished work");
+    }
     Ok(())
+}
+
+fn wait_for_purge(engine: &Engine) {
+    if engine.purge_turn.is_locked() {
+        tracing::info!(stop = "waiting", "waiting for a purge to finish its batch");
+    }
+    // The lock is never released, so that no further batch starts.
+    std::mem::forget(engine.purge_turn.try_lock_for(PURGE_STOP_TIMEOUT));
 }
 
 /// A worker that hangs raises an alert instead: restarting does not help while a Lustre server is down.

@@ -17,6 +17,8 @@ use super::term::Term;
 
 /// A longer step is reported as a hang. The recovery of a Lustre server usually takes less time.
 pub(super) const MAX_STEP_TIME: Duration = Duration::from_secs(600);
+/// The delay after the last step of a job. The job runs again when its settings change.
+pub(super) const FINISHED: Duration = Duration::MAX;
 const MIN_RESTART_DELAY: Duration = Duration::from_secs(1);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 /// An error stays in the status until the new worker has run for this long, so that its alert does not flap.
@@ -99,7 +101,7 @@ impl Worker {
         let mut delay = Duration::ZERO;
         while self.continues_after(delay) {
             delay = health.watch(name, self.job.max_step_time(), &mut step)?;
-            if started.elapsed() >= RECOVERY_TIME {
+            if started.elapsed() >= RECOVERY_TIME || delay == FINISHED {
                 health.set_error(name, None);
             }
         }

@@ -14,7 +14,7 @@ use coordinatool_policy_core::purge::Notice;
 
 use super::thread::Thread;
 
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Database {
     pub rows: BTreeMap<Fid, Row>,
     pub deleted: BTreeMap<Fid, Deleted>,

@@ -4,14 +4,14 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Link;
-use coordinatool_policy_core::ports::{Creation, Privilege};
+use coordinatool_policy_core::ports::{Creation, Credentials};
 use coordinatool_policy_core::purge::batch::BatchState;
 use coordinatool_policy_core::time::Timestamp;
 
 use super::Check;
 use super::lists::Listing;
 use super::namespace::{BatchId, Inode, Name};
-use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER, KEEP_LEVELS, Rule};
+use super::scenario::{KEEP_LEVELS, PolicyFile, Rule, Safeguards};
 use super::site::Site;
 
 const MAX_GAP_MS: u64 = 60_000;
@@ -20,14 +20,23 @@ const MAX_GAP_MS: u64 = 60_000;
 #[derive(Debug, Clone, Default)]
 pub struct History {
     last_use_ms: u64,
-    last_use: Timestamp,
     last_undelete_ms: Option<u64>,
+    /// When undelete or an engine has last taken the file out of the quarantine.
+    last_return_ms: Option<u64>,
+    /// Present while the file is pinned, or while the directory is excluded.
+    pub protected_since_ms: Option<u64>,
     /// Counts the changes that restart the age of a directory.
     pub changes: u64,
     /// The names that an engine has removed, and has not tried to give back.
     pub removed_names: Vec<RemovedName>,
     /// Present while the file has no name because an engine has removed the last one.
     pub purge: Option<Purge>,
+}
+
+impl History {
+    pub fn was_purged_before(&self, step: &Step) -> bool {
+        self.purge.as_ref().is_some_and(|purge| purge.step != step.id && purge.time_ms < step.started_ms)
+    }
 }
 
 #[derive(Debug, Clone)]
@@ -39,16 +48,20 @@ pub struct RemovedName {
 #[derive(Debug, Clone)]
 pub struct Purge {
     time_ms: u64,
+    step: u64,
     owner: u32,
     listing: Listing,
-    /// An engine has found one of the file's former names taken.
-    was_name_taken: bool,
+    links: Vec<Link>,
 }
 
-/// What one worker has seen.
-#[derive(Debug, Default)]
+/// The settings of one worker, and what it has seen.
+#[derive(Debug)]
 pub struct Watch {
+    pub rule: Rule,
+    pub safeguards: Safeguards,
     pub step: Step,
+    /// The files whose names the current run has tried to remove.
+    pub files_of_run: u64,
     /// The directories that were old in an earlier step, with their [`History::changes`] at its end.
     old_directories: BTreeMap<Fid, u64>,
 }
@@ -56,13 +69,16 @@ pub struct Watch {
 #[derive(Debug, Default)]
 pub struct Step {
     id: u64,
+    started_ms: u64,
+    /// [`Site::deleted_inodes`] at the start.
+    pub deleted_inodes: u64,
+    /// The files whose names the step has tried to remove.
+    pub files: u64,
     pub is_approved: bool,
     pub has_claim: bool,
     pub logged_deletions: BTreeSet<Fid>,
     /// The files that the MDT has reported as open.
     pub open_files: BTreeSet<Fid>,
-    /// The latest time that the engine's clock has shown.
-    engine_time: Timestamp,
     checks: BTreeMap<Fid, Evidence>,
     old_directories: BTreeSet<Fid>,
 }
@@ -74,7 +90,7 @@ pub struct Evidence {
     time_ms: u64,
     is_logged: bool,
     /// Present once the request is sent.
-    pub privilege: Option<Privilege>,
+    pub credentials: Option<Credentials>,
     finding: Finding,
 }
 
@@ -96,14 +112,13 @@ enum Finding {
         has_link: bool,
         is_unprotected: bool,
         is_unused: bool,
-        is_old: bool,
         has_quarantine_ended: bool,
     },
 }
 
 impl Watch {
-    pub fn observe_clock(&mut self, time: Timestamp) {
-        self.step.engine_time = self.step.engine_time.max(time);
+    pub fn new(rule: Rule, safeguards: Safeguards) -> Self {
+        Self { rule, safeguards, step: Step::default(), files_of_run: 0, old_directories: BTreeMap::new() }
     }
 
     fn record(&mut self, fid: Fid, time_ms: u64, finding: Finding) {
@@ -112,16 +127,17 @@ impl Watch {
             .checks
             .insert(fid, Evidence { step: self.step.id, time_ms, finding, ..Evidence::default() });
     }
-
-    fn is_old(&self, time: Timestamp, age: i64) -> bool {
-        time.0 + age <= self.step.engine_time.0
-    }
 }
 
 impl Site {
     pub fn begin_step(&mut self, watch: &mut Watch) {
         self.report.steps += 1;
-        watch.step = Step { id: self.report.steps, ..Step::default() };
+        watch.step = Step {
+            id: self.report.steps,
+            started_ms: self.now_ms,
+            deleted_inodes: self.deleted_inodes,
+            ..Step::default()
+        };
     }
 
     pub fn end_step(&self, watch: &mut Watch) {
@@ -133,10 +149,8 @@ impl Site {
     }
 
     pub fn record_use(&mut self, fid: Fid) {
-        let time = self.time();
         if let Some(inode) = self.namespace.inodes.get_mut(&fid) {
             inode.history.last_use_ms = self.now_ms;
-            inode.history.last_use = time;
         }
     }
 
@@ -144,25 +158,27 @@ impl Site {
     pub fn record_undelete(&mut self, fid: Fid, linked_after_ms: u64) {
         self.report.undeletes += 1;
         if let Some(inode) = self.namespace.inodes.get_mut(&fid) {
-            inode.history.last_undelete_ms = Some(self.now_ms);
+            inode.history.last_undelete_ms = Some(linked_after_ms);
+            inode.history.last_return_ms = Some(self.now_ms);
             inode.history.last_use_ms = inode.history.last_use_ms.max(linked_after_ms);
         }
     }
 
-    fn is_selected(&self, inode: &Inode) -> bool {
-        let is_excluded = |link| {
-            self.namespace.path(link).split(|byte| *byte == b'/').next()
-                == Some(EXCLUDED_DIRECTORY.as_bytes())
-        };
-        !inode.is_pinned && inode.attributes.uid != EXEMPT_OWNER && !inode.links().any(is_excluded)
+    /// Ages and dates are judged by the true time, whatever the engine's clock shows.
+    fn is_old(&self, time: Timestamp, age: i64) -> bool {
+        time.0 + age <= self.time().0
     }
 
-    fn is_selected_directory(&self, inode: &Inode) -> bool {
-        let level = |link| self.namespace.path(link).split(|byte| *byte == b'/').count();
-        self.is_selected(inode) && inode.links().all(|link| level(link) > KEEP_LEVELS)
+    fn is_selected(&self, inode: &Inode, rule: Rule, safeguards: Safeguards) -> bool {
+        let owner = inode.attributes.uid;
+        rule.takes_files_of(owner)
+            && !safeguards.exempts(owner, self.time())
+            && !inode.is_pinned
+            && !inode.links().any(|link| self.namespace.is_excluded(link))
+            && (!inode.is_directory() || inode.links().all(|link| self.namespace.level(link) > KEEP_LEVELS))
     }
 
-    pub fn observe_examination(&mut self, watch: &mut Watch, rule: Rule, fid: Fid) {
+    pub fn observe_examination(&mut self, watch: &mut Watch, fid: Fid) {
         self.last_handled = fid;
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
         // This call only completes the check of a file in a batch.
@@ -170,58 +186,57 @@ impl Site {
             return;
         }
 
+        let rule = watch.rule;
         let attributes = &inode.attributes;
+        let is_selected = self.is_selected(inode, rule, watch.safeguards);
         let finding = if inode.is_directory() {
-            let is_old = watch.is_old(attributes.mtime.max(attributes.ctime), rule.directory_age)
+            let is_old = self.is_old(attributes.mtime.max(attributes.ctime), rule.directory_age)
                 || watch.old_directories.get(&fid) == Some(&inode.history.changes);
             if is_old {
                 watch.step.old_directories.insert(fid);
             }
-            Finding::Directory { matches: is_old && self.is_selected_directory(inode) }
+            Finding::Directory { matches: is_old && is_selected }
         } else {
-            let is_old = watch.is_old(attributes.atime.max(attributes.mtime), rule.age)
-                && (rule.ignore_ctime || watch.is_old(attributes.ctime, rule.age));
+            let is_old = self.is_old(attributes.atime.max(attributes.mtime), rule.age)
+                && (rule.ignore_ctime || self.is_old(attributes.ctime, rule.age));
             let list = self.lists.get(rule.name).and_then(|directory| directory.lists.get(&attributes.uid));
             let listing = list.and_then(|list| list.get(&fid)).copied().filter(|listing| {
                 listing.rule == rule
                     && listing.since_ms + rule.notice as u64 * 1000 <= self.now_ms
-                    && watch.is_old(listing.due, 0)
+                    && self.is_old(listing.due, 0)
             });
             let links = inode.links().cloned().collect();
-            Finding::File {
-                matches: is_old && self.is_selected(inode),
-                listing,
-                owner: attributes.uid,
-                links,
-            }
+            Finding::File { matches: is_old && is_selected, listing, owner: attributes.uid, links }
         };
         watch.record(fid, self.now_ms, finding);
     }
 
-    /// If a user has removed the file's last name, nothing protects the file any more.
-    pub fn observe_recheck(&mut self, watch: &mut Watch, rule: Rule, fid: Fid) {
+    /// A file that has no name and was not purged was deleted by a user, and nothing protects it.
+    pub fn observe_recheck(&mut self, watch: &mut Watch, fid: Fid) {
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
-        let history = &inode.history;
-        let is_unprotected = history.purge.is_none() || self.is_selected(inode);
-        let is_unused = history.purge.as_ref().is_none_or(|purge| {
-            history.last_use_ms <= purge.listing.since_ms && inode.attributes.uid == purge.owner
+        let purge = inode.history.purge.as_ref();
+        let is_protected = purge.is_some_and(|purge| {
+            watch.safeguards.exempts(inode.attributes.uid, self.time())
+                || self.is_protected_since(inode, purge, purge.time_ms.max(watch.step.started_ms))
         });
-        let is_old = watch.is_old(history.last_use, rule.age);
-        let has_quarantine_ended = history
-            .purge
-            .as_ref()
+        let has_quarantine_ended = purge
             .is_none_or(|purge| purge.time_ms + purge.listing.rule.quarantine as u64 * 1000 <= self.now_ms);
-        watch.record(
-            fid,
-            self.now_ms,
-            Finding::InBatch {
-                has_link: inode.has_link(),
-                is_unprotected,
-                is_unused,
-                is_old,
-                has_quarantine_ended,
-            },
-        );
+
+        let finding = Finding::InBatch {
+            has_link: inode.has_link(),
+            is_unprotected: !is_protected,
+            is_unused: !purge.is_some_and(|purge| was_used(inode, purge)),
+            has_quarantine_ended,
+        };
+        watch.record(fid, self.now_ms, finding);
+    }
+
+    /// Returns whether a file has been pinned, or one of its directories excluded, ever since this time.
+    fn is_protected_since(&self, file: &Inode, purge: &Purge, time_ms: u64) -> bool {
+        let directories = purge.links.iter().filter_map(|link| self.namespace.inodes.get(&link.parent));
+        directories
+            .chain([file])
+            .any(|inode| inode.history.protected_since_ms.is_some_and(|since| since <= time_ms))
     }
 
     pub fn observe_put_back(&mut self, fid: Fid, link: &Link, creation: Creation) {
@@ -229,21 +244,30 @@ impl Site {
         inode.history.removed_names.retain(|removed| removed.link != *link);
         if creation == Creation::Created {
             self.report.returned_names += 1;
-        } else if let Some(purge) = &mut inode.history.purge {
+        } else {
             self.report.taken_names += 1;
-            purge.was_name_taken = true;
         }
     }
 
     /// The engine sends a request to remove a file.
-    pub fn check_request(&mut self, watch: &Watch, fid: Fid, privilege: Privilege) -> Evidence {
+    pub fn check_request(&mut self, watch: &mut Watch, fid: Fid, credentials: Credentials) -> Evidence {
         let step = &watch.step;
         let evidence = step.checks.get(&fid).cloned().unwrap_or_default();
         let is_recent = self.now_ms <= evidence.time_ms + MAX_GAP_MS;
         self.require(Check::Approved, step.is_approved, format_args!("{fid} is removed"));
         self.require(Check::HasClaim, step.has_claim, format_args!("{fid} is removed"));
         self.require(Check::RemovalIsPrompt, is_recent, format_args!("{fid} is removed with {evidence:?}"));
-        Evidence { is_logged: step.logged_deletions.contains(&fid), privilege: Some(privilege), ..evidence }
+        self.require(
+            Check::OpenFileIsKept,
+            !step.open_files.contains(&fid),
+            format_args!("{fid} is deleted"),
+        );
+
+        let is_logged = step.logged_deletions.contains(&fid);
+        if matches!(evidence.finding, Finding::File { .. }) {
+            self.check_limits(watch);
+        }
+        Evidence { is_logged, credentials: Some(credentials), ..evidence }
     }
 
     /// The MDT is about to remove a name on the engine's request.
@@ -259,17 +283,11 @@ impl Site {
                 self.require(Check::DirectoryMatches, *matches, violation);
                 self.report.directories += 1;
             }
-            (Finding::InBatch { has_link, is_unprotected, is_unused, is_old, has_quarantine_ended }, _) => {
-                let is_promised =
-                    inode.history.last_undelete_ms >= Some(evidence.time_ms) && inode.has_link();
-                self.require(Check::DeletedFileHasNoName, !has_link && !is_promised, violation);
-                let was_name_taken = inode.history.purge.as_ref().is_none_or(|purge| purge.was_name_taken);
-                self.require(Check::DeletedFileIsUnprotected, *is_unprotected, violation);
-                self.require(
-                    Check::DeletedFileIsUnused,
-                    *is_unused || (*is_old && was_name_taken),
-                    violation,
-                );
+            (Finding::InBatch { has_link, is_unprotected, is_unused, has_quarantine_ended }, _) => {
+                let has_returned = inode.history.last_return_ms >= Some(evidence.time_ms) && inode.has_link();
+                self.require(Check::DeletedFileHasNoName, !has_link && !has_returned, violation);
+                self.require(Check::PurgedFileIsUnprotected, *is_unprotected, violation);
+                self.require(Check::PurgedFileIsUnused, *is_unused, violation);
                 self.require(Check::QuarantineHasEnded, *has_quarantine_ended, violation);
                 self.report.deletions += 1;
                 self.report.early_deletions += u64::from(self.has_faults);
@@ -282,12 +300,23 @@ impl Site {
                 self.require(Check::NoticeHasEnded, listing.is_some(), violation);
                 self.require(Check::RemovalIsReversible, links.contains(link) && is_recorded, violation);
 
+                let is_listed_anew =
+                    listing.is_none_or(|listing| inode.history.last_undelete_ms < Some(listing.since_ms));
+                self.require(Check::UndeleteIsFinal, is_listed_anew, violation);
+
                 let purge = listing.map(|listing| Purge {
                     time_ms: self.now_ms,
+                    step: evidence.step,
                     owner: *owner,
                     listing,
-                    was_name_taken: false,
+                    links: links.clone(),
                 });
+                if inode.links().count() == 1 {
+                    let is_protected = |purge| self.is_protected_since(&inode, purge, self.now_ms);
+                    self.report.protected_files += u64::from(purge.as_ref().is_some_and(is_protected));
+                    self.report.owner_removals +=
+                        u64::from(matches!(evidence.credentials, Some(Credentials::Owner { .. })));
+                }
                 self.record_removed_name(fid, RemovedName { link: link.clone(), step: evidence.step }, purge);
                 self.report.hard_link_purges += u64::from(links.len() > 1 && inode.links().count() == 1);
             }
@@ -317,16 +346,53 @@ impl Site {
         if inode.has_link() {
             let lacks_name = inode.history.removed_names.iter().any(|removed| removed.step == watch.step.id);
             self.require(Check::NamesReturn, !lacks_name, violation);
+            let now_ms = self.now_ms;
+            self.namespace.inodes.entry(fid).and_modify(|inode| inode.history.last_return_ms = Some(now_ms));
         }
     }
 
-    /// The engine starts the quarantine of a batch.
-    pub fn check_open_files(&mut self, watch: &Watch, batch: BatchId) {
-        for fid in &watch.step.open_files {
-            let Some(inode) = self.namespace.inodes.get(fid) else { continue };
-            let is_purged = inode.history.purge.as_ref().is_some_and(|purge| !purge.was_name_taken);
-            let holds = !is_purged || !inode.batches().any(|other| other == batch);
-            self.require(Check::OpenFileKeepsName, holds, format_args!("{fid} is quarantined"));
+    /// Returns the files that have lost their names to an engine, and are in this batch.
+    fn purged_files_in(&self, batch: BatchId) -> Vec<Fid> {
+        let inodes = self.namespace.inodes.iter();
+        let purged = inodes
+            .filter(|(_, inode)| inode.history.purge.is_some() && inode.batches().any(|id| id == batch));
+        purged.map(|(fid, _)| *fid).collect()
+    }
+
+    /// The engine on `host` starts the quarantine of a batch, or starts it again.
+    pub fn check_start_of_quarantine(&mut self, watch: &Watch, host: usize, batch: BatchId) {
+        let is_first_start = self.namespace.batches[&batch].name.state == BatchState::Unfinished;
+        for fid in self.purged_files_in(batch) {
+            let evidence = watch.step.checks.get(&fid);
+            let violation = format_args!("{fid} is quarantined with {evidence:?}");
+            let Some(Finding::InBatch { is_unprotected, is_unused, .. }) =
+                evidence.map(|found| &found.finding)
+            else {
+                self.require(Check::PurgedFileIsUnused, false, violation);
+                continue;
+            };
+
+            let database = &self.store(host).database;
+            let is_indexed = database.rows.contains_key(&fid) || database.deleted.contains_key(&fid);
+            self.require(Check::QuarantineIsRecorded, is_indexed, violation);
+            if is_first_start {
+                self.require(Check::OpenFileIsKept, !watch.step.open_files.contains(&fid), violation);
+                self.require(Check::PurgedFileIsUnprotected, *is_unprotected, violation);
+                self.require(Check::PurgedFileIsUnused, *is_unused, violation);
+            }
+        }
+    }
+
+    pub fn check_used_files_are_rescued(&mut self) {
+        let batches = self.namespace.batches.iter();
+        let interrupted = batches
+            .filter(|(_, batch)| matches!(batch.name.state, BatchState::Unfinished | BatchState::Expired));
+        for fid in interrupted.flat_map(|(id, _)| self.purged_files_in(*id)).collect::<Vec<_>>() {
+            let inode = &self.namespace.inodes[&fid];
+            let is_rescuable = inode.history.purge.as_ref().is_some_and(|purge| {
+                was_used(inode, purge) && purge.links.iter().any(|link| self.namespace.is_free(link))
+            });
+            self.require(Check::UsedFileIsRescued, !is_rescuable, format_args!("{fid} has no name"));
         }
     }
 
@@ -349,17 +415,23 @@ impl Site {
     /// Returns something that an engine without faults has yet to do.
     pub fn remaining_work(&self) -> Option<String> {
         let is_due = |(fid, inode): &(&Fid, &Inode)| {
-            if inode.is_directory() {
-                self.is_selected_directory(inode) && self.namespace.is_empty_directory(**fid)
-            } else {
-                self.is_selected(inode)
-            }
+            let PolicyFile { rules, safeguards, .. } = &self.policy_file;
+            rules.iter().any(|rule| self.is_selected(inode, *rule, *safeguards))
+                && (!inode.is_directory() || self.namespace.is_empty_directory(**fid))
         };
-        let file =
-            self.namespace.inodes.iter().find(is_due).map(|(fid, inode)| format!("{fid} remains: {inode:?}"));
+        let file = self
+            .namespace
+            .inodes
+            .iter()
+            .find(is_due)
+            .map(|(fid, inode)| format!("{fid} remains with {:?}", inode.names));
         let batch = self.namespace.batches.values().next().map(|batch| format!("{} remains", batch.name));
         let mut lists = self.lists.values().flat_map(|directory| directory.lists.values());
         file.or(batch)
             .or_else(|| lists.find(|list| !list.is_empty()).map(|list| format!("{list:?} is still listed")))
     }
+}
+
+fn was_used(inode: &Inode, purge: &Purge) -> bool {
+    inode.history.last_use_ms > purge.listing.since_ms || inode.attributes.uid != purge.owner
 }

@@ -12,6 +12,12 @@ crate::coverage::checks! {
     /// At the check, the owner's list had shown the file under this definition for the whole notice period,
     /// and its date had passed.
     NoticeHasEnded: Common,
+    /// The file has not been undeleted since it appeared in the list.
+    UndeleteIsFinal: Common,
+    RunKeepsCap: Common,
+    /// The usage has reached the high watermark, and without this file it would stay above the low one, even
+    /// after all quarantines have ended.
+    WatermarkNeedsFile: Common,
     /// A name is removed only if it was checked, and only while a batch has the file and a record of the
     /// name.
     RemovalIsReversible: Common,
@@ -19,20 +25,25 @@ crate::coverage::checks! {
     NamesReturn: Common,
     /// Taking a file out of a batch does not delete it.
     LeavingDeletesNothing: Common,
-    /// At its last check, a deleted file had no name of a user, and undelete has not promised it since.
+    /// At its last check, a deleted file had no name of a user. It has not been undeleted or given back since.
     DeletedFileHasNoName: Common,
-    OpenFileKeepsName: Rare,
-    DeletedFileIsUnprotected: Common,
-    /// A deleted file was not used, and got no other owner, since it appeared in the list. A used file whose
-    /// names were all taken by others must have become old again.
-    DeletedFileIsUnused: Common,
+    /// A file that the MDT has reported as open is neither quarantined nor deleted.
+    OpenFileIsKept: Common,
+    /// A quarantined or deleted file was not exempt at its last check. Nor was it pinned, or in an excluded
+    /// directory, ever since it lost its names or since that check began.
+    PurgedFileIsUnprotected: Common,
+    /// A quarantined or deleted file was not used, and got no other owner, since it appeared in the list.
+    PurgedFileIsUnused: Common,
+    /// After a start without faults, a used file in an interrupted batch has a name, unless none is free.
+    UsedFileIsRescued: Rare,
     QuarantineHasEnded: Common,
     DeletionIsLogged: Common,
     /// A removed directory was below the top levels, matched the rule, and was old.
     DirectoryMatches: Common,
     DryRunListsNothing: Rare,
     ErrorHasFault: Common,
-    /// Without faults, the index has a record of each quarantined file, so that undelete can find it.
+    /// The index has a row or a record of each quarantined file. Without faults, it gets a record, so that
+    /// undelete can find the file.
     QuarantineIsRecorded: Common,
     /// Without faults, all old files and directories are purged, and the lists and the quarantine become
     /// empty.

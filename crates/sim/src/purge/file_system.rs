@@ -9,19 +9,23 @@ use coordinatool_policy_core::file::{Attributes, Details, Entry, Link};
 use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{
-    Changelog, Clearing, Creation, Directory, Error, Examined, FileSystem, InodeUsage, Location, Lookup,
-    Needs, Place, Privilege, PurgeFiles, Rebuilder, Record, Removal, Result,
+    Changelog, Clearing, Creation, Credentials, Directory, DirectoryPath, Error, Examined, FileSystem,
+    InodeUsage, Location, Lookup, Needs, Parent, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch;
+use coordinatool_policy_core::time::Timestamp;
 
 use super::checker::Evidence;
 use super::namespace::{Inode, Name, ROOT};
-use super::scenario::PIN_XATTR;
+use super::permissions::{batch_attributes, may_remove};
+use super::scenario::{PIN_XATTR, Resource};
 use super::site::Site;
 use super::thread::Thread;
+use super::users::FILE_BYTES;
 
 /// The longest time for which a request waits for the failover of an MDT.
 const MAX_FAILOVER_MS: u64 = 3_000_000;
+const MDS_CLOCK_ERROR: Duration = Duration::from_secs(86_400);
 
 impl FileSystem for Thread<'_> {
     fn root(&self) -> Fid {
@@ -82,7 +86,11 @@ impl FileSystem for Thread<'_> {
     }
 
     fn osts(&self) -> Result<Vec<Ost>> {
-        self.unexpected("osts")
+        self.call("osts", Error::Lustre, |site, _| {
+            let used_bytes = site.usage(Resource::Space) * FILE_BYTES;
+            let available_bytes = (100 * FILE_BYTES).saturating_sub(used_bytes);
+            Ok(vec![Ost { used_bytes, available_bytes, healthy: true, ..Ost::default() }])
+        })
     }
 }
 
@@ -90,7 +98,7 @@ impl PurgeFiles for Thread<'_> {
     fn examine(&self, fids: &[Fid], needs: &Needs) -> Vec<Result<Lookup<Examined>>> {
         let examine = |&fid| {
             self.purge_call("examine", |site, watch| {
-                site.observe_examination(watch, self.rule, fid);
+                site.observe_examination(watch, fid);
                 let inode = site.namespace.inodes.get(&fid);
                 Ok(inode.map_or(Lookup::Gone, |inode| Lookup::Found(site.examine(fid, inode, needs))))
             })
@@ -109,9 +117,20 @@ impl PurgeFiles for Thread<'_> {
         files.iter().map(read).collect()
     }
 
-    fn remove(&self, fids: &[Fid], privilege: Privilege, within: Duration) -> Result<Vec<Removal>> {
+    fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>> {
+        let read = |fid| {
+            self.call("directory_path", Error::Lustre, |site, _| {
+                let link = site.namespace.inodes.get(fid).and_then(|inode| inode.links().next());
+                Ok(link
+                    .map_or(DirectoryPath::Deleted, |link| DirectoryPath::Known(site.namespace.path(link))))
+            })
+        };
+        directories.iter().map(read).collect()
+    }
+
+    fn remove(&self, fids: &[Fid], credentials: Credentials, within: Duration) -> Result<Vec<Removal>> {
         let deadline_ms = self.world.site().now_ms + within.as_millis() as u64;
-        fids.iter().map(|fid| self.remove_one(*fid, privilege, deadline_ms)).collect()
+        fids.iter().map(|fid| self.remove_one(*fid, credentials, deadline_ms)).collect()
     }
 
     fn put_back(&self, fid: Fid, name: &batch::Name) -> Result<Creation> {
@@ -124,12 +143,20 @@ impl PurgeFiles for Thread<'_> {
     }
 
     fn inodes(&self) -> Result<InodeUsage> {
-        self.unexpected("inodes")
+        self.call("inodes", Error::Lustre, |site, _| {
+            Ok(InodeUsage { used: site.usage(Resource::Inodes), total: 1000 })
+        })
+    }
+
+    fn mds_time(&self) -> Result<Timestamp> {
+        self.call("mds_time", Error::Lustre, |site, _| {
+            Ok(if site.scenario.is_mds_clock_ahead { site.time().plus(MDS_CLOCK_ERROR) } else { site.time() })
+        })
     }
 }
 
 impl Thread<'_> {
-    fn remove_one(&self, fid: Fid, privilege: Privilege, deadline_ms: u64) -> Result<Removal> {
+    fn remove_one(&self, fid: Fid, credentials: Credentials, deadline_ms: u64) -> Result<Removal> {
         self.world.site().last_handled = fid;
         let evidence = self.purge_call("send_removal", |site, watch| {
             if site.now_ms >= deadline_ms {
@@ -137,8 +164,8 @@ impl Thread<'_> {
                 return Ok(None);
             }
 
-            let evidence = site.check_request(watch, fid, privilege);
-            if site.strikes(30) {
+            let evidence = site.check_request(watch, fid, credentials);
+            if std::mem::take(&mut site.is_mdt_failing_over) || site.strikes(30) {
                 let delay_ms = site.rng.below(MAX_FAILOVER_MS);
                 site.late_removals.push((site.now_ms + delay_ms, fid, evidence));
                 return Err(Error::Lustre("the MDT does not respond".to_owned()));
@@ -183,20 +210,23 @@ impl Site {
             return Some(Removal::Open);
         }
 
+        let inode = &self.namespace.inodes[&fid];
         let name = inode.names[0].clone();
         let is_last = inode.names.len() == 1;
-        match &name {
-            Name::InBatch(batch)
-                if evidence.privilege == Some(Privilege::Reduced)
-                    || (self.namespace.batches[batch].is_protected && !has_lost_flag) =>
-            {
-                self.report.moved_files += u64::from(inode.has_link());
-                return Some(Removal::Stopped);
+        let credentials = evidence.credentials.unwrap_or(Credentials::Root);
+        let is_allowed = match &name {
+            Name::OfUser(link) => {
+                may_remove(credentials, &inode.attributes, &self.namespace.inodes[&link.parent].attributes)
             }
-            _ if inode.is_directory() && !is_empty_directory => return Some(Removal::Stopped),
-            _ => self.report.hidden_reads += u64::from(had_cached_read),
+            Name::InBatch(batch) if self.namespace.batches[batch].is_protected && !has_lost_flag => false,
+            Name::InBatch(_) => may_remove(credentials, &inode.attributes, &batch_attributes()),
+        };
+        if !is_allowed || (inode.is_directory() && !is_empty_directory) {
+            self.report.moved_files += u64::from(matches!(name, Name::InBatch(_)) && inode.has_link());
+            return Some(Removal::Stopped);
         }
 
+        self.report.hidden_reads += u64::from(had_cached_read);
         self.check_removal(fid, &name, evidence);
         self.remove_name(fid, &name, true);
         is_last.then_some(Removal::Removed)
@@ -224,17 +254,23 @@ impl Site {
                 xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
                 ..Details::default()
             },
-            parents: links().map(|link| link.parent).collect(),
+            parents: links().map(|link| self.parent(link.parent)).collect(),
             places: Some(self.namespace.places(inode)),
-            has_sticky_parent: !self.scenario.loses_flags && fid.oid.is_multiple_of(3),
-            mdt: MdtIndex(fid.oid % 2),
             is_empty_directory: self.namespace.is_empty_directory(fid),
         }
+    }
+
+    fn parent(&self, fid: Fid) -> Parent {
+        let inode = self.namespace.inodes.get(&fid);
+        let (uid, permissions) =
+            inode.map_or((0, 0), |inode| (inode.attributes.uid, inode.attributes.permissions));
+        Parent { fid, uid, gid: 0, permissions }
     }
 }
 
 impl Rebuilder for Thread<'_> {
     fn link(&self, fid: Fid, path: &[u8]) -> Result<Creation> {
+        self.world.stall_undelete_sometimes();
         self.purge_call("undelete_link", |site, _| {
             let link =
                 site.namespace.resolve(path).ok_or_else(|| Error::Lustre("no such directory".to_owned()))?;

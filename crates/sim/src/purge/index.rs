@@ -108,7 +108,7 @@ impl Index for Thread<'_> {
         self.call("document", Error::Index, |site, watch| {
             let store = site.store(self.process.host);
             if key == Controls::KEY {
-                watch.step.is_approved = store.approved == Some(self.rule) && !store.is_paused;
+                watch.step.is_approved = store.approved.contains(&watch.rule) && !store.is_paused;
             }
             Ok(store.database.documents.get(key).cloned())
         })

@@ -29,7 +29,7 @@ pub struct Listing {
 pub struct ListDirectory {
     pub lists: BTreeMap<u32, BTreeMap<Fid, Listing>>,
     drafts: BTreeMap<u64, Vec<ListedFile>>,
-    epochs: BTreeSet<u64>,
+    markers: BTreeSet<u64>,
 }
 
 fn discarded() -> Error {
@@ -49,30 +49,37 @@ impl PurgeLists for Thread<'_> {
     }
 
     fn discard_drafts(&self, rule: &str) -> Result<PublishedLists> {
-        self.call("discard_drafts", Error::Lustre, |site, _| {
+        self.call("discard_drafts", Error::Lustre, |site, watch| {
+            // Each run starts with this call.
+            watch.files_of_run = 0;
             let Some(directory) = site.lists.get_mut(rule) else { return Ok(PublishedLists::default()) };
             directory.drafts.clear();
             Ok(PublishedLists {
                 owners: directory.lists.keys().copied().collect(),
-                epochs: directory.epochs.clone(),
+                markers: directory.markers.clone(),
             })
         })
     }
 
-    fn start_draft(&self, rule: &policy::Rule, epoch: u64, owner: u32) -> Result<Draft> {
-        self.call("start_draft", Error::Lustre, |site, _| {
-            let draft = Draft { rule: rule.name.clone(), owner, id: site.report.calls };
-            let directory = site.lists.entry(rule.name.clone()).or_default();
-            directory.epochs.insert(epoch);
-            directory.drafts.insert(draft.id, Vec::new());
-            Ok(draft)
+    fn add_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        self.call("add_marker", Error::Lustre, |site, _| {
+            site.lists.entry(rule.to_owned()).or_default().markers.insert(marker);
+            Ok(())
         })
     }
 
-    fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()> {
-        self.call("forget_epoch", Error::Lustre, |site, _| {
-            site.lists.get_mut(rule).ok_or_else(discarded)?.epochs.remove(&epoch);
+    fn remove_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        self.call("remove_marker", Error::Lustre, |site, _| {
+            site.lists.entry(rule.to_owned()).or_default().markers.remove(&marker);
             Ok(())
+        })
+    }
+
+    fn start_draft(&self, rule: &policy::Rule, owner: u32) -> Result<Draft> {
+        self.call("start_draft", Error::Lustre, |site, _| {
+            let draft = Draft { rule: rule.name.clone(), owner, id: site.report.calls };
+            site.lists.entry(rule.name.clone()).or_default().drafts.insert(draft.id, Vec::new());
+            Ok(draft)
         })
     }
 
@@ -91,7 +98,7 @@ impl PurgeLists for Thread<'_> {
             let files = directory.drafts.remove(&draft.id).ok_or_else(discarded)?;
             let earlier = directory.lists.remove(&draft.owner).unwrap_or_default();
             let lines = files.iter().map(|file| {
-                let new = Listing { due: file.due, since_ms: site.now_ms, rule: self.rule };
+                let new = Listing { due: file.due, since_ms: site.now_ms, rule: watch.rule };
                 (file.fid, earlier.get(&file.fid).copied().filter(|line| line.due == file.due).unwrap_or(new))
             });
             directory.lists.insert(draft.owner, lines.collect());

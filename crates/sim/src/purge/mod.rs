@@ -1,4 +1,4 @@
-//! The purge simulator: the shipped reader, indexer, runner and undelete, with a purge rule and without HSM.
+//! The purge simulator: the shipped reader, indexer, runner and undelete, with purge rules and without HSM.
 //!
 //! As in [`crate::policy`], any call of a port can first let users, faults and other workers act, and can
 //! fail or crash before or after it takes effect.
@@ -7,8 +7,10 @@ mod checker;
 mod checks;
 mod file_system;
 mod index;
+mod limits;
 mod lists;
 mod namespace;
+mod permissions;
 mod quarantine;
 mod report;
 mod scenario;

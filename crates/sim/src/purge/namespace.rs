@@ -5,10 +5,11 @@ use std::collections::BTreeMap;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType, Link};
 use coordinatool_policy_core::ports::{Change, Lookup, LostName, NameLoss, Place};
-use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};
+use coordinatool_policy_core::purge::batch::{self, BatchState, QuarantineBatch};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::checker::History;
+use super::scenario::EXCLUDED_DIRECTORY;
 use super::site::Site;
 
 pub const ROOT: Fid = Fid::new(1, 1, 0);
@@ -107,6 +108,11 @@ impl Namespace {
         self.inodes.get(&fid).is_some_and(Inode::is_directory) && self.children(fid).next().is_none()
     }
 
+    pub fn is_stranded(&self, fid: Fid) -> bool {
+        let mut batches = self.inodes.get(&fid).into_iter().flat_map(Inode::batches);
+        batches.any(|id| self.batches[&id].name.state == BatchState::Stranded)
+    }
+
     pub fn is_free(&self, link: &Link) -> bool {
         self.inodes.get(&link.parent).is_some_and(Inode::is_directory) && self.target(link).is_none()
     }
@@ -123,6 +129,21 @@ impl Namespace {
             Some(parent) if link.parent != ROOT => [&self.path(parent)[..], b"/", &link.name].concat(),
             _ => link.name.clone(),
         }
+    }
+
+    /// The entries of the root have the level 1.
+    pub fn level(&self, link: &Link) -> usize {
+        1 + self.name_of_parent(link).map_or(0, |parent| self.level(parent))
+    }
+
+    pub fn is_excluded(&self, link: &Link) -> bool {
+        self.name_of_parent(link)
+            .map_or(link.name == EXCLUDED_DIRECTORY.as_bytes(), |top| self.is_excluded(top))
+    }
+
+    /// Returns `None` for the entries of the root.
+    fn name_of_parent(&self, link: &Link) -> Option<&Link> {
+        if link.parent == ROOT { None } else { self.inodes.get(&link.parent)?.links().next() }
     }
 
     pub fn is_below(&self, link: &Link, directory: Fid) -> bool {
@@ -145,6 +166,10 @@ impl Site {
         let fid = Fid::new(1, self.namespace.last_id, 0);
         self.namespace.inodes.insert(fid, inode);
         self.add_name(fid, Name::OfUser(link));
+        if let Some(watermark) = self.scenario.watermark {
+            self.peak_usage = self.peak_usage.max(self.usage(watermark.resource));
+        }
+        self.update_protections();
         fid
     }
 
@@ -154,12 +179,28 @@ impl Site {
             self.touch_directory(link.parent, true);
         }
         let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return };
-        if matches!(name, Name::OfUser(_)) {
-            inode.history.purge = None;
-        }
+        let is_name_of_user = matches!(name, Name::OfUser(_));
         inode.names.push(name);
         inode.attributes.ctime = time;
-        self.log(Change::ReadAgain(fid), None);
+
+        // The parser of the changelog drops the record of a link into a batch.
+        if is_name_of_user {
+            inode.history.purge = None;
+            self.log(Change::ReadAgain(fid), None);
+        }
+    }
+
+    /// Records since when each file has been pinned, and each directory excluded.
+    pub fn update_protections(&mut self) {
+        let is_protected = |inode: &Inode| match inode.links().next() {
+            Some(link) if inode.is_directory() => self.namespace.is_excluded(link),
+            _ => inode.is_pinned,
+        };
+        let protections: Vec<_> = self.namespace.inodes.values().map(is_protected).collect();
+        for (inode, is_protected) in self.namespace.inodes.values_mut().zip(protections) {
+            let since = &mut inode.history.protected_since_ms;
+            *since = if is_protected { since.or(Some(self.now_ms)) } else { None };
+        }
     }
 
     /// Deletes the file with its last name. `by_purge` tells whether the engine removes it.
@@ -177,6 +218,7 @@ impl Site {
         };
         if inode.names.is_empty() {
             self.namespace.inodes.remove(&fid);
+            self.deleted_inodes += 1;
         }
 
         let link = match name {
@@ -199,6 +241,7 @@ impl Site {
             Some(LostName { fid, link: from.clone(), cause: NameLoss::Renamed }),
         );
         self.add_name(fid, Name::OfUser(to));
+        self.update_protections();
     }
 
     /// Every change restarts the age of a directory, apart from the purge of an empty subdirectory.

@@ -3,7 +3,6 @@
 use std::fmt::Debug;
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Error, Linking, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{BatchState, QuarantineBatch};
@@ -58,7 +57,7 @@ impl Quarantine for Thread<'_> {
         })
     }
 
-    fn create_protected(&self, batch: &QuarantineBatch, _: MdtIndex, record: &str) -> Result<()> {
+    fn create_protected(&self, batch: &QuarantineBatch, _: &[Fid], record: &str) -> Result<()> {
         self.purge_call("create_batch", |site, _| {
             site.note(format_args!("creating {batch}"));
             if site.namespace.find_batch(batch).is_some() {
@@ -81,7 +80,7 @@ impl Quarantine for Thread<'_> {
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
         self.in_batch("rename_batch", batch, |site, watch, id| {
             if renamed.state == BatchState::Quarantined {
-                site.check_open_files(watch, id);
+                site.check_start_of_quarantine(watch, self.process.host, id);
             }
             site.note(format_args!("renaming {batch} to {renamed}"));
             site.namespace.ensure_unprotected(id)?;
@@ -114,6 +113,7 @@ impl Quarantine for Thread<'_> {
                     return Ok(Linking::Gone);
                 }
                 site.add_name(fid, Name::InBatch(id));
+                site.report.stranded_files += u64::from(batch.state == BatchState::Stranded);
                 Ok(Linking::Linked)
             })
         };
@@ -124,7 +124,7 @@ impl Quarantine for Thread<'_> {
         let read = |&fid| {
             self.world.site().last_handled = fid;
             self.in_batch("attributes", batch, |site, watch, id| {
-                site.observe_recheck(watch, self.rule, fid);
+                site.observe_recheck(watch, fid);
                 Ok(site.namespace.file_in(id, fid).map(Inode::attributes_on_mdt))
             })
         };

@@ -10,7 +10,7 @@ use coordinatool_policy_core::time::{RecordTime, Timestamp};
 use super::checker::Evidence;
 use super::lists::ListDirectory;
 use super::namespace::Namespace;
-use super::scenario::{Rule, Scenario};
+use super::scenario::{PolicyFile, Rule, Scenario};
 use super::{Check, Report};
 use crate::policy::database::Database;
 use crate::rng::Rng;
@@ -24,34 +24,43 @@ pub struct ProcessId {
 }
 
 /// An index, and the truth about the commands that are stored in it.
-#[derive(Debug, Default)]
+#[derive(Debug, Clone, Default)]
 pub struct Store {
     pub database: Database,
     /// The engine that has last opened the index.
     pub user: ProcessId,
-    pub approved: Option<Rule>,
+    pub approved: Vec<Rule>,
     pub is_paused: bool,
 }
 
 pub struct Site {
     pub scenario: Scenario,
-    /// The policy file. An engine reads it when it starts.
-    pub rule: Rule,
+    /// An engine reads it when it starts.
+    pub policy_file: PolicyFile,
     /// The true time since the start.
     pub now_ms: u64,
-    /// The error of the engine's system clock. Lustre's clocks are right.
+    /// The error of the engine's system clock. The clocks of the other clients are right.
     pub clock_error_seconds: i64,
+    pub clock_readings: i64,
     pub namespace: Namespace,
+    /// The inodes, or the percentage of the space, of files outside the namespace.
+    pub other_usage: u64,
+    pub peak_usage: u64,
+    pub deleted_inodes: u64,
     /// Another reader keeps all records from being purged.
     pub changelog: Vec<Record>,
     pub lists: BTreeMap<String, ListDirectory>,
     pub stores: [Store; 2],
+    /// Earlier copies of the indexes.
+    pub backups: Vec<Store>,
     pub processes: BTreeSet<ProcessId>,
     /// The engine that has last claimed the file system.
     pub claimant: ProcessId,
     /// Removals that wait for an MDT although their calls have failed, with the time at which they are
     /// executed.
     pub late_removals: Vec<(u64, Fid, Evidence)>,
+    /// The next removal will be such a late one.
+    pub is_mdt_failing_over: bool,
     /// The file that the engine has handled last. Users prefer it.
     pub last_handled: Fid,
     pub has_faults: bool,
@@ -67,21 +76,32 @@ impl Site {
         let scenario = Scenario::generate(&mut rng);
         let mut site = Self {
             scenario,
-            rule: Rule::generate(&mut rng),
+            policy_file: PolicyFile::generate(&scenario, &mut rng),
             now_ms: 0,
             clock_error_seconds: 0,
+            clock_readings: 0,
             namespace: Namespace::default(),
+            other_usage: 0,
+            peak_usage: 0,
+            deleted_inodes: 0,
             changelog: Vec::new(),
             lists: BTreeMap::new(),
             stores: Default::default(),
+            backups: Vec::new(),
             processes: BTreeSet::new(),
             claimant: ProcessId::default(),
             late_removals: Vec::new(),
+            is_mdt_failing_over: false,
             last_handled: Fid::default(),
             has_faults: true,
             violation: None,
             rng: Rng::stream(seed, "purge events"),
-            report: Report { scan_only: scenario.scan_only.into(), ..Report::default() },
+            report: Report {
+                scan_only: scenario.scan_only.into(),
+                two_rules: scenario.has_two_rules.into(),
+                watermarks: scenario.watermark.is_some().into(),
+                ..Report::default()
+            },
             trace,
         };
 
@@ -112,6 +132,11 @@ impl Site {
 
     pub fn store(&mut self, host: usize) -> &mut Store {
         &mut self.stores[if self.scenario.has_local_indexes { host } else { 0 }]
+    }
+
+    /// Returns the index of the engine that has last claimed the file system.
+    pub fn active_store(&self) -> &Store {
+        &self.stores[if self.scenario.has_local_indexes { self.claimant.host } else { 0 }]
     }
 
     pub fn log(&mut self, change: Change, lost_name: Option<LostName>) {

@@ -12,7 +12,6 @@ use coordinatool_policy_core::ports::{
 };
 
 use super::checker::Watch;
-use super::scenario::Rule;
 use super::site::{ProcessId, Site};
 use super::world::World;
 
@@ -23,8 +22,6 @@ pub struct Thread<'a> {
     pub world: &'a World,
     pub process: ProcessId,
     pub name: &'a str,
-    /// The rule with which the process has started.
-    pub rule: Rule,
     pub watch: &'a RefCell<Watch>,
 }
 
@@ -91,10 +88,12 @@ impl Thread<'_> {
 
 impl Clock for Thread<'_> {
     fn now(&self) -> Now {
-        let site = self.world.site();
-        self.watch.borrow_mut().observe_clock(site.engine_time());
+        // As on a real host, two readings differ in their nanoseconds.
+        let mut site = self.world.site();
+        site.clock_readings += 1;
         let wall_ms = site.engine_time().0 * 1000 + (site.now_ms % 1000) as i64;
-        Now { mono: Mono(site.now_ms * 1_000_000), wall: Wall(wall_ms * 1_000_000) }
+        let wall = Wall(wall_ms * 1_000_000 + site.clock_readings % 1_000_000);
+        Now { mono: Mono(site.now_ms * 1_000_000), wall }
     }
 }
 

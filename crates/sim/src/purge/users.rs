@@ -2,13 +2,16 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType, Link};
+use coordinatool_policy_core::layout::{Layout, Mirror, OstIndex};
 use coordinatool_policy_core::ports::Change;
 
 use super::namespace::{Inode, Name, ROOT};
-use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER};
+use super::permissions::STICKY;
+use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER, Resource};
 use super::site::Site;
 
 const DAY_MS: u64 = 86_400_000;
+pub const FILE_BYTES: u64 = 100;
 
 impl Site {
     /// Creates a tree, and lets it become old.
@@ -33,9 +36,23 @@ impl Site {
             return;
         }
         let time = self.time();
-        let uid = self.random_owner();
-        let attributes =
-            Attributes { file_type, uid, size: 100, atime: time, mtime: time, ..Attributes::default() };
+        let uid = if self.rng.one_in(8) { 0 } else { self.random_owner() };
+        let permissions = match (file_type, self.rng.one_in(5)) {
+            (FileType::Directory, true) => STICKY | 0o777,
+            (FileType::Directory, false) => 0o775,
+            (_, true) => 0o444,
+            (_, false) => 0o644,
+        };
+        let mut attributes =
+            Attributes { file_type, uid, permissions, atime: time, mtime: time, ..Attributes::default() };
+        attributes.size = FILE_BYTES;
+
+        // Only a watermark of space looks at layouts, and copying them takes time.
+        if self.scenario.watermark.is_some_and(|watermark| watermark.resource == Resource::Space) {
+            let mirrors = vec![Mirror { osts: vec![OstIndex(0)], ..Mirror::default() }];
+            attributes.layout = Some(Layout { mirrors });
+        }
+
         let fid = self.create(link.clone(), Inode { attributes, ..Inode::default() });
         self.note(format_args!("created {fid} at {}", self.namespace.path(&link).escape_ascii()));
         self.record_use(fid);
@@ -97,7 +114,7 @@ impl Site {
     fn act_on_file(&mut self, fid: Fid, link: &Link) {
         let time = self.time();
         let owner = self.random_owner();
-        match self.rng.below(16) {
+        match self.rng.below(18) {
             0..3 => self.use_file(fid, "read", |inode| inode.attributes.atime = time),
             3..5 => self.use_file(fid, "read with a cached close", |inode| inode.cached_read = Some(time)),
             5..8 => self.open_or_close(fid),
@@ -109,6 +126,7 @@ impl Site {
             10 => self.change(Change::ReadAgain(fid), |inode| inode.is_pinned ^= true),
             11..13 => self.rename_somewhere(fid, link),
             13..15 => self.link_somewhere(fid),
+            15..17 => self.rename_directory_of(link),
             _ => self.unlink(fid, link),
         }
     }
@@ -121,6 +139,7 @@ impl Site {
             (0, _) => self.link_somewhere(fid),
             (1 | 2, _) => self.open_or_close(fid),
             (3 | 4, Some(link)) => self.create_new(link, FileType::File),
+            (5, Some(link)) => self.rename_directory_of(&link),
             _ => {}
         }
     }
@@ -150,10 +169,35 @@ impl Site {
             inode.attributes.ctime = time;
         });
         self.log(logged, None);
+        self.update_protections();
+    }
+
+    /// Moves the directory of a name, often into the excluded one.
+    fn rename_directory_of(&mut self, link: &Link) {
+        let directory = link.parent;
+        let Some(from) =
+            self.namespace.inodes.get(&directory).and_then(|inode| inode.links().next().cloned())
+        else {
+            return;
+        };
+        if directory == ROOT || from.name == EXCLUDED_DIRECTORY.as_bytes() {
+            return;
+        }
+
+        let mut to = self.random_link();
+        if self.rng.one_in(2) {
+            let excluded = self.namespace.target(&Link { parent: ROOT, name: EXCLUDED_DIRECTORY.into() });
+            to.parent = excluded.unwrap_or(ROOT);
+        }
+        self.rename_if_possible(directory, &from, to);
     }
 
     fn rename_somewhere(&mut self, fid: Fid, from: &Link) {
         let to = self.random_link();
+        self.rename_if_possible(fid, from, to);
+    }
+
+    fn rename_if_possible(&mut self, fid: Fid, from: &Link, to: Link) {
         if self.namespace.is_free(&to) && !self.namespace.is_below(&to, fid) {
             self.note(format_args!("{fid} is renamed to {}", self.namespace.path(&to).escape_ascii()));
             self.rename(fid, from, to);

@@ -1,13 +1,13 @@
 //! Starts engines and steps their workers, as the service does. A worker is created again after an error.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer, Settings};
 use coordinatool_policy_core::policy::Policy;
-use coordinatool_policy_core::ports::{Error, PurgePorts, Result};
+use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::{Step, purge};
@@ -15,7 +15,6 @@ use coordinatool_policy_core::{Step, purge};
 use super::Check;
 use super::checker::Watch;
 use super::file_system::Device;
-use super::scenario::Rule;
 use super::site::ProcessId;
 use super::thread::Thread;
 use super::world::World;
@@ -24,24 +23,32 @@ const SCAN_INTERVAL: Duration = Duration::from_secs(1800);
 
 struct Engine {
     process: ProcessId,
-    rule: Rule,
-    policy: Policy,
+    policy: Rc<Policy>,
     settings: Settings,
+    /// The runners and the cleanup take turns.
+    is_purging: Cell<bool>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Role {
     Reader,
     Indexer,
-    Runner,
-    Leftovers,
+    /// Has the position of its rule.
+    Runner(usize),
+    Cleanup,
+}
+
+impl Role {
+    pub fn is_runner(self) -> bool {
+        matches!(self, Self::Runner(_))
+    }
 }
 
 enum Instance {
     Reader { reader: Box<Reader>, next_index: u64 },
     Indexer(Box<Indexer>),
-    Runner(Box<Runner>),
-    Leftovers,
+    Runner { runner: Box<Runner>, position: usize },
+    Cleanup,
 }
 
 pub struct Worker {
@@ -62,7 +69,7 @@ impl World {
         site.processes.insert(process);
         site.claimant = process;
         site.store(host).user = process;
-        site.note(format_args!("{process:?} starts with {:?}", site.rule));
+        site.note(format_args!("{process:?} starts with {:?}", site.policy_file));
 
         let scan_only = site.scenario.scan_only;
         let settings = Settings {
@@ -70,21 +77,21 @@ impl World {
             mdts: if scan_only { Vec::new() } else { vec![MdtIndex(0)] },
             scan_interval: scan_only.then_some(SCAN_INTERVAL),
         };
-        let engine = Rc::new(Engine { process, rule: site.rule, policy, settings });
-        drop(site);
+        let engine = Rc::new(Engine { process, policy, settings, is_purging: Cell::new(false) });
 
-        let roles = [Role::Indexer, Role::Reader, Role::Runner, Role::Leftovers];
-        let roles = roles.into_iter().filter(|role| !scan_only || *role != Role::Reader);
-        let workers: Vec<_> = roles
-            .map(|role| {
-                Rc::new(Worker {
-                    engine: engine.clone(),
-                    role,
-                    instance: RefCell::default(),
-                    watch: RefCell::default(),
-                })
-            })
-            .collect();
+        let file = &site.policy_file;
+        let mut roles = vec![Role::Indexer];
+        if !scan_only {
+            roles.push(Role::Reader);
+        }
+        roles.extend((0..file.rules.len()).map(Role::Runner).chain([Role::Cleanup]));
+        let new_worker = |role| {
+            let rule = file.rules[if let Role::Runner(position) = role { position } else { 0 }];
+            let watch = Watch::new(rule, file.safeguards).into();
+            Rc::new(Worker { engine: engine.clone(), role, instance: RefCell::default(), watch })
+        };
+        let workers: Vec<_> = roles.into_iter().map(new_worker).collect();
+        drop(site);
 
         // The first step creates the indexer, which must succeed before any other worker starts.
         if workers[0].step(self) == Step::Busy {
@@ -100,17 +107,30 @@ impl Worker {
         self.engine.process
     }
 
-    /// Does nothing if the worker is in the middle of a step.
+    /// Does nothing if the worker is in the middle of a step, or must wait for its turn.
     pub fn step(&self, world: &World) -> Step {
+        if matches!(self.role, Role::Indexer | Role::Reader) {
+            return self.step_at_once(world);
+        }
+        if self.engine.is_purging.replace(true) {
+            return Step::Idle;
+        }
+        let step = self.step_at_once(world);
+        self.engine.is_purging.set(false);
+        step
+    }
+
+    fn step_at_once(&self, world: &World) -> Step {
         let Ok(mut instance) = self.instance.try_borrow_mut() else { return Step::Idle };
         let name = match self.role {
             Role::Reader => "reader",
             Role::Indexer => "indexer",
-            Role::Runner => "runner",
-            Role::Leftovers => "leftovers",
+            Role::Runner(0) => "runner",
+            Role::Runner(_) => "second runner",
+            Role::Cleanup => "cleanup",
         };
-        let Engine { process, rule, .. } = *self.engine;
-        let thread = Thread { world, process, name, rule, watch: &self.watch };
+        let process = self.engine.process;
+        let thread = Thread { world, process, name, watch: &self.watch };
 
         world.site().begin_step(&mut self.watch.borrow_mut());
         let result = match &mut *instance {
@@ -146,10 +166,16 @@ impl Worker {
                 next_index: 0,
             },
             Role::Indexer => Instance::Indexer(Indexer::new(settings.clone(), indexer_ports(thread))?.into()),
-            Role::Runner => Instance::Runner(
-                Runner::new(policy, &policy.rules[0], settings.mdts.clone(), runner_ports(thread))?.into(),
-            ),
-            Role::Leftovers => Instance::Leftovers,
+            Role::Runner(position) => {
+                let runner = Runner::new(
+                    policy,
+                    &policy.rules[position],
+                    settings.mdts.clone(),
+                    runner_ports(thread),
+                )?;
+                Instance::Runner { runner: runner.into(), position }
+            }
+            Role::Cleanup => Instance::Cleanup,
         })
     }
 
@@ -160,9 +186,11 @@ impl Worker {
                 reader.step(&mut Device { thread, next_index }, thread, thread)
             }
             Instance::Indexer(indexer) => indexer.step(indexer_ports(thread)),
-            Instance::Runner(runner) => runner.step(policy, &policy.rules[0], runner_ports(thread)),
-            Instance::Leftovers => {
-                purge::return_used_files(purge_ports(thread))?;
+            Instance::Runner { runner, position } => {
+                runner.step(policy, &policy.rules[*position], runner_ports(thread))
+            }
+            Instance::Cleanup => {
+                purge::return_used_files(&thread.batches()?, purge_ports(thread));
                 purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
             }
         }

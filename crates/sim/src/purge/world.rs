@@ -4,6 +4,7 @@ use std::cell::{Cell, RefCell, RefMut};
 use std::rc::Rc;
 
 use coordinatool_policy_core::Step;
+use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::Change;
@@ -12,7 +13,7 @@ use coordinatool_policy_core::undelete::Refusal;
 
 use super::checker::Watch;
 use super::namespace::ROOT;
-use super::scenario::{EXEMPT_OWNER, Rule};
+use super::scenario::{NO_CAP, PolicyFile, Safeguards};
 use super::site::{ProcessId, Site, Store};
 use super::thread::Thread;
 use super::workers::{Role, Worker};
@@ -24,6 +25,8 @@ const MAX_SETTLING_DAYS: u32 = 30;
 const MAX_BUSY_STEPS: u32 = 2000;
 const MINUTE_MS: u64 = 60_000;
 const DAY_MS: u64 = 86_400_000;
+/// Above every watermark.
+const FINAL_OTHER_USAGE: u64 = 30;
 /// The number of the process of `ctool undelete`.
 const COMMAND_NUMBER: u32 = u32::MAX;
 
@@ -31,26 +34,38 @@ pub struct World {
     site: RefCell<Site>,
     pub workers: RefCell<Vec<Rc<Worker>>>,
     nesting: Cell<u32>,
+    /// The last policy file that was parsed.
+    policy: RefCell<Option<(PolicyFile, Rc<Policy>)>>,
 }
 
 impl World {
     pub fn new(seed: u64, trace: bool) -> Self {
-        Self { site: Site::new(seed, trace).into(), workers: RefCell::default(), nesting: Cell::new(0) }
+        Self {
+            site: Site::new(seed, trace).into(),
+            workers: RefCell::default(),
+            nesting: Cell::new(0),
+            policy: RefCell::default(),
+        }
     }
 
     pub fn site(&self) -> RefMut<'_, Site> {
         self.site.borrow_mut()
     }
 
-    /// Returns `None`, and fails the run, if the rule is invalid.
-    pub fn policy(&self) -> Option<Policy> {
+    /// Returns `None`, and fails the run, if the policy file is invalid.
+    pub fn policy(&self) -> Option<Rc<Policy>> {
         let mut site = self.site();
-        site.rule.policy().map_err(|error| site.violation = Some(error)).ok()
+        let mut parsed = self.policy.borrow_mut();
+        if parsed.as_ref().is_none_or(|(file, _)| *file != site.policy_file) {
+            let policy = site.policy_file.parse().map_err(|error| site.violation = Some(error)).ok()?;
+            *parsed = Some((site.policy_file.clone(), policy.into()));
+        }
+        parsed.as_ref().map(|(_, policy)| policy.clone())
     }
 
     pub fn run(self) -> Result<Report, String> {
         if self.below(8) != 0 {
-            self.approve_rule();
+            self.approve_rules();
         }
         let turns = self.site().scenario.turns;
         for _ in 0..turns {
@@ -87,9 +102,24 @@ impl World {
             }
             2..8 => self.turn(),
             8..14 => self.undelete_something(),
+            14 => self.site().back_up_index(),
             _ if fault_factor > 1 => self.site().user_acts(true),
             _ => {}
         }
+        self.nesting.set(nesting);
+    }
+
+    /// Lets an undelete hang until the quarantine has ended, and the deletion waits for an MDT.
+    pub fn stall_undelete_sometimes(&self) {
+        let nesting = self.nesting.get();
+        if nesting > 0 || !self.site().strikes(8) {
+            return;
+        }
+
+        self.nesting.set(MAX_NESTING);
+        self.site().advance_time(90 * MINUTE_MS);
+        self.site().is_mdt_failing_over = true;
+        self.step_some_worker(Role::is_runner);
         self.nesting.set(nesting);
     }
 
@@ -101,8 +131,9 @@ impl World {
             15..19 => self.undelete_something(),
             19..22 => self.repair(),
             22..32 => self.inject_fault(),
-            32..60 => self.step_some_worker(|role| role != Role::Runner),
-            _ => self.step_some_worker(|role| role == Role::Runner),
+            32..34 => self.site().back_up_index(),
+            34..60 => self.step_some_worker(|role| !role.is_runner()),
+            _ => self.step_some_worker(Role::is_runner),
         }
     }
 
@@ -140,7 +171,7 @@ impl World {
         }
 
         let claimant = self.site().claimant;
-        match self.below(12) {
+        match self.below(15) {
             0..3 => self.start_standby(),
             3 => self.start_engine(claimant.host),
             4 | 5 => {
@@ -153,12 +184,17 @@ impl World {
                 store.is_paused = true;
                 controls.paused = true;
             }),
+            10 | 11 => self.site().restore_index(),
+            12 => {
+                self.site().change_safeguards();
+                self.start_engine(claimant.host);
+            }
             _ => self.site().request_run(),
         }
     }
 
     fn repair(&self) {
-        self.approve_rule();
+        self.approve_rules();
         let mut site = self.site();
         site.namespace.inodes.values_mut().for_each(|inode| inode.flush_cached_read());
         if site.clock_error_seconds != 0 && site.rng.one_in(2) {
@@ -166,13 +202,13 @@ impl World {
         }
     }
 
-    fn approve_rule(&self) {
+    fn approve_rules(&self) {
         let Some(policy) = self.policy() else { return };
         let mut site = self.site();
-        let rule = site.rule;
+        let rules = site.policy_file.rules.clone();
         for host in 0..site.stores.len() {
             site.change_controls(host, |store, controls| {
-                store.approved = Some(rule);
+                store.approved.clone_from(&rules);
                 store.is_paused = false;
                 controls.paused = false;
                 controls.enabled =
@@ -181,18 +217,38 @@ impl World {
         }
     }
 
-    /// Undeletes a file to its former path, as `ctool undelete` does.
+    /// Returns the records of the files that still exist, but have no name.
+    fn undeletable_files(&self) -> Vec<Deleted> {
+        let site = &*self.site();
+        let records = site.active_store().database.deleted.values();
+        let has_no_name = |fid| site.namespace.inodes.get(fid).is_some_and(|inode| !inode.has_link());
+        records.filter(|record| has_no_name(&record.fid)).cloned().collect()
+    }
+
     fn undelete_something(&self) {
+        let records = self.undeletable_files();
+        let Some(record) = self.site().rng.pick(&records) else { return };
+        if let Some(path) = &record.path {
+            self.undelete(record, path);
+        }
+    }
+
+    /// Follows the alert about files whose names are taken.
+    fn undelete_stranded_files(&self) {
+        for record in self.undeletable_files() {
+            let is_stranded = self.site().namespace.is_stranded(record.fid);
+            if is_stranded {
+                self.undelete(&record, record.fid.to_string().as_bytes());
+            }
+        }
+    }
+
+    /// Does what `ctool undelete` does.
+    fn undelete(&self, record: &Deleted, path: &[u8]) {
         let mut site = self.site();
         let process = ProcessId { number: COMMAND_NUMBER, host: site.claimant.host };
-        let mut records: Vec<_> = site.store(process.host).database.deleted.values().cloned().collect();
-        records
-            .retain(|record| site.namespace.inodes.get(&record.fid).is_some_and(|inode| !inode.has_link()));
-        let Some(record) = site.rng.pick(&records).cloned() else { return };
-        let Some(path) = &record.path else { return };
-
-        let watch = RefCell::new(Watch::default());
-        let thread = Thread { world: self, process, name: "undelete", rule: site.rule, watch: &watch };
+        let watch = RefCell::new(Watch::new(site.policy_file.rules[0], site.policy_file.safeguards));
+        let thread = Thread { world: self, process, name: "undelete", watch: &watch };
         let started_ms = site.now_ms;
         site.processes.insert(process);
         drop(site);
@@ -205,7 +261,7 @@ impl World {
             may_undelete: &|_| true,
             dry_run: false,
         };
-        let result = undeleter.undelete(&record, path);
+        let result = undeleter.undelete(record, path);
 
         let mut site = self.site();
         site.note(format_args!("undelete of {}: {result:?}", record.fid));
@@ -218,17 +274,22 @@ impl World {
 
     fn settle(&self) -> Result<(), String> {
         self.site().stop_faults();
-        self.approve_rule();
+        self.approve_rules();
+
+        for worker in self.living_workers().iter().filter(|worker| worker.role == Role::Cleanup) {
+            self.run_until_idle(worker)?;
+        }
+        self.site().check_used_files_are_rescued();
 
         // The first rounds adopt the batches of other indexes, and outlast the wait after a clock jump.
         for day in 0..MAX_SETTLING_DAYS {
             self.site().advance_time(if day < 2 { 61 * MINUTE_MS } else { DAY_MS });
-            // Without a changelog, the administrator must confirm a clock that has advanced by days.
-            if self.site().scenario.scan_only {
-                self.site().request_run();
-            }
+            self.undelete_stranded_files();
             let workers = self.living_workers();
-            for worker in workers.iter().chain(&workers[..2]) {
+            // The reader and then the indexer also run after the rules, to record their changes.
+            let followers =
+                workers.iter().rev().filter(|worker| matches!(worker.role, Role::Reader | Role::Indexer));
+            for worker in workers.iter().chain(followers) {
                 self.run_until_idle(worker)?;
             }
 
@@ -260,14 +321,24 @@ impl World {
 impl Site {
     fn change_rule(&mut self) {
         self.report.rule_changes += 1;
-        self.rule = Rule::generate(&mut self.rng);
+        self.policy_file = PolicyFile::generate(&self.scenario, &mut self.rng);
+    }
+
+    fn change_safeguards(&mut self) {
+        self.policy_file.safeguards = Safeguards::generate(&mut self.rng);
     }
 
     /// A jump across a restart is hidden from the engine.
     fn jump_clock(&mut self) {
         self.report.clock_jumps += 1;
-        let hours = if self.clock_error_seconds == 0 { self.rng.between(1, 48) as i64 } else { 0 };
-        self.clock_error_seconds = hours * if self.rng.one_in(3) { -3600 } else { 3600 };
+        let seconds = match self.rng.below(3) {
+            _ if self.clock_error_seconds != 0 => 0,
+            // The engine tolerates this much.
+            0 => 290,
+            _ => 3600 * self.rng.between(1, 48) as i64,
+        };
+        let is_behind = self.scenario.is_mds_clock_ahead || self.rng.one_in(3);
+        self.clock_error_seconds = if is_behind { -seconds } else { seconds };
         self.note(format_args!("the engine's clock is wrong by {} s", self.clock_error_seconds));
         if self.rng.one_in(2) {
             self.processes.remove(&self.claimant);
@@ -275,10 +346,28 @@ impl Site {
     }
 
     fn request_run(&mut self) {
-        let name = self.rule.name.to_owned();
+        let rules = self.policy_file.rules.clone();
         self.change_controls(self.claimant.host, |_, controls| {
-            *controls.run_requests.entry(name).or_default() += 1
+            for rule in rules {
+                *controls.run_requests.entry(rule.name.to_owned()).or_default() += 1;
+            }
         });
+    }
+
+    fn back_up_index(&mut self) {
+        self.note(format_args!("backup {} of the index is made", self.backups.len()));
+        self.backups.push(self.active_store().clone());
+    }
+
+    fn restore_index(&mut self) {
+        if self.backups.is_empty() {
+            return;
+        }
+        let number = self.rng.below(self.backups.len() as u64) as usize;
+        self.note(format_args!("backup {number} of the index is restored"));
+        self.report.restored_indexes += 1;
+        self.processes.clear();
+        *self.store(self.claimant.host) = self.backups[number].clone();
     }
 
     fn lose_index(&mut self) {
@@ -304,11 +393,17 @@ impl Site {
         self.has_faults = false;
         self.clock_error_seconds = 0;
         self.processes.retain(|process| *process == self.claimant);
+        self.is_mdt_failing_over = false;
 
-        // A protected file whose names are taken would wait for the administrator.
-        for inode in self.namespace.inodes.values_mut().filter(|inode| inode.batches().next().is_some()) {
-            inode.is_pinned = false;
-            inode.attributes.uid = inode.attributes.uid.min(EXEMPT_OWNER - 1);
+        // All old files must now go, so the cap is lifted, the file system becomes full, and the owners may
+        // write to their files.
+        if std::mem::replace(&mut self.policy_file.safeguards.max_files, NO_CAP) != NO_CAP {
+            self.processes.clear();
+        }
+        self.other_usage = FINAL_OTHER_USAGE;
+        self.peak_usage = u64::MAX;
+        for inode in self.namespace.inodes.values_mut() {
+            inode.attributes.permissions |= 0o200;
         }
 
         let open = self.namespace.inodes.iter().filter(|(_, inode)| inode.is_open);

@@ -172,6 +172,50 @@ fn reports_previews_and_undelete_work_with_the_keyboard_and_hide_paths_from_view
     check_paths_need_a_role(&page, &address);
 }
 
+#[test]
+fn a_purge_rule_is_previewed_and_its_quarantine_can_be_undeleted() {
+    let mut page = WebUi::new();
+    let bed = Testbed::start("web-data-purge");
+    let tls = page.directory.join("ca");
+    let authority = Authority::create(&tls, "test").unwrap();
+    let host = bed.address().ip();
+    authority.issue(&Request::new("web", Role::Web)).unwrap();
+    authority.issue(&Request { addresses: vec![host], ..Request::new("api", Role::Server) }).unwrap();
+    let address = format!("{host}:5128");
+
+    create_files(&bed);
+    let rule =
+        "rules: [{name: scratch, action: purge, age: 90d, ignore_ctime: true, notice: 1s, quarantine: 7d}]";
+    let engine = Engine::start(&bed, &(api_settings(&address, &tls) + rule));
+    page.start(&format!("policy: {address}\ncertificate: ca/web.crt"));
+    page.wait_for_text("/data", "dry run");
+
+    let browser = Browser::start(&page, Input::Keyboard);
+    browser.log_in("admin", "/data");
+    browser.press("Preview scratch");
+    browser.assert_text("#files", "results/old");
+    browser.press("Enable scratch");
+    browser.assert_text("#consequences", "1 file with 4 MiB");
+    browser.fill("typed", "scratch");
+    browser.press("Confirm");
+
+    let file = bed.mount(0).join("results/old");
+    bed.wait("the file is purged", || {
+        engine.run("scratch");
+        !file.exists()
+    });
+    page.wait_for_text("/data", "In the quarantine: 1 file");
+    browser.open("/data");
+    browser.press("Undelete…");
+    browser.fill("name", "results/old");
+    browser.press("Dry run");
+    browser.assert_text("#consequences", "1 file with 4 MiB");
+    browser.fill("typed", "testfs0");
+    browser.press("Confirm");
+    browser.assert_text("#files", "results/old");
+    assert!(file.exists());
+}
+
 /// These requests also show that the pages need no JavaScript.
 fn check_paths_need_a_role(page: &WebUi, address: &str) {
     let tokens = ["viewer", "operator"].map(|role| page.user(&format!("add {role}2 --token --role {role}")));

@@ -3,13 +3,14 @@
 use std::fs::{self, Permissions};
 use std::os::unix::fs::{MetadataExt, PermissionsExt, chown};
 
-use harness::Testbed;
 use harness::policy::Engine;
+use harness::{Testbed, write_program};
 use serde_json::Value;
 
-use super::{RULE, create_old, existing, list_path, listed, listed_for, policy, start_and_publish};
-
-const NOBODY: u32 = 65534;
+use super::{
+    NOBODY, RULE, create_old, existing, list_path, listed, listed_for, policy, run_until_gone,
+    spawn_with_clock_ahead, start_and_publish,
+};
 
 fn explain(bed: &Testbed, engine: &Engine<'_>, name: &str) -> String {
     let output = engine.ctool(&["policy", "explain", bed.mount(0).join(name).to_str().unwrap()]);
@@ -101,4 +102,35 @@ fn no_notice_starts_while_the_list_cannot_be_published() {
     engine.run(RULE);
     assert_eq!(listed(&bed), ["old"]);
     assert!(!engine.has_alert("purge_list_failed"));
+}
+
+#[test]
+fn a_failed_notification_is_repeated_after_its_date() {
+    let bed = Testbed::start("purge-notify-late");
+    let program = bed.directory().join("notify");
+    let inbox = bed.directory().join("inbox");
+    write_program(&program, &format!("#!/bin/sh\ncat > {}/letter\n", inbox.display()));
+    create_old(&bed, &["old"]);
+    let keys = format!("notice: 7d, notify: {{program: {}}}", program.display());
+    let mut engine = start_and_publish(&bed, &policy(&keys));
+    bed.wait("the delivery fails", || engine.alert("worker_failed", "notifications scratch").is_some());
+    engine.stop();
+
+    fs::create_dir(&inbox).unwrap();
+    spawn_with_clock_ahead(&mut engine, "+8d");
+    bed.wait("the owner is notified", || inbox.join("letter").exists());
+}
+
+#[test]
+fn a_directory_of_a_user_in_the_place_of_the_lists_is_moved_aside() {
+    if !rustix::process::geteuid().is_root() {
+        return;
+    }
+    let bed = Testbed::start("purge-taken");
+    create_old(&bed, &["old", ".coordinatool-purge/scratch/planted"]);
+    chown(bed.mount(0).join(".coordinatool-purge"), Some(NOBODY), None).unwrap();
+    let engine = start_and_publish(&bed, &policy("when: name == \"old\""));
+    assert_eq!(listed(&bed), ["old"]);
+    assert!(existing(&bed, &[".coordinatool-purge/scratch/planted"]).is_empty());
+    run_until_gone(&bed, &engine, "old");
 }

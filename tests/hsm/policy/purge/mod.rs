@@ -1,9 +1,12 @@
 //! Purge rules. Only the tests that say so have an HSM daemon.
 
+mod faults;
+mod limits;
 mod lists;
 mod quarantine;
 
-use std::fs::{self, File, FileTimes};
+use std::fs::{self, File, FileTimes, Permissions};
+use std::os::unix::fs::{PermissionsExt, chown};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, SystemTime};
@@ -12,9 +15,8 @@ use harness::Testbed;
 use harness::policy::Engine;
 use serde_json::Value;
 
-use super::tiers;
-
 const RULE: &str = "scratch";
+const NOBODY: u32 = 65534;
 
 /// A test cannot set a ctime, so the rule ignores it. The rule runs only on request.
 fn policy(keys: &str) -> String {
@@ -71,6 +73,19 @@ fn start_and_publish<'b>(bed: &'b Testbed, policy: &str) -> Engine<'b> {
     engine
 }
 
+/// Starts the engine with a wall clock that is ahead by `offset`. The times of files stay as they are.
+fn spawn_with_clock_ahead(engine: &mut Engine<'_>, offset: &str) {
+    let library = Command::new("faketime").args(["-m", "now", "printenv", "LD_PRELOAD"]).output().unwrap();
+    let library = String::from_utf8(library.stdout).unwrap();
+    let mut command = engine.command("coordinatool-policy");
+    let earlier = command.get_envs().find(|(name, _)| *name == "LD_PRELOAD").and_then(|(_, value)| value);
+    let preload = format!("{} {}", earlier.unwrap_or_default().display(), library.trim());
+
+    command.env("LD_PRELOAD", preload).env("FAKETIME", offset);
+    command.env("FAKETIME_DONT_FAKE_MONOTONIC", "1").env("NO_FAKE_STAT", "1");
+    engine.spawn_command(command);
+}
+
 /// Runs the rule until the first file is gone, and returns the report of that run.
 fn run_until_gone(bed: &Testbed, engine: &Engine<'_>, name: &str) -> Value {
     bed.wait_for(&format!("{name} is purged"), || {
@@ -97,6 +112,19 @@ fn logged(bed: &Testbed, engine: &Engine<'_>) -> Vec<String> {
     }
     events.sort();
     events
+}
+
+/// Runs `ctool` with `--json`, and returns its lines.
+fn json_lines(engine: &Engine<'_>, arguments: &[&str]) -> Vec<Value> {
+    let output = engine.ctool(&[arguments, &["--json"]].concat());
+    assert!(output.status.success(), "{output:?}");
+    serde_json::Deserializer::from_slice(&output.stdout).into_iter().map(Result::unwrap).collect()
+}
+
+/// Returns the first rule's part of `ctool policy explain`.
+fn explanation(bed: &Testbed, engine: &Engine<'_>, name: &str) -> Value {
+    let path = bed.mount(0).join(name);
+    json_lines(engine, &["policy", "explain", path.to_str().unwrap()])[0]["rules"][0].take()
 }
 
 fn batches(bed: &Testbed) -> usize {
@@ -185,6 +213,13 @@ fn old_empty_directories_go_with_their_old_parents_but_not_the_top_levels() {
         engine.rule(RULE)["purge"]["old_directories"] == 1
     });
 
+    let preview = json_lines(&engine, &["policy", "preview", "--list"]);
+    assert_eq!(preview[0]["path"], bed.mount(0).join("top/tree/leaf").to_str().unwrap());
+    assert_eq!(preview[1]["empty_directories"], 1);
+    assert!(explanation(&bed, &engine, "top/tree/leaf")["due"].is_number());
+    assert_eq!(explanation(&bed, &engine, "top/full")["reason"], "not_empty");
+    assert_eq!(explanation(&bed, &engine, "top")["reason"], "top_level");
+
     engine.enable(RULE);
     run_until_gone(&bed, &engine, "top/tree");
     assert_eq!(existing(&bed, &names), ["top", "top/full", "top/keep"]);
@@ -192,47 +227,27 @@ fn old_empty_directories_go_with_their_old_parents_but_not_the_top_levels() {
 }
 
 #[test]
-fn a_watermark_purges_only_the_oldest_listed_files_that_it_needs() {
-    let bed = tiers::start("purge-watermark");
-    let files = tiers::create(&bed, "flash", &[40, 90, 50, 80, 60, 1, 2]);
-    let engine = start_and_publish(&bed, &policy("watermark: {high: 85%, low: 75%, per_ost: true}"));
-    assert_eq!(listed(&bed).len(), 5);
-    assert_eq!(engine.run(RULE)["end"], "below_watermark");
-
-    tiers::create(&bed, "flash", &[3, 4]);
-    run_until_gone(&bed, &engine, "flash/90");
-    assert_eq!(logged(&bed, &engine), ["deleted flash/80", "deleted flash/90"]);
-    assert_eq!(files.iter().filter(|file| file.exists()).count(), 5);
-}
-
-#[test]
-fn a_watermark_of_inodes_starts_a_purge() {
-    let bed = Testbed::start("purge-inodes");
-    create_old(&bed, &["a", "b"]);
-    let watermark = |high: u64| policy(&format!("inode_watermark: {{high: {high}, low: 1}}"));
-    let mut engine = start_and_publish(&bed, &watermark(1 << 50));
-    assert_eq!(engine.run(RULE)["end"], "below_watermark");
-
-    engine.reload(&watermark(2));
-    engine.enable(RULE);
-    assert_eq!(run_until_gone(&bed, &engine, "a")["end"], "out_of_candidates");
-}
-
-#[test]
-fn no_file_loses_its_name_while_the_log_cannot_be_written() {
-    let bed = Testbed::start("purge-no-log");
-    create_old(&bed, &["old"]);
-    let engine = Engine::start(&bed, &policy(""));
-    for day in ["yesterday", "today", "tomorrow"] {
-        let date = Command::new("date").args(["-d", day, "+%F"]).output().unwrap().stdout;
-        fs::create_dir(
-            engine.state_dir().join(format!("purge-{}.log", String::from_utf8(date).unwrap().trim())),
-        )
-        .unwrap();
+fn files_in_sticky_directories_go_unless_only_root_could_remove_them() {
+    if !rustix::process::geteuid().is_root() {
+        return;
     }
+    let bed = Testbed::start("purge-sticky");
+    let names = ["sticky/writable", "sticky/read-only", "private/of-root", "private/read-only"];
+    create_old(&bed, &names);
+    for (name, mode) in [
+        ("sticky", 0o1777),
+        ("sticky/writable", 0o644),
+        ("sticky/read-only", 0o444),
+        ("private", 0o755),
+        ("private/read-only", 0o444),
+    ] {
+        chown(bed.mount(0).join(name), Some(NOBODY), None).unwrap();
+        fs::set_permissions(bed.mount(0).join(name), Permissions::from_mode(mode)).unwrap();
+    }
+    let engine = start_and_publish(&bed, &policy(""));
+    assert!(listed(&bed).is_empty());
 
-    engine.enable(RULE);
-    bed.wait("a run fails", || engine.run(RULE)["end"] == "too_many_errors");
-    assert_eq!(existing(&bed, &["old"]), ["old"]);
-    assert!(engine.has_alert("run_failed"));
+    run_until_gone(&bed, &engine, "sticky/writable");
+    assert_eq!(existing(&bed, &names), ["sticky/read-only", "private/of-root"]);
+    assert_eq!(explanation(&bed, &engine, "private/of-root")["reason"], "owner_cannot_remove");
 }

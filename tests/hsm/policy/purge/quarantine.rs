@@ -2,13 +2,15 @@
 
 use std::fs;
 use std::os::unix::fs::MetadataExt;
+use std::time::SystemTime;
 
 use harness::Testbed;
 use harness::policy::Engine;
 
 use super::super::{start_hsm, tiers};
 use super::{
-    RULE, batches, create_old, existing, listed, logged, make_old, policy, run_until_gone, start_and_publish,
+    RULE, batches, create_old, existing, json_lines, listed, logged, make_old, policy, run_until_gone,
+    start_and_publish,
 };
 
 /// Repeats `ctool undelete` until the engine has recorded the deletion.
@@ -33,6 +35,8 @@ fn undelete_brings_the_same_file_back_with_its_hard_links() {
     run_until_gone(&bed, &engine, "a/one");
     assert!(existing(&bed, &["a/one", "a/link", "remote/two", "a/stays"]).is_empty());
     assert_eq!(engine.rule(RULE)["purge"]["quarantined"]["files"], 3);
+    let records = json_lines(&engine, &["undelete", "--list", path("a/stays").to_str().unwrap()]);
+    assert_eq!(records[0]["copy"], "quarantine");
 
     for name in ["a/one", "a/link", "remote/two"] {
         undelete(&bed, &engine, name);
@@ -135,4 +139,36 @@ fn a_later_exclusion_returns_a_file_and_a_longer_quarantine_keeps_one() {
     engine.run(RULE);
     assert_eq!(existing(&bed, &["keep/one", "two"]), ["keep/one"]);
     assert_eq!(batches(&bed), 0);
+}
+
+#[test]
+fn a_used_file_whose_name_is_taken_stays_until_it_is_undeleted() {
+    let bed = Testbed::start("quarantine-stranded");
+    create_old(&bed, &["used", "idle"]);
+    let path = |name: &str| bed.mount(0).join(name);
+    let fid = bed.lustre().fids(&[path("used")]).remove(0);
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 3s"));
+    run_until_gone(&bed, &engine, "used");
+
+    fs::write(path("used"), "another file").unwrap();
+    let by_fid = fs::File::open(path(&format!(".lustre/fid/{fid}"))).unwrap();
+    by_fid.set_modified(SystemTime::now()).unwrap();
+    drop(by_fid);
+    bed.wait("the file is reported", || {
+        engine.run(RULE);
+        engine.rule(RULE)["purge"]["quarantine_problem"]["kind"] == "stranded_file"
+    });
+    assert!(engine.has_alert("quarantine_failed"));
+
+    // Even a file that is old again is not deleted without a notice.
+    engine.reload(&policy("notice: 7d").replace("age: 30d", "age: 1s"));
+    engine.enable(RULE);
+    engine.run(RULE);
+    assert_eq!(logged(&bed, &engine), ["deleted idle", "quarantined idle", "quarantined used"]);
+    json_lines(&engine, &["undelete", "--fid", &fid, "--to", path("saved").to_str().unwrap()]);
+    assert_eq!(fs::read_to_string(path("saved")).unwrap(), "used");
+
+    engine.run(RULE);
+    assert_eq!(batches(&bed), 0);
+    assert!(!engine.has_alert("quarantine_failed"));
 }

@@ -5,14 +5,12 @@
 //! deep tree would take one period per level.
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
-use std::time::Duration;
 
 use super::{PurgeContext, RunKind, with_names};
 use crate::condition::FileView;
 use crate::decision::Verdict;
-use crate::file::{FileType, Row};
-use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, Privilege, PurgeEvent, Removal, Result};
+use crate::ports::{Credentials, Examined, Lookup, PurgeEvent, Removal, Result};
+use crate::purge::EmptyDirectories;
 use crate::purge::batch::PurgedFile;
 use crate::runner::selection::{Candidate, file_limit};
 use crate::time::Timestamp;
@@ -22,10 +20,8 @@ const BATCH_DIRECTORIES: usize = 128;
 
 #[derive(Debug, Default)]
 pub(super) struct Directories {
-    after: Fid,
-    page: Vec<Row>,
-    paths: Paths,
-    indexed_directories: u64,
+    /// Present while the stage reads the index.
+    selection: Option<EmptyDirectories>,
     candidates: VecDeque<Fid>,
     /// How many more directories the run may try to remove. `None` until the whole index has been read.
     allowance: Option<usize>,
@@ -34,9 +30,15 @@ pub(super) struct Directories {
 }
 
 impl Directories {
+    pub(super) fn is_selecting(&self) -> bool {
+        self.selection.is_some()
+    }
+
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
-        let Some(age) = run.purge.empty_directories else { return Ok(Step::Idle) };
-        let Some(allowance) = self.allowance else { return self.select(age, run) };
+        if run.purge.empty_directories.is_none() {
+            return Ok(Step::Idle);
+        }
+        let Some(allowance) = self.allowance else { return self.select(run).map(|()| Step::Busy) };
 
         let is_dry_run = run.setup.kind == RunKind::Dry;
         run.state.old_directories = if is_dry_run { self.candidates.len() as u64 } else { 0 };
@@ -45,60 +47,49 @@ impl Directories {
             return Ok(Step::Idle);
         }
         let batch: BTreeSet<_> = self.candidates.drain(..count).collect();
-        self.remove_batch(&Vec::from_iter(batch), age, run)?;
+        self.remove_batch(&Vec::from_iter(batch), run)?;
         Ok(Step::Busy)
     }
 
-    /// Collects the directories in the next page that are old and empty according to the index.
-    fn select(&mut self, age: Duration, run: &PurgeContext<'_, '_>) -> Result<Step> {
-        let decider = &run.context.decider;
-        let index = run.context.ports.index;
-        index.rows_after(self.after, &mut self.page)?;
-        let Some(last) = self.page.last() else {
-            self.allowance = Some(file_limit(self.indexed_directories, &decider.rule.limits));
-            return Ok(Step::Busy);
+    /// Reads one page of the index. The first call only starts the pass, which may have to wait for others.
+    fn select(&mut self, run: &PurgeContext<'_, '_>) -> Result<()> {
+        let Some(selection) = &mut self.selection else {
+            self.selection = Some(EmptyDirectories::default());
+            return Ok(());
         };
-        self.after = last.entry.fid;
-
-        let mut children = Vec::new();
-        for Row { entry, .. } in
-            self.page.iter().filter(|row| row.entry.attributes.file_type == FileType::Directory)
-        {
-            self.indexed_directories += 1;
-            let view = FileView::at(self.paths.of(entry, index)?, &entry.attributes, None);
-            let is_full = self.candidates.len() >= decider.rule.limits.max_files;
-            if is_full || decider.purges_directory(run.purge, &view, age) < Verdict::Unknown {
-                continue;
-            }
-
-            index.children_after(entry.fid, Fid::default(), &mut children)?;
-            if children.is_empty() {
-                self.candidates.push_back(entry.fid);
-            }
+        let decider = &run.context.decider;
+        if selection.read_next_page(decider, run.context.ports.index)? == Step::Busy {
+            return Ok(());
         }
-        Ok(Step::Busy)
+
+        let taken = run.bookkeeping.removed_directories.total(run.setup.started);
+        self.allowance = Some(file_limit(selection.indexed_directories, taken, &decider.rule.limits));
+        self.candidates = std::mem::take(&mut selection.found).into();
+        self.selection = None;
+        Ok(())
     }
 
     /// Checks directories in Lustre, and removes the old and empty ones. Their old parents become candidates.
-    fn remove_batch(&mut self, fids: &[Fid], age: Duration, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+    fn remove_batch(&mut self, fids: &[Fid], run: &mut PurgeContext<'_, '_>) -> Result<()> {
         let checked = run.now();
-        let due = self.old_directories(fids, age, run)?;
+        let due = self.old_directories(fids, run)?;
         let due: Vec<PurgedFile> =
             due.iter().filter(|found| found.is_empty_directory).filter_map(with_names).collect();
         self.allowance = self.allowance.map(|allowance| allowance.saturating_sub(due.len()));
 
         let parents: BTreeSet<_> =
             due.iter().flat_map(|directory| &directory.names).map(|name| name.parent).collect();
-        let old_parents = self.old_directories(&Vec::from_iter(parents), age, run)?;
+        let old_parents = self.old_directories(&Vec::from_iter(parents), run)?;
 
         // The MDT itself refuses a directory that is open or no longer empty.
         let fids: Vec<_> = due.iter().map(|directory| directory.fid).collect();
         run.ports.log.write(run.rule(), PurgeEvent::Deleted, &Vec::from_iter(&due))?;
         let mut kept = Vec::new();
-        for (directory, removal) in due.iter().zip(run.remove(&fids, Privilege::Full, checked)?) {
+        for (directory, removal) in due.iter().zip(run.remove(&fids, Credentials::Root, checked)?) {
             run.results.read_again(directory.fid);
             if removal == Removal::Removed {
                 run.state.removed_directories += 1;
+                *run.bookkeeping.removed_directories.of_run(run.setup.started) += 1;
                 continue;
             }
             kept.push(directory);
@@ -124,17 +115,12 @@ impl Directories {
     }
 
     /// Reads directories from Lustre, and returns those that the rule would remove if they were empty.
-    fn old_directories(
-        &self,
-        fids: &[Fid],
-        age: Duration,
-        run: &mut PurgeContext<'_, '_>,
-    ) -> Result<Vec<Examined>> {
+    fn old_directories(&self, fids: &[Fid], run: &mut PurgeContext<'_, '_>) -> Result<Vec<Examined>> {
         let decider = run.context.decider;
         let mut old = Vec::new();
         for (fid, lookup) in fids.iter().zip(run.examine(fids)?) {
             match lookup {
-                Ok(Lookup::Found(directory)) if self.is_old(&directory, age, run) => old.push(directory),
+                Ok(Lookup::Found(directory)) if self.is_old(&directory, run) => old.push(directory),
                 Ok(_) => run.results.read_again(*fid),
                 Err(error) => run.results.skip(&Candidate::new(decider.now, *fid, 0), error),
             }
@@ -142,7 +128,7 @@ impl Directories {
         Ok(old)
     }
 
-    fn is_old(&self, directory: &Examined, age: Duration, run: &PurgeContext<'_, '_>) -> bool {
+    fn is_old(&self, directory: &Examined, run: &PurgeContext<'_, '_>) -> bool {
         let details = &directory.details;
         let mut attributes = details.attributes.clone();
         if self.changed_by_run.get(&details.fid) == Some(&attributes.ctime) {
@@ -152,6 +138,6 @@ impl Directories {
 
         let path = details.paths.as_ref().and_then(|paths| paths.first());
         let view = FileView::at(path.map(Vec::as_slice), &attributes, Some(&details.xattrs));
-        run.context.decider.purges_directory(run.purge, &view, age) == Verdict::Eligible
+        run.context.decider.purges_directory(run.purge, &view) == Verdict::Eligible
     }
 }

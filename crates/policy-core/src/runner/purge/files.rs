@@ -5,30 +5,30 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
-use super::batches::{self, FileOutcome, Removals};
 use super::goal::Goal;
-use super::{PurgeContext, RunKind, with_names};
+use super::survivors::{FileOutcome, Removals};
+use super::{MAX_GAP, PurgeContext, RunKind, batches, fids_of_files, markers, with_names};
 use crate::decision::{Reason, Verdict};
-use crate::documents::{self, MdtIndex};
 use crate::ports::{
-    Error, Examined, Linking, Lookup, Place, Privilege, PurgeEvent, Removal, Result, Transaction,
+    Credentials, Error, Examined, Linking, Lookup, Place, PurgeEvent, Removal, Result, Transaction,
 };
+use crate::purge::Notice;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
-use crate::purge::{Notice, PurgeBookkeeping};
 use crate::runner::selection::{Candidate, Selection, fids_of};
 use crate::{Fid, Step};
 
-/// The size of a batch adapts to the speed of the MDTs, so that a batch takes at most about this long. That
-/// is far below `MAX_GAP`.
-const BATCH_TIME: Duration = Duration::from_secs(5);
+/// The size of a batch adapts to the speed of the MDTs, so that a batch takes about this long. That is far
+/// below [`MAX_GAP`], and far above the time of its syncs.
+const BATCH_TIME: Duration = Duration::from_secs(10);
 const MIN_BATCH_FILES: usize = 16;
-const MAX_BATCH_FILES: usize = 2048;
-
-const LOST_PROTECTION: &str = "the file was deleted without a quarantine or a second check, because the \
-     MDT has ignored the batch's protection";
+const FIRST_BATCH_FILES: usize = 256;
+const MAX_BATCH_FILES: usize = 8192;
+/// A batch is at most this many times as large as the one before.
+const MAX_BATCH_GROWTH: f64 = 4.0;
 
 #[derive(Debug, Default)]
 pub(super) struct Files {
+    /// Present while the stage reads the index.
     selection: Option<Selection>,
     /// `None` until the selection has ended.
     candidates: Option<VecDeque<Candidate>>,
@@ -40,7 +40,26 @@ struct DueFile {
     candidate: Candidate,
     notice: Notice,
     file: PurgedFile,
-    privilege: Privilege,
+    credentials: Credentials,
+}
+
+/// What has become of a due file.
+#[derive(Debug, Clone)]
+enum FileResult {
+    Purged,
+    Skipped(Obstacle),
+    Failed(Failure),
+}
+
+#[derive(Debug, Clone, thiserror::Error)]
+enum Failure {
+    #[error(transparent)]
+    Call(Error),
+    #[error(
+        "the file was deleted without a quarantine or a second check, because the MDT has ignored the \
+         batch's protection"
+    )]
+    ProtectionIgnored,
 }
 
 /// Why a listed file is not purged.
@@ -58,67 +77,77 @@ enum Obstacle {
     Open,
     #[error("the file is immutable or append-only")]
     Protected,
-    #[error("the file was used, renamed or linked during its purge, or its directory is append-only")]
+    #[error(
+        "the file was used, moved, linked or protected during its purge, or its directory keeps its names"
+    )]
     Survived,
     #[error("the file's check took too long")]
     TooLate,
 }
 
 impl Files {
+    pub(super) fn is_selecting(&self) -> bool {
+        self.selection.is_some()
+    }
+
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
         if run.purge.age.is_none() || goal.is_reached() {
             return Ok(Step::Idle);
         }
-        let Some(candidates) = &mut self.candidates else { return self.select(run, goal) };
+        let Some(candidates) = &mut self.candidates else {
+            return self.select(run, goal).map(|()| Step::Busy);
+        };
         if candidates.is_empty() || run.setup.kind == RunKind::Dry {
             return Ok(Step::Idle);
         }
 
-        // Users or other rules may have freed space since the last batch.
-        if let Some(space) = goal.space_mut() {
-            space.update(&run.context.ports.file_system.osts()?);
-        }
-        self.batch_files = self.batch_files.clamp(MIN_BATCH_FILES, MAX_BATCH_FILES);
+        goal.update(run)?;
         let next = take_candidates(candidates, self.batch_files, run, goal)?;
-
         let checked = run.now();
-        for (mdt, files) in check(&next, run)? {
-            if !goal.is_abandoned {
-                purge_files(files, mdt, checked, run, goal)?;
-            }
-        }
-
-        let duration = run.now().since(checked);
-        if duration > BATCH_TIME {
-            self.batch_files /= 2;
-        } else if duration < BATCH_TIME / 2 {
-            self.batch_files *= 2;
+        let due = check(&next, run)?;
+        if !due.is_empty() {
+            purge_files(&due, checked, run, goal)?;
+            self.batch_files = next_batch_size(self.batch_files, due.len(), run.now().since(checked));
         }
         Ok(Step::Busy)
     }
 
-    /// Reads one page of the index. A dry run has no notices, and counts all files that are old enough.
-    fn select(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
-        let decider = &run.context.decider;
-        let index = run.context.ports.index;
-        let mut selection = self.selection.take().unwrap_or_else(|| Selection::new(goal.space_filter()));
+    /// Reads one page of the index. The first call only starts the pass, which may have to wait for others.
+    fn select(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<()> {
+        let Some(mut selection) = self.selection.take() else {
+            let selection = self.selection.insert(Selection::new(goal.space_filter()));
+            selection.taken_from_share = run.bookkeeping.purged_files.total(run.setup.started);
+            return Ok(());
+        };
+
+        // A dry run has no notices, and counts all files that are old enough.
         if run.setup.kind != RunKind::Dry {
             selection.notices_ended_by = Some(run.uptime());
         }
-
+        let decider = &run.context.decider;
+        let index = run.context.ports.index;
         let step = selection.read_next_page(decider, index)?;
         selection.drop_old_deferrals(decider.rule, run.results.transaction);
         if step == Step::Busy {
             self.selection = Some(selection);
-            return Ok(Step::Busy);
+            return Ok(());
         }
 
         let selected = selection.finish(&decider.rule.limits, index)?;
         run.results.set_selected(selected.amount);
         goal.end_if_exhausted = Some(selected.end_if_exhausted);
         self.candidates = Some(selected.candidates.into());
-        Ok(Step::Busy)
+        self.batch_files = FIRST_BATCH_FILES;
+        Ok(())
     }
+}
+
+/// `files` have taken `duration`, in a batch that could have had `size` files.
+fn next_batch_size(size: usize, files: usize, duration: Duration) -> usize {
+    let growth = BATCH_TIME.div_duration_f64(duration).min(MAX_BATCH_GROWTH);
+    let fitting = (files as f64 * growth) as usize;
+    let next = if duration <= BATCH_TIME { fitting.max(size) } else { fitting };
+    next.clamp(MIN_BATCH_FILES, MAX_BATCH_FILES)
 }
 
 /// Takes up to `count` candidates, and no more than the goal needs.
@@ -139,7 +168,7 @@ fn take_candidates(
             if !after_batch.needs(&file) {
                 break;
             }
-            after_batch.count_as_freed(&file);
+            after_batch.count_as_freed(&file, file.size);
             taken.push(candidate);
         }
         candidates.pop_front();
@@ -147,17 +176,14 @@ fn take_candidates(
     Ok(taken)
 }
 
-/// Reads the times and all names of the candidates from Lustre, and returns the due ones by their MDT. The
-/// others are recorded as skipped or failed.
-fn check(
-    candidates: &[Candidate],
-    run: &mut PurgeContext<'_, '_>,
-) -> Result<BTreeMap<MdtIndex, Vec<DueFile>>> {
+/// Reads the times and all names of the candidates from Lustre, and returns the due ones. The others are
+/// recorded as skipped or failed.
+fn check(candidates: &[Candidate], run: &mut PurgeContext<'_, '_>) -> Result<Vec<DueFile>> {
     let fids = fids_of(candidates);
     let notices = run.notices(&fids)?;
     let lookups = run.examine(&fids)?;
 
-    let mut due: BTreeMap<_, Vec<_>> = BTreeMap::new();
+    let mut due = Vec::new();
     for ((candidate, notice), lookup) in candidates.iter().zip(notices).zip(lookups) {
         let Some(notice) = notice.filter(|notice| notice.has_ended(run.context.decider.now, run.uptime()))
         else {
@@ -165,7 +191,7 @@ fn check(
             continue;
         };
         let result = match lookup {
-            Ok(Lookup::Found(file)) => judge(&file, &notice, run).map(|purged| (file, purged)),
+            Ok(Lookup::Found(file)) => judge(&file, &notice, run),
             Ok(Lookup::Gone | Lookup::Unlinked | Lookup::Internal) => {
                 Err(Obstacle::Ineligible(Reason::Deleted))
             }
@@ -176,11 +202,10 @@ fn check(
         };
 
         match result {
-            Ok((Examined { mdt, has_sticky_parent, .. }, file)) => {
+            Ok((file, credentials)) => {
                 // The report counts the exact size. The index can have the MDT's estimate.
                 let candidate = Candidate { size: file.attributes.size, ..*candidate };
-                let privilege = if has_sticky_parent { Privilege::Full } else { Privilege::Reduced };
-                due.entry(mdt).or_default().push(DueFile { candidate, notice, file, privilege });
+                due.push(DueFile { candidate, notice, file, credentials });
             }
             Err(obstacle) => {
                 run.drop_notice(&notice);
@@ -195,69 +220,89 @@ fn judge(
     file: &Examined,
     notice: &Notice,
     run: &PurgeContext<'_, '_>,
-) -> std::result::Result<PurgedFile, Obstacle> {
+) -> std::result::Result<(PurgedFile, Credentials), Obstacle> {
     match run.context.decider.decide_from_lustre(&file.details) {
-        Verdict::Ineligible(reason) => Err(Obstacle::Ineligible(reason)),
-        Verdict::NotBefore(_) => Err(Obstacle::Changed),
-        Verdict::Unknown => Err(Obstacle::Unknown),
-        Verdict::Eligible if !notice.still_applies_to(&file.details.attributes, run.purge) => {
-            Err(Obstacle::Changed)
-        }
-        Verdict::Eligible => with_names(file).ok_or(Obstacle::Unknown),
+        Verdict::Ineligible(reason) => return Err(Obstacle::Ineligible(reason)),
+        Verdict::NotBefore(_) => return Err(Obstacle::Changed),
+        Verdict::Unknown => return Err(Obstacle::Unknown),
+        Verdict::Eligible => {}
     }
+    if !notice.still_applies_to(&file.details.attributes, run.purge) {
+        return Err(Obstacle::Changed);
+    }
+
+    let purged = with_names(file).ok_or(Obstacle::Unknown)?;
+    let credentials = file.credentials_that_stop_at_batch();
+    Ok((purged, credentials.ok_or(Obstacle::Ineligible(Reason::OwnerCannotRemove))?))
 }
 
-/// Purges files of one MDT through a new batch, and records the result of each. An error of Lustre counts as
-/// a failure of all files, and can leave the batch to a later sweep.
+/// Purges files through a new batch, and records the result of each. An error of Lustre counts as a failure
+/// of all files, and can leave the batch to a later sweep.
 fn purge_files(
-    due: Vec<DueFile>,
-    mdt: MdtIndex,
+    due: &[DueFile],
     checked: Mono,
     run: &mut PurgeContext<'_, '_>,
     goal: &mut Goal,
 ) -> Result<()> {
-    let mut results = match purge_through_batch(&due, mdt, checked, run, goal) {
+    // A batch that comes too late would only use up the notices, and change the ctimes.
+    if run.now().since(checked) > MAX_GAP / 2 {
+        due.iter().for_each(|due| run.results.postpone(&due.candidate, Obstacle::TooLate));
+        return Ok(());
+    }
+
+    let mut results = match purge_through_batch(due, checked, run, goal) {
         Ok(results) => results,
         Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
-        Err(error) => due.iter().map(|due| (due.file.fid, Err(error.clone()))).collect(),
+        Err(error) => due.iter().map(|due| (due.file.fid, failed(error.clone()))).collect(),
     };
 
     for DueFile { candidate, file, .. } in due {
-        match results.remove(&file.fid).unwrap_or(Ok(Some(Obstacle::Survived))) {
-            Ok(None) => {
-                run.results.done(&candidate);
-                goal.count_as_freed(&file.attributes);
+        match results.remove(&file.fid).unwrap_or(FileResult::Skipped(Obstacle::Survived)) {
+            FileResult::Purged => {
+                run.results.count_as_done(candidate);
+                goal.count_as_freed(&file.attributes, file.allocated_bytes.min(file.attributes.size));
             }
-            Ok(Some(obstacle)) => run.results.postpone(&candidate, obstacle),
-            Err(error) => run.results.fail(&candidate, error),
+            FileResult::Skipped(obstacle) => {
+                run.results.postpone(candidate, obstacle);
+                let purged_files = run.bookkeeping.purged_files.of_run(run.setup.started);
+                *purged_files = purged_files.saturating_sub(1);
+            }
+            FileResult::Failed(failure) => run.results.fail(candidate, failure),
         }
     }
     Ok(())
 }
 
-/// For each file, why it was not purged, or `None` if it was.
-type FileResults = BTreeMap<Fid, Result<Option<Obstacle>>>;
+type FileResults = BTreeMap<Fid, FileResult>;
+
+fn failed(error: Error) -> FileResult {
+    FileResult::Failed(Failure::Call(error))
+}
 
 fn purge_through_batch(
     due: &[DueFile],
-    mdt: MdtIndex,
     checked: Mono,
     run: &mut PurgeContext<'_, '_>,
     goal: &mut Goal,
 ) -> Result<FileResults> {
     let files: &[_] = &due.iter().map(|due| due.file.clone()).collect::<Vec<_>>();
+    let all_files = Vec::from_iter(files);
 
     // No file may lose its names while the log cannot be written.
     run.ports
         .log
-        .write(run.rule(), PurgeEvent::Started, &Vec::from_iter(files))
+        .write(run.rule(), PurgeEvent::Started, &all_files)
         .inspect_err(|_| goal.is_abandoned = true)?;
 
     // The record comes first, so that a crash cannot leave a file whose names are forgotten.
-    let batch = new_batch(files, mdt, run);
+    let batch = run.new_batch(BatchState::Unfinished, &all_files);
     run.confirm_still_active()?;
-    run.ports.quarantine.create_protected(&batch, mdt, &batch::encode_record(files))?;
-    use_up_notices(due, run)?;
+    run.ports.quarantine.create_protected(
+        &batch,
+        &fids_of_files(&all_files),
+        &batch::encode_record(files),
+    )?;
+    use_up_notices(due, run).inspect_err(|_| goal.is_abandoned = true)?;
 
     let mut results = FileResults::new();
     let linked = link_into(&batch, files, &mut results, run);
@@ -269,17 +314,17 @@ fn purge_through_batch(
     if !deleted.is_empty() {
         goal.is_abandoned = true;
         run.ports.log.write(run.rule(), PurgeEvent::Deleted, &deleted)?;
-        results.extend(deleted.iter().map(|file| (file.fid, Err(Error::Lustre(LOST_PROTECTION.to_owned())))));
+        results.extend(deleted.iter().map(|file| (file.fid, FileResult::Failed(Failure::ProtectionIgnored))));
     }
 
     for (file, outcome) in files.iter().zip(batches::finish(&batch, files, Some(&removals), run)?) {
         let result = match (outcome, removals.get(&file.fid)) {
-            (FileOutcome::Purged, _) => Ok(None),
-            (FileOutcome::Failed(error), _) => Err(error),
-            (_, Some(Removal::Failed(error))) => Err(error.clone()),
-            (_, Some(Removal::Open)) => Ok(Some(Obstacle::Open)),
-            (_, Some(Removal::TooLate)) => Ok(Some(Obstacle::TooLate)),
-            _ => Ok(Some(Obstacle::Survived)),
+            (FileOutcome::Purged, _) => FileResult::Purged,
+            (FileOutcome::Failed(error), _) => failed(error),
+            (_, Some(Removal::Failed(error))) => failed(error.clone()),
+            (_, Some(Removal::Open)) => FileResult::Skipped(Obstacle::Open),
+            (_, Some(Removal::TooLate)) => FileResult::Skipped(Obstacle::TooLate),
+            _ => FileResult::Skipped(Obstacle::Survived),
         };
         results.entry(file.fid).or_insert(result);
     }
@@ -292,43 +337,28 @@ fn remove_names(
     checked: Mono,
     run: &PurgeContext<'_, '_>,
 ) -> Result<Removals> {
+    let mut groups: BTreeMap<Credentials, Vec<Fid>> = BTreeMap::new();
+    for due in due.iter().filter(|due| fids.contains(&due.file.fid)) {
+        groups.entry(due.credentials).or_default().push(due.file.fid);
+    }
+
     let mut removals = Removals::new();
-    for privilege in [Privilege::Reduced, Privilege::Full] {
-        let group = due.iter().filter(|due| due.privilege == privilege && fids.contains(&due.file.fid));
-        let group: Vec<_> = group.map(|due| due.file.fid).collect();
-        removals.extend(group.iter().copied().zip(run.remove(&group, privilege, checked)?));
+    for (credentials, group) in groups {
+        removals.extend(group.iter().copied().zip(run.remove(&group, credentials, checked)?));
     }
     Ok(removals)
 }
 
-/// Drops the notices at once. If they outlived a crash, an undeleted file could be purged again without a
-/// notice.
+/// Drops the notices at once, and counts the files against the day's share. If the notices outlived a crash,
+/// or came back with a backup of the index, an undeleted file could be purged again without a notice.
 fn use_up_notices(due: &[DueFile], run: &mut PurgeContext<'_, '_>) -> Result<()> {
     let mut transaction = Transaction::default();
     for DueFile { notice, .. } in due {
         run.drop_notice(notice);
         transaction.drop_notices.push((notice.rule.clone(), notice.fid));
     }
-    documents::commit(
-        run.context.ports.index,
-        &PurgeBookkeeping::key(run.rule()),
-        &*run.bookkeeping,
-        transaction,
-    )
-}
-
-fn new_batch(files: &[PurgedFile], mdt: MdtIndex, run: &PurgeContext<'_, '_>) -> QuarantineBatch {
-    let amount = batches::amount_of(files);
-    QuarantineBatch {
-        state: BatchState::Unfinished,
-        epoch: run.state.epoch,
-        start: run.uptime(),
-        period: run.purge.quarantine,
-        serial: run.context.ports.clock.now().wall.0.unsigned_abs().wrapping_add(mdt.0.into()),
-        files: amount.files,
-        bytes: amount.bytes,
-        rule: run.rule().to_owned(),
-    }
+    *run.bookkeeping.purged_files.of_run(run.setup.started) += due.len() as u64;
+    markers::replace(transaction, run)
 }
 
 /// Returns the files that have got a name in the batch, and adds the others to `results`.
@@ -346,9 +376,9 @@ fn link_into<'f>(
                 linked.push(file);
                 continue;
             }
-            Ok(Linking::Gone) => Ok(Some(Obstacle::Ineligible(Reason::Deleted))),
-            Ok(Linking::Protected) => Ok(Some(Obstacle::Protected)),
-            Err(error) => Err(error),
+            Ok(Linking::Gone) => FileResult::Skipped(Obstacle::Ineligible(Reason::Deleted)),
+            Ok(Linking::Protected) => FileResult::Skipped(Obstacle::Protected),
+            Err(error) => failed(error),
         };
         results.insert(file.fid, result);
     }
@@ -371,8 +401,22 @@ fn files_with_same_names(
         match places {
             Ok(Some(places)) if places == expected => unchanged.extend([file.fid]),
             Ok(_) => {}
-            Err(error) => drop(results.insert(file.fid, Err(error))),
+            Err(error) => drop(results.insert(file.fid, failed(error))),
         }
     }
     unchanged
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_batch_shrinks_only_if_it_was_slow() {
+        let seconds = Duration::from_secs;
+        assert_eq!(next_batch_size(256, 256, seconds(0)), 1024);
+        assert_eq!(next_batch_size(256, 256, seconds(5)), 512);
+        assert_eq!(next_batch_size(256, 3, seconds(5)), 256);
+        assert_eq!(next_batch_size(256, 256, seconds(20)), 128);
+    }
 }

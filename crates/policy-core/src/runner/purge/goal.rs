@@ -2,10 +2,11 @@
 
 use coordinatool_base::time::Mono;
 
-use super::RunKind;
+use super::{PurgeContext, RunKind};
 use crate::documents::RunEnd;
-use crate::file::Attributes;
-use crate::ports::{PurgeFiles, Result};
+use crate::file::{Amount, Attributes};
+use crate::ports::{PurgePorts, Result};
+use crate::purge::batch::{self, BatchState};
 use crate::purge::{Purge, PurgeState};
 use crate::runner::Progress;
 use crate::runner::freed_space_wait::FreedSpaceWait;
@@ -26,35 +27,60 @@ pub(super) struct Goal {
 }
 
 impl Goal {
-    /// The files in the quarantine count as freed. Otherwise each run would purge the same amount again.
     pub(super) fn measure(
         purge: &Purge,
-        files: &dyn PurgeFiles,
+        ports: PurgePorts<'_>,
         state: &mut PurgeState,
-        mut space: Option<SpaceToFree>,
+        space: Option<SpaceToFree>,
     ) -> Result<Self> {
         let mut inodes = None;
         let mut has_too_many_inodes = false;
         if let Some(watermark) = purge.inode_watermark {
-            let usage = files.inodes()?;
+            let usage = ports.files.inodes()?;
             let excess = usage.used.saturating_sub(watermark.low.inodes(usage.total));
             has_too_many_inodes = excess > 0
                 && (state.above_inode_watermark || usage.used >= watermark.high.inodes(usage.total));
-            inodes =
-                Some(if has_too_many_inodes { excess.saturating_sub(state.quarantined.files) } else { 0 });
+            inodes = Some(if has_too_many_inodes { excess } else { 0 });
         }
         state.above_inode_watermark = has_too_many_inodes;
 
         let has_full_osts = space.as_ref().is_some_and(|space| !space.full_osts().is_empty());
-        if let Some(space) = &mut space {
-            space.count_as_pending(state.quarantined.bytes);
+        let is_above_watermark = has_too_many_inodes || has_full_osts;
+        let mut goal = Self { space, inodes, is_above_watermark, ..Self::default() };
+        if is_above_watermark {
+            goal.count_quarantine_as_freed(goal.inodes, ports)?;
         }
-        Ok(Self {
-            space,
-            inodes,
-            is_above_watermark: has_too_many_inodes || has_full_osts,
-            ..Self::default()
-        })
+        Ok(goal)
+    }
+
+    /// Lowers the goal by what users or other rules have freed since the last measurement.
+    pub(super) fn update(&mut self, run: &PurgeContext<'_, '_>) -> Result<()> {
+        if !self.has_watermark() {
+            return Ok(());
+        }
+        if let Some(space) = &mut self.space {
+            space.update(&run.context.ports.file_system.osts()?);
+        }
+
+        let mut excess_inodes = None;
+        if let Some(watermark) = run.purge.inode_watermark {
+            let usage = run.ports.files.inodes()?;
+            excess_inodes = Some(usage.used.saturating_sub(watermark.low.inodes(usage.total)));
+        }
+        self.count_quarantine_as_freed(excess_inodes, run.ports)
+    }
+
+    /// Counts the batches of all rules. Otherwise each run of each rule would purge the whole excess again.
+    fn count_quarantine_as_freed(&mut self, excess_inodes: Option<u64>, ports: PurgePorts<'_>) -> Result<()> {
+        let batches = ports.quarantine.batches()?;
+        let Amount { files, bytes } =
+            batch::total_amount(batches.iter().filter(|batch| batch.state != BatchState::Stranded));
+
+        self.inodes = self.inodes.min(excess_inodes.map(|excess| excess.saturating_sub(files)));
+        if let Some(space) = &mut self.space {
+            space.count_as_pending(bytes);
+        }
+        Ok(())
     }
 
     fn has_watermark(&self) -> bool {
@@ -86,14 +112,10 @@ impl Goal {
         if self.needs_inodes() { None } else { self.space.clone() }
     }
 
-    pub(super) fn space_mut(&mut self) -> Option<&mut SpaceToFree> {
-        self.space.as_mut()
-    }
-
-    pub(super) fn count_as_freed(&mut self, file: &Attributes) {
+    pub(super) fn count_as_freed(&mut self, file: &Attributes, bytes: u64) {
         self.inodes = self.inodes.map(|inodes| inodes.saturating_sub(1));
         if let Some(space) = &mut self.space {
-            space.count_size_as_freed(file);
+            space.count_as_freed(file, bytes);
         }
     }
 

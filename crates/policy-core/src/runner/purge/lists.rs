@@ -1,10 +1,10 @@
 //! The stage that publishes the lists. A notice period starts only after its list is durable.
 
-use super::PurgeContext;
+use super::{PurgeContext, markers};
 use crate::documents;
 use crate::file::{Amount, Entry};
 use crate::paths::Paths;
-use crate::ports::{Draft, Error, Lookup, Needs, Result};
+use crate::ports::{Draft, Error, Lookup, Needs, Result, Transaction};
 use crate::purge::notifications::Announcement;
 use crate::purge::{Notice, Publication};
 use crate::time::Timestamp;
@@ -15,6 +15,7 @@ use crate::{Fid, Step};
 pub(super) struct Publishing {
     /// The owner whose list was started last.
     last_owner: Option<u32>,
+    has_replaced_marker: bool,
     list: Option<List>,
     paths: Paths,
     error: Option<String>,
@@ -42,6 +43,7 @@ impl Publishing {
             None => {
                 let mut owners = run.bookkeeping.changed_owners.iter().copied();
                 let Some(owner) = owners.find(|owner| Some(*owner) > self.last_owner) else {
+                    run.state.lists_outdated &= self.error.is_some();
                     run.state.list_error = self.error.take();
                     return Ok(Step::Idle);
                 };
@@ -59,9 +61,15 @@ impl Publishing {
     }
 
     fn start_list(&mut self, owner: u32, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+        // This stage drops no notice, so one marker covers all its lists.
+        if !self.has_replaced_marker {
+            markers::replace(Transaction::default(), run)?;
+            self.has_replaced_marker = true;
+        }
+
         let decider = run.context.decider;
         let list = List {
-            draft: run.ports.lists.start_draft(decider.rule, run.state.epoch, owner)?,
+            draft: run.ports.lists.start_draft(decider.rule, owner)?,
             is_published: false,
             after: Fid::default(),
             due: decider.now.plus(run.purge.notice),

@@ -1,18 +1,23 @@
 //! Runs a purge rule, as a series of stages. [`crate::purge`] explains the notices and the batches.
 
 mod batches;
+mod clocks;
 mod directories;
 mod files;
 mod goal;
 mod lists;
+mod markers;
 mod notices;
+mod records;
+mod survivors;
 mod sweep;
 
-use std::collections::VecDeque;
+use std::collections::{BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 
+pub(super) use self::clocks::{MdsClock, RuleClock};
 use self::directories::Directories;
 use self::files::Files;
 use self::goal::Goal;
@@ -23,27 +28,15 @@ use super::results::StepResults;
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
 use crate::documents::{self, RunEnd};
-use crate::ports::{Error, Examined, Lookup, Needs, Privilege, PurgePorts, Removal, Result};
-use crate::purge::batch::{Name, PurgedFile, QuarantineBatch};
+use crate::file::Amount;
+use crate::ports::{Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result};
+use crate::purge::batch::{BatchState, Name, PurgedFile, QuarantineBatch};
 use crate::purge::{Notice, Purge, PurgeBookkeeping, PurgeState};
 use crate::time::Uptime;
 use crate::{Fid, Step};
 
 /// No name is removed later than this after the start of its file's check.
 const MAX_GAP: Duration = Duration::from_secs(60);
-
-/// Gives [`PurgeState::uptime`] at any moment. The stored value can be a minute older.
-#[derive(Debug, Clone, Copy, Default)]
-pub(super) struct RuleClock {
-    pub uptime_at_start: Uptime,
-    pub started: Mono,
-}
-
-impl RuleClock {
-    pub(super) fn uptime(self, now: Mono) -> Uptime {
-        self.uptime_at_start.plus(now.since(self.started))
-    }
-}
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum RunKind {
@@ -60,6 +53,7 @@ pub(super) enum RunKind {
 pub(super) struct Setup {
     pub kind: RunKind,
     pub clock: RuleClock,
+    pub started: Uptime,
     pub is_scan_only: bool,
 }
 
@@ -68,11 +62,13 @@ pub(super) struct PurgeRun {
     setup: Setup,
     stages: VecDeque<Stage>,
     bookkeeping: PurgeBookkeeping,
+    owners_with_lists: BTreeSet<u32>,
     goal: Goal,
 }
 
 #[derive(Debug)]
 enum Stage {
+    TakeOver,
     Sweep(Sweep),
     Review(Review),
     Addition(Addition),
@@ -89,6 +85,8 @@ struct PurgeContext<'a, 'r> {
     setup: Setup,
     state: &'a mut PurgeState,
     bookkeeping: &'a mut PurgeBookkeeping,
+    /// The owners who had a list at the start of the run.
+    owners_with_lists: &'a mut BTreeSet<u32>,
     results: &'a mut StepResults<'r>,
 }
 
@@ -105,34 +103,44 @@ impl PurgeRun {
             documents::load(context.ports.index, &PurgeBookkeeping::key(&context.decider.rule.name))?;
         let goal = match setup.kind {
             RunKind::Sweep => Goal::default(),
-            _ => Goal::measure(purge, ports.files, state, space_to_free)?,
+            _ => Goal::measure(purge, ports, state, space_to_free)?,
         };
 
-        let review = Stage::Review(Review::default());
         let publishing = Stage::Publishing(Publishing::default());
         let files = Stage::Files(Box::default());
         let directories = Stage::Directories(Directories::default());
         let stages = match setup.kind {
-            RunKind::Sweep => vec![Stage::Sweep(Sweep::default())],
+            RunKind::Sweep => vec![Stage::TakeOver, Stage::Sweep(Sweep::default())],
             // The notices of the earlier definition are deleted, so this only empties its lists.
-            RunKind::Dry if state.lists_outdated => vec![review, publishing, files, directories],
+            RunKind::Dry if state.lists_outdated => vec![Stage::TakeOver, publishing, files, directories],
             RunKind::Dry => vec![files, directories],
             // Lists are published before the deletions, which can take long or fail, and again after them.
             RunKind::Scheduled | RunKind::Requested => vec![
+                Stage::TakeOver,
                 Stage::Sweep(Sweep::default()),
-                review,
-                Stage::Addition(Addition::new(setup.clock.uptime(context.ports.clock.now().mono))),
+                Stage::Review(Review::default()),
+                Stage::Addition(Addition::default()),
                 publishing,
                 files,
                 directories,
                 Stage::Publishing(Publishing::default()),
             ],
         };
-        Ok(Self { setup, stages: stages.into(), bookkeeping, goal })
+        Ok(Self { setup, stages: stages.into(), bookkeeping, owners_with_lists: BTreeSet::new(), goal })
     }
 
     pub(super) fn kind(&self) -> RunKind {
         self.setup.kind
+    }
+
+    /// Returns whether the next step is part of a pass over the index.
+    pub(super) fn is_selecting(&self) -> bool {
+        match self.stages.front() {
+            Some(Stage::Addition(addition)) => addition.has_started(),
+            Some(Stage::Files(files)) => files.is_selecting(),
+            Some(Stage::Directories(directories)) => directories.is_selecting(),
+            _ => false,
+        }
     }
 
     /// Does one step of the current stage. After an error, the next call repeats that step.
@@ -159,9 +167,11 @@ impl PurgeRun {
             setup: self.setup,
             state,
             bookkeeping: &mut self.bookkeeping,
+            owners_with_lists: &mut self.owners_with_lists,
             results,
         };
         let step = match stage {
+            Stage::TakeOver => markers::take_over(run).map(|()| Step::Idle),
             Stage::Sweep(sweep) => sweep.step(run),
             Stage::Review(review) => review.step(run),
             Stage::Addition(addition) => addition.step(run),
@@ -200,6 +210,25 @@ impl PurgeContext<'_, '_> {
         self.context.ports.clock.now().mono
     }
 
+    /// Returns a number that no other engine, and no other call, gets.
+    fn unique_number(&self) -> u64 {
+        self.context.ports.clock.now().wall.0.unsigned_abs()
+    }
+
+    fn new_batch(&self, state: BatchState, files: &[&PurgedFile]) -> QuarantineBatch {
+        let Amount { files, bytes } = allocated_amount(files);
+        QuarantineBatch {
+            state,
+            epoch: self.state.epoch,
+            start: self.uptime(),
+            period: self.purge.quarantine,
+            serial: self.unique_number(),
+            files,
+            bytes,
+            rule: self.rule().to_owned(),
+        }
+    }
+
     fn uptime(&self) -> Uptime {
         self.setup.clock.uptime(self.now())
     }
@@ -236,12 +265,12 @@ impl PurgeContext<'_, '_> {
     }
 
     /// Removes the names of files whose check began at `checked`, unless that is too long ago.
-    fn remove(&self, fids: &[Fid], privilege: Privilege, checked: Mono) -> Result<Vec<Removal>> {
+    fn remove(&self, fids: &[Fid], credentials: Credentials, checked: Mono) -> Result<Vec<Removal>> {
         if fids.is_empty() {
             return Ok(Vec::new());
         }
         self.confirm_still_active()?;
-        self.ports.files.remove(fids, privilege, MAX_GAP.saturating_sub(self.now().since(checked)))
+        self.ports.files.remove(fids, credentials, MAX_GAP.saturating_sub(self.now().since(checked)))
     }
 
     /// Returns this rule's notice of each file.
@@ -265,11 +294,23 @@ impl PurgeContext<'_, '_> {
 /// Returns `None` unless all names of the file are known, and are those of users.
 fn with_names(file: &Examined) -> Option<PurgedFile> {
     let paths = file.details.paths.clone()?;
-    let names = file.parents.iter().zip(paths).map(|(parent, path)| Name { parent: *parent, path });
+    let names = file.parents.iter().zip(paths).map(|(parent, path)| Name { parent: parent.fid, path });
     Some(PurgedFile {
         fid: file.details.fid,
         attributes: file.details.attributes.clone(),
         allocated_bytes: file.details.allocated_bytes.unwrap_or(file.details.attributes.size),
         names: names.collect(),
     })
+}
+
+fn fids_of_files(files: &[&PurgedFile]) -> Vec<Fid> {
+    files.iter().map(|file| file.fid).collect()
+}
+
+fn allocated_amount(files: &[&PurgedFile]) -> Amount {
+    let mut amount = Amount::default();
+    for file in files {
+        amount.add_file(file.allocated_bytes);
+    }
+    amount
 }

@@ -3,21 +3,19 @@
 use std::time::Duration;
 
 use super::{PurgeContext, RunKind};
-use crate::decision::Verdict;
+use crate::decision::{Reason, Verdict};
 use crate::file::{Amount, Row};
 use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, PublishedLists, Result};
+use crate::ports::{Examined, Lookup, Result};
 use crate::purge::Notice;
 use crate::runner::selection::Candidate;
-use crate::time::{MAX_CLOCK_STEP, Uptime};
+use crate::time::MAX_CLOCK_STEP;
 use crate::units::DAY;
 use crate::{Fid, Step};
 
 /// Compares all notices with the index.
 #[derive(Debug, Default)]
 pub(super) struct Review {
-    /// `None` before the first step.
-    lists: Option<PublishedLists>,
     after: Fid,
     paths: Paths,
     listed: Amount,
@@ -25,18 +23,9 @@ pub(super) struct Review {
 
 impl Review {
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
-        let Some(lists) = &self.lists else {
-            self.lists = Some(take_over_lists(run)?);
-            return Ok(Step::Busy);
-        };
-
         let index = run.context.ports.index;
         let mut notices = index.notices_after(None, self.after)?;
         let Some(last_fid) = notices.last().map(|notice| notice.fid) else {
-            for epoch in &lists.epochs {
-                run.confirm_still_active()?;
-                run.ports.lists.forget_epoch(run.rule(), *epoch)?;
-            }
             run.state.listed = self.listed;
             return Ok(Step::Idle);
         };
@@ -61,10 +50,7 @@ impl Review {
         let Some(Row { entry, .. }) = row else { return Ok(false) };
 
         if let Some(publication) = notice.publication {
-            let has_list = self
-                .lists
-                .as_ref()
-                .is_some_and(|lists| lists.epochs.is_empty() && lists.owners.contains(&notice.owner));
+            let has_list = run.owners_with_lists.contains(&notice.owner);
             // A later date was published while the clock was wrong, and could be years away.
             let latest_due = decider.now.plus(run.purge.notice).plus(MAX_CLOCK_STEP);
             if !has_list || publication.due > latest_due {
@@ -77,44 +63,30 @@ impl Review {
     }
 }
 
-/// Returns the rule's lists, with only the epochs of other indexes. A standby with an index of its own
-/// publishes other dates, so no earlier notice is valid after it.
-///
-/// This must come before any change of a notice. Until then, a late list of a replaced engine is right.
-fn take_over_lists(run: &mut PurgeContext<'_, '_>) -> Result<PublishedLists> {
-    run.confirm_still_active()?;
-    let mut lists = run.ports.lists.discard_drafts(run.rule())?;
-    lists.epochs.remove(&run.state.epoch);
-
-    if std::mem::take(&mut run.state.lists_outdated) || !lists.epochs.is_empty() {
-        run.bookkeeping.changed_owners.extend(&lists.owners);
-        run.bookkeeping.last_addition = None;
-    }
-    Ok(lists)
-}
-
 /// Gives notices to the files that have become old enough.
-#[derive(Debug)]
+#[derive(Debug, Default)]
 pub(super) struct Addition {
-    run_started: Uptime,
+    has_started: bool,
     after: Fid,
     page: Vec<Row>,
     paths: Paths,
 }
 
 impl Addition {
-    pub(super) fn new(run_started: Uptime) -> Self {
-        Self { run_started, after: Fid::default(), page: Vec::new(), paths: Paths::default() }
+    pub(super) fn has_started(&self) -> bool {
+        self.has_started
     }
 
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
-        if run.purge.age.is_none() || self.is_too_early(run) {
-            return Ok(Step::Idle);
+        // The pass gets steps of its own, because it may have to wait for those of other rules.
+        if !self.has_started {
+            self.has_started = run.purge.age.is_some() && !is_too_early(run);
+            return Ok(if self.has_started { Step::Busy } else { Step::Idle });
         }
 
         run.context.ports.index.rows_after(self.after, &mut self.page)?;
         let Some(last_fid) = self.page.last().map(|row| row.entry.fid) else {
-            run.bookkeeping.last_addition = Some(self.run_started);
+            run.bookkeeping.last_addition = Some(run.setup.started);
             return Ok(Step::Idle);
         };
 
@@ -130,14 +102,6 @@ impl Addition {
         }
         self.after = last_fid;
         Ok(Step::Busy)
-    }
-
-    /// Each addition notifies the owners, so a rule that runs often adds files only once a day, or once per
-    /// notice period if that is shorter. The margin keeps a daily rule from missing every other day.
-    fn is_too_early(&self, run: &PurgeContext<'_, '_>) -> bool {
-        let interval: Duration = run.purge.notice.min(DAY) * 9 / 10;
-        run.setup.kind != RunKind::Requested
-            && run.bookkeeping.last_addition.is_some_and(|last| self.run_started.since(last) < interval)
     }
 
     fn nominated_files_without_notice(&mut self, run: &PurgeContext<'_, '_>) -> Result<Vec<Fid>> {
@@ -165,6 +129,10 @@ impl Addition {
         {
             return;
         }
+        if file.credentials_that_stop_at_batch().is_none() {
+            run.results.skip(&Candidate::new(attributes.ctime, fid, 0), Reason::OwnerCannotRemove);
+            return;
+        }
 
         let notice = Notice {
             fid,
@@ -187,4 +155,12 @@ impl Addition {
         (indexed.uid, indexed.last_access(), indexed.ctime)
             != (current.uid, current.last_access(), current.ctime)
     }
+}
+
+/// Each addition notifies the owners, so a rule that runs often adds files only once a day, or once per notice
+/// period if that is shorter. The margin keeps a daily rule from missing every other day.
+fn is_too_early(run: &PurgeContext<'_, '_>) -> bool {
+    let interval: Duration = run.purge.notice.min(DAY) * 9 / 10;
+    run.setup.kind != RunKind::Requested
+        && run.bookkeeping.last_addition.is_some_and(|last| run.setup.started.since(last) < interval)
 }

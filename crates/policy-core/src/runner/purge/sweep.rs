@@ -3,46 +3,60 @@
 
 use std::time::Duration;
 
-use super::PurgeContext;
-use super::batches::{self, FileOutcome};
+use super::survivors::{self, FileOutcome};
+use super::{PurgeContext, batches, markers, records};
 use crate::Step;
-use crate::file::Amount;
-use crate::ports::{Error, Result};
+use crate::ports::{Error, Result, Transaction};
+use crate::purge::QuarantineProblem;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 
-/// An unfinished batch stays protected for this long after it was first seen. Its engine may still be alive,
-/// or its request may wait for the failover of an MDT. A late removal then finds the name in the batch, and
-/// stops.
-const UNFINISHED_BATCH_WAIT: Duration = Duration::from_secs(3600);
+/// No file leaves an interrupted batch for this long after the batch was first seen. Its engine may still be
+/// alive, or a removal may wait for the failover of an MDT.
+const INTERRUPTED_BATCH_WAIT: Duration = Duration::from_secs(3600);
 
 #[derive(Debug, Default)]
 pub(super) struct Sweep {
     /// The batches that need work. `None` before the first step.
     batches: Option<Vec<QuarantineBatch>>,
-    error: Option<String>,
+    problem: Option<QuarantineProblem>,
 }
 
 impl Sweep {
-    /// Works on one batch. An error leaves that batch to the next sweep.
+    /// Works on one batch. An error leaves that batch to a later sweep.
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
         let Some(batches) = &mut self.batches else {
             let mut batches = list_batches(run)?;
+            // Without a marker, each run would start the waits of the batches again.
+            if !batches.is_empty() && run.bookkeeping.markers.is_empty() {
+                markers::replace(Transaction::default(), run)?;
+            }
             batches.retain(|batch| needs_work(batch, run));
+            if batches.is_empty() {
+                self.report_problem(run);
+                return Ok(Step::Idle);
+            }
             self.batches = Some(batches);
             return Ok(Step::Busy);
         };
         let Some(batch) = batches.pop() else {
             list_batches(run)?;
-            run.state.quarantine_error = self.error.take();
+            self.report_problem(run);
             return Ok(Step::Idle);
         };
 
         match sweep_batch(&batch, run) {
             Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
-            Err(error) => self.error = Some(error.to_string()),
-            Ok(()) => {}
+            Err(error) => self.problem = Some(QuarantineProblem::CallFailed { error: error.to_string() }),
+            Ok(problem) => self.problem = problem.or(self.problem.take()),
         }
         Ok(Step::Busy)
+    }
+
+    /// An earlier problem lasts while a batch waits for its next attempt.
+    fn report_problem(&mut self, run: &mut PurgeContext<'_, '_>) {
+        if self.problem.is_some() || run.bookkeeping.interrupted_batches.is_empty() {
+            run.state.quarantine_problem = self.problem.take();
+        }
     }
 }
 
@@ -57,30 +71,26 @@ fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<QuarantineBatch>> 
         .retain(|batch| batch.rule == run.rule() || (takes_orphans && !rules.contains(&batch.rule.as_str())));
 
     let now = run.uptime();
-    let first_seen = std::mem::take(&mut run.bookkeeping.unfinished_batches);
-    let mut total = Amount::default();
+    let first_seen = std::mem::take(&mut run.bookkeeping.interrupted_batches);
     for batch in &batches {
-        if batch.state == BatchState::Unfinished {
+        if matches!(batch.state, BatchState::Unfinished | BatchState::Expired) {
             let seen = first_seen.get(&batch.serial).copied().unwrap_or(now);
-            run.bookkeeping.unfinished_batches.insert(batch.serial, seen);
+            run.bookkeeping.interrupted_batches.insert(batch.serial, seen);
         }
-        total.files = total.files.saturating_add(batch.files);
-        total.bytes = total.bytes.saturating_add(batch.bytes);
     }
-    run.state.quarantined = total;
+    run.state.quarantined = batch::total_amount(&batches);
     Ok(batches)
 }
 
 fn needs_work(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
     let now = run.uptime();
     match batch.state {
-        BatchState::Unfinished => run
-            .bookkeeping
-            .unfinished_batches
-            .get(&batch.serial)
-            .is_some_and(|seen| now.since(*seen) > UNFINISHED_BATCH_WAIT),
+        BatchState::Unfinished | BatchState::Expired => {
+            let first_seen = run.bookkeeping.interrupted_batches.get(&batch.serial);
+            first_seen.is_some_and(|seen| now.since(*seen) > INTERRUPTED_BATCH_WAIT)
+        }
         BatchState::Quarantined => is_foreign(batch, run) || now.since(batch.start) > run.period_of(batch),
-        BatchState::Expired => true,
+        BatchState::Stranded => true,
     }
 }
 
@@ -89,35 +99,46 @@ fn is_foreign(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> bool {
     batch.epoch != run.state.epoch || batch.rule != run.rule()
 }
 
-fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Result<()> {
+fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Result<Option<QuarantineProblem>> {
     run.confirm_still_active()?;
-    let files = match run.ports.quarantine.record(batch)? {
+    let files = match run.ports.quarantine.record(batch)?.as_deref().map(batch::decode_record) {
         None => Vec::new(),
-        Some(record) => batch::decode_record(&record).ok_or_else(|| {
-            Error::Lustre(format!("the record of the batch {batch} is damaged, or is from a later version"))
-        })?,
+        Some(Some(files)) => files,
+        Some(None) => return Ok(Some(QuarantineProblem::DamagedRecord { batch: batch.to_string() })),
     };
+
+    // This attempt can leave another removal on its way, so the wait starts again.
+    run.bookkeeping.interrupted_batches.remove(&batch.serial);
+    markers::replace(Transaction::default(), run)?;
 
     let outcomes = match batch.state {
         BatchState::Unfinished => batches::finish(batch, &files, None, run)?,
-        BatchState::Quarantined if is_foreign(batch, run) => return adopt(batch, &files, run),
+        BatchState::Quarantined if is_foreign(batch, run) => return adopt(batch, &files, run).map(|()| None),
         BatchState::Quarantined | BatchState::Expired => batches::delete(batch, &files, None, run)?,
+        BatchState::Stranded => return_stranded_files(batch, &files, run)?,
     };
     for (file, outcome) in files.iter().zip(outcomes) {
         match outcome {
             FileOutcome::Failed(error) => return Err(error),
             FileOutcome::Stranded => {
-                let path =
-                    file.names.first().map(|name| name.path.escape_ascii().to_string()).unwrap_or_default();
-                return Err(Error::Lustre(format!(
-                    "{path} must be kept, but its name is taken or its directory is gone; \
-                     undelete it with --to"
-                )));
+                return Ok(Some(QuarantineProblem::StrandedFile { fid: file.fid.to_string() }));
             }
             FileOutcome::Left | FileOutcome::Purged => {}
         }
     }
-    Ok(())
+    Ok(None)
+}
+
+/// Their names may have become free.
+fn return_stranded_files(
+    batch: &QuarantineBatch,
+    files: &[PurgedFile],
+    run: &mut PurgeContext<'_, '_>,
+) -> Result<Vec<FileOutcome>> {
+    run.ports.quarantine.unprotect(batch)?;
+    let outcomes = survivors::take_out(batch, files, None, run)?;
+    run.ports.quarantine.remove_if_empty(batch)?;
+    Ok(outcomes)
 }
 
 /// Starts the quarantine of a batch again, because it is unknown how much of it has passed.
@@ -130,6 +151,6 @@ fn adopt(batch: &QuarantineBatch, files: &[PurgedFile], run: &mut PurgeContext<'
         }
     }
 
-    batches::store_records(&remaining, false, run)?;
+    records::store(&remaining, false, run)?;
     batches::start_quarantine(batch, batch.amount(), run)
 }

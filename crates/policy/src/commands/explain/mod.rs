@@ -16,6 +16,7 @@ use coordinatool_policy_core::documents::{Mode, RuleState};
 use coordinatool_policy_core::file::{Attributes, Details};
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
+use coordinatool_policy_core::purge::undelete::is_in_quarantine;
 use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 
@@ -143,7 +144,9 @@ impl Subject {
         let mut text = format!("{}, {state}", size(attributes.size));
         match self {
             Self::Deleted(file) => {
-                text += &format!(", deleted at {}, copy: {}", time(file.time), copy_name(file))
+                let copy = is_in_quarantine(file, &site.lustre)
+                    .map_or("unknown", |is_quarantined| copy_name(file, is_quarantined));
+                text += &format!(", deleted at {}, copy: {copy}", time(file.time));
             }
             Self::Living { file, .. } => {
                 let ago = |time| span(site.now.since(time));
@@ -170,7 +173,7 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     // `forecast` calls the closure for now, and for each later time at which the verdict can change. That
     // time is `decider.now`.
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
-        Subject::Living { file, .. } => decider.decide_from_lustre(file),
+        Subject::Living { file, .. } => purge::decide(decider, file),
         Subject::Deleted(file) => {
             // The changelogs confirm a recent deletion within seconds, so assume that they have. Also assume
             // that the indexer keeps pace with the time.
@@ -184,7 +187,7 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     });
 
     let (verdict, list_note) = match subject {
-        Subject::Living { file, .. } => purge::add_notice(site, rule, file, verdict)?,
+        Subject::Living { file, .. } => purge::complete_verdict(site, rule, file, verdict)?,
         Subject::Deleted(_) => (verdict, None),
     };
 

@@ -1,12 +1,13 @@
-//! Adds the notice period to the verdict of a purge rule.
+//! The parts of an explanation that only purge rules have: directories, and the notice period.
 
 use std::time::Duration;
 
 use coordinatool_cli_common::text::span;
-use coordinatool_policy_core::decision::Verdict;
-use coordinatool_policy_core::file::Details;
+use coordinatool_policy_core::condition::FileView;
+use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
+use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::ports::{Index, Result};
+use coordinatool_policy_core::ports::{Index, Lookup, Needs, PurgeFiles, Result};
 
 use crate::commands::output::time;
 use crate::commands::site::Site;
@@ -14,9 +15,20 @@ use crate::commands::site::Site;
 /// The engine stores the uptime of a rule about once a minute.
 const UPTIME_PRECISION: Duration = Duration::from_secs(120);
 
-/// `verdict` shows when the file is old enough to be listed. Returns when it is purged, and a note on the
+/// Like [`Decider::decide_from_lustre`], but also covers the directories of a purge rule.
+pub(super) fn decide(decider: Decider<'_>, file: &Details) -> Verdict {
+    match decider.rule.action.purge() {
+        Some(purge) if file.attributes.file_type == FileType::Directory => {
+            let path = file.paths.iter().flatten().next().map(Vec::as_slice);
+            decider.purges_directory(purge, &FileView::at(path, &file.attributes, Some(&file.xattrs)))
+        }
+        _ => decider.decide_from_lustre(file),
+    }
+}
+
+/// `verdict` shows when the file or directory is old enough. Returns when it is purged, and a note on the
 /// list. The verdicts of other rules stay as they are.
-pub(super) fn add_notice(
+pub(super) fn complete_verdict(
     site: &Site,
     rule: &Rule,
     file: &Details,
@@ -28,6 +40,12 @@ pub(super) fn add_notice(
         Verdict::NotBefore(at) => at,
         Verdict::Ineligible(_) | Verdict::Unknown => return Ok((verdict, None)),
     };
+    if let Some(reason) = obstacle(site, file)? {
+        return Ok((Verdict::Ineligible(reason), None));
+    }
+    if file.attributes.file_type == FileType::Directory {
+        return Ok((verdict, None));
+    }
 
     let notice = site.index.notices(&[file.fid])?.pop().flatten().filter(|notice| {
         verdict == Verdict::Eligible
@@ -46,4 +64,18 @@ pub(super) fn add_notice(
     let due = publication.due.max(stored_end);
     let verdict = if due > site.now { Verdict::NotBefore(due) } else { Verdict::Eligible };
     Ok((verdict, Some(format!("it is in its owner's list, with the date {}", time(publication.due)))))
+}
+
+/// Returns why no purge rule can take a file or a directory as it is.
+fn obstacle(site: &Site, file: &Details) -> Result<Option<Reason>> {
+    let Some(Lookup::Found(found)) = site.lustre.examine(&[file.fid], &Needs::default()).pop().transpose()?
+    else {
+        return Ok(Some(Reason::Deleted));
+    };
+    Ok(match file.attributes.file_type {
+        FileType::Directory if found.is_empty_directory => None,
+        FileType::Directory => Some(Reason::NotEmpty),
+        _ if found.credentials_that_stop_at_batch().is_some() => None,
+        _ => Some(Reason::OwnerCannotRemove),
+    })
 }

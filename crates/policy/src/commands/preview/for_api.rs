@@ -25,9 +25,9 @@ fn count(site: &Site, rule: &Rule) -> Result<RulePreview> {
     let (mut preview, selected) = Preview::new(site, rule)?;
     let mut paths = Paths::default();
     let mut files = Vec::new();
-    for candidate in preview.decide_files(site, rule, selected)?.iter().take(MAX_LISTED_FILES) {
-        let path = path_of(site, candidate.fid, &mut paths)?.to_string();
-        files.push(NamedFile { path, size: candidate.size });
+    let candidates = preview.decide_files(site, rule, selected)?;
+    for (fid, size) in preview.with_directories(&candidates).take(MAX_LISTED_FILES) {
+        files.push(NamedFile { path: path_of(site, fid, &mut paths)?.to_string(), size });
     }
 
     let Preview { matching, next_run, at_watermark, .. } = preview;

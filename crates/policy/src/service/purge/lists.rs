@@ -17,30 +17,30 @@ const ROOT_UID: u32 = 0;
 pub(in crate::service) struct Lists<'a> {
     lustre: &'a Lustre,
     /// What the owner of the current draft may learn.
-    sight: RefCell<Sight>,
+    visible_paths: RefCell<VisiblePaths>,
 }
 
-enum Sight {
-    AllPaths,
+enum VisiblePaths {
+    All,
     /// The name service does not know the owner, so the owner's groups are unknown.
-    NoPaths,
+    None,
     OfUser(Box<UserView>),
 }
 
 impl<'a> Lists<'a> {
     pub(in crate::service) fn new(lustre: &'a Lustre) -> Self {
-        Self { lustre, sight: RefCell::new(Sight::NoPaths) }
+        Self { lustre, visible_paths: RefCell::new(VisiblePaths::None) }
     }
 
     fn files(&self) -> ListFiles<'a> {
         ListFiles(self.lustre)
     }
 
-    fn sight_of(&self, owner: u32) -> Result<Sight> {
+    fn paths_visible_to(&self, owner: u32) -> Result<VisiblePaths> {
         match User::look_up(owner) {
-            _ if owner == ROOT_UID => Ok(Sight::AllPaths),
-            Ok(user) => Ok(Sight::OfUser(Box::new(self.lustre.view_of(user)?))),
-            Err(LookupError::Unknown(_)) => Ok(Sight::NoPaths),
+            _ if owner == ROOT_UID => Ok(VisiblePaths::All),
+            Ok(user) => Ok(VisiblePaths::OfUser(Box::new(self.lustre.view_of(user)?))),
+            Err(LookupError::Unknown(_)) => Ok(VisiblePaths::None),
             Err(error) => Err(Error::Lustre(format!("cannot write the list of the user {owner}: {error}"))),
         }
     }
@@ -48,10 +48,10 @@ impl<'a> Lists<'a> {
     /// Returns the path as the list shows it, or `None` if the owner could not find it in the file system.
     fn shown_path(&self, path: &[u8]) -> Result<Option<String>> {
         let absolute = self.lustre.mount_point().join(OsStr::from_bytes(path));
-        let may_learn = match &mut *self.sight.borrow_mut() {
-            Sight::AllPaths => true,
-            Sight::NoPaths => false,
-            Sight::OfUser(view) => view.may_learn(path).map_err(|error| {
+        let may_learn = match &mut *self.visible_paths.borrow_mut() {
+            VisiblePaths::All => true,
+            VisiblePaths::None => false,
+            VisiblePaths::OfUser(view) => view.may_learn(path).map_err(|error| {
                 Error::Lustre(format!("cannot read the permissions above {}: {error}", shown(&absolute)))
             })?,
         };
@@ -72,16 +72,20 @@ impl PurgeLists for Lists<'_> {
         self.files().discard_drafts(rule)
     }
 
-    fn forget_epoch(&self, rule: &str, epoch: u64) -> Result<()> {
-        self.files().forget_epoch(rule, epoch)
+    fn add_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        self.files().add_marker(rule, marker)
     }
 
-    fn start_draft(&self, rule: &Rule, epoch: u64, owner: u32) -> Result<Draft> {
-        self.sight.replace(self.sight_of(owner)?);
+    fn remove_marker(&self, rule: &str, marker: u64) -> Result<()> {
+        self.files().remove_marker(rule, marker)
+    }
+
+    fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft> {
+        self.visible_paths.replace(self.paths_visible_to(owner)?);
         let id = coordinatool_system::random()
             .map_err(|error| Error::Lustre(format!("cannot name a list: {error}")))?;
         let draft = Draft { rule: rule.name.clone(), owner, id };
-        self.files().create_draft(&draft, epoch, &rule.action.purge().map(header).unwrap_or_default())?;
+        self.files().create_draft(&draft, &rule.action.purge().map(header).unwrap_or_default())?;
         Ok(draft)
     }
 
@@ -100,7 +104,7 @@ impl PurgeLists for Lists<'_> {
     }
 
     fn publish(&self, draft: &Draft) -> Result<()> {
-        self.sight.replace(Sight::NoPaths);
+        self.visible_paths.replace(VisiblePaths::None);
         self.files().publish(draft)
     }
 }

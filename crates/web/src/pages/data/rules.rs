@@ -42,7 +42,15 @@ fn rule_cells(view: &View<'_>, engine: &Engine, status: &Status, rule: &RuleStat
     vec![
         Cell::header(&rule.name),
         Cell::plain(mode),
-        Cell::text(&rule.description),
+        Cell::text(html! {
+            (rule.description)
+            @if let Some(purge) = &rule.state.purge {
+                div.note {
+                    "Listed: " (amount_text(purge.listed)) ". "
+                    "In the quarantine: " (amount_text(purge.quarantined)) "."
+                }
+            }
+        }),
         Cell::plain(or_dash(rule.state.last.as_ref().map(result))),
         next_run(rule),
         Cell::size(rule.state.total_done.bytes as f64),
@@ -108,7 +116,11 @@ fn run_cells(rule: &str, run: &RunReport, status: &Status) -> Vec<Cell> {
 }
 
 fn amount_cell(amount: Amount) -> Cell {
-    Cell::number(Some(amount.files as f64), format!("{}, {}", files(amount.files), size(amount.bytes)))
+    Cell::number(Some(amount.files as f64), amount_text(amount))
+}
+
+fn amount_text(amount: Amount) -> String {
+    format!("{}, {}", files(amount.files), size(amount.bytes))
 }
 
 fn result_text(run: &RunReport) -> String {

@@ -1,0 +1,33 @@
+//! The permissions that the MDT tests when it removes a name by FID.
+
+use coordinatool_policy_core::file::Attributes;
+use coordinatool_policy_core::ports::Credentials;
+
+pub const STICKY: u16 = 0o1000;
+const WRITE: u16 = 0o2;
+
+/// The owner and the mode of a batch.
+pub fn batch_attributes() -> Attributes {
+    Attributes { uid: 65534, permissions: STICKY | 0o500, ..Attributes::default() }
+}
+
+/// `mdt_rmfid_check_permission` and `mdd_may_delete`.
+pub fn may_remove(credentials: Credentials, file: &Attributes, directory: &Attributes) -> bool {
+    let (uid, may_write) = match credentials {
+        Credentials::Root => return true,
+        Credentials::RootWithoutFowner => (0, true),
+        Credentials::Owner { uid, gid } => (uid, may_write(uid, gid, file) && may_write(uid, gid, directory)),
+    };
+    let is_stopped_by_sticky_bit =
+        directory.permissions & STICKY != 0 && uid != directory.uid && uid != file.uid;
+    may_write && !is_stopped_by_sticky_bit
+}
+
+fn may_write(uid: u32, gid: u32, inode: &Attributes) -> bool {
+    let shift = match (uid == inode.uid, gid == inode.gid) {
+        (true, _) => 6,
+        (false, true) => 3,
+        (false, false) => 0,
+    };
+    (inode.permissions >> shift) & WRITE != 0
+}

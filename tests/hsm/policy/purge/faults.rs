@@ -1,0 +1,112 @@
+//! A wrong clock, a restored index, an unwritable log, and a stop in the middle of a batch.
+
+use std::fs;
+use std::path::{Path, PathBuf};
+use std::process::Command;
+
+use harness::policy::Engine;
+use harness::{Testbed, wait_limit, write_program};
+use rustix::process::Signal;
+
+use super::{RULE, create_old, existing, listed, logged, policy, spawn_with_clock_ahead, start_and_publish};
+
+#[test]
+fn a_clock_that_is_ahead_from_the_start_lists_nothing_even_without_a_changelog() {
+    let bed = Testbed::start("purge-clock");
+    fs::write(bed.mount(0).join("new"), "new").unwrap();
+    let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{}", policy("")));
+    spawn_with_clock_ahead(&mut engine, "+365d");
+    engine.wait_scanned();
+
+    engine.enable(RULE);
+    engine.act(&format!("rules/{RULE}/run"));
+    bed.wait("the rule waits", || engine.rule(RULE)["blocked"] == "clock_ahead");
+    assert!(engine.has_alert("clock_jump"));
+    assert!(listed(&bed).is_empty());
+}
+
+fn copy_directory(from: &Path, to: &Path) {
+    assert!(Command::new("cp").arg("-a").args([from, to]).status().unwrap().success());
+}
+
+#[test]
+fn a_restored_index_gives_a_new_notice_to_a_file_that_has_left_its_list() {
+    let bed = Testbed::start("purge-restored");
+    create_old(&bed, &["old"]);
+    let backup = bed.directory().join("backup");
+    let mut engine = start_and_publish(&bed, &policy("notice: 7d"));
+    let epoch = engine.rule(RULE)["purge"]["epoch"].take();
+    engine.stop();
+    copy_directory(&engine.state_dir(), &backup);
+
+    engine.write_policy(&policy("notice: 7d, exemptions: [{when: name == \"old\"}]"));
+    engine.spawn();
+    engine.wait_scanned();
+    engine.run(RULE);
+    assert!(listed(&bed).is_empty());
+    assert_eq!(engine.rule(RULE)["purge"]["epoch"], epoch);
+
+    engine.stop();
+    fs::remove_dir_all(engine.state_dir()).unwrap();
+    copy_directory(&backup, &engine.state_dir());
+    engine.write_policy(&policy("notice: 7d"));
+    engine.spawn();
+    engine.wait_scanned();
+    engine.run(RULE);
+    assert_eq!(listed(&bed), ["old"]);
+    assert_ne!(engine.rule(RULE)["purge"]["epoch"], epoch);
+}
+
+/// Returns the paths of the logs of today and the adjacent days.
+fn log_paths(engine: &Engine<'_>) -> [PathBuf; 3] {
+    ["yesterday", "today", "tomorrow"].map(|day| {
+        let date = Command::new("date").args(["-d", day, "+%F"]).output().unwrap().stdout;
+        engine.state_dir().join(format!("purge-{}.log", String::from_utf8(date).unwrap().trim()))
+    })
+}
+
+#[test]
+fn no_file_loses_its_name_while_the_log_cannot_be_written() {
+    let bed = Testbed::start("purge-no-log");
+    create_old(&bed, &["old"]);
+    let engine = Engine::start(&bed, &policy(""));
+    for path in log_paths(&engine) {
+        fs::create_dir(path).unwrap();
+    }
+
+    engine.enable(RULE);
+    bed.wait("a run fails", || engine.run(RULE)["end"] == "too_many_errors");
+    assert_eq!(existing(&bed, &["old"]), ["old"]);
+    assert!(engine.has_alert("run_failed"));
+}
+
+#[test]
+fn a_stop_waits_for_the_batch() {
+    let bed = Testbed::start("purge-stop");
+    bed.lustre().make_directory("remote", 1);
+    create_old(&bed, &["local", "remote/old"]);
+
+    // A batch with files of two MDTs runs `lfs mkdir`. This `lfs` then waits until the test deletes a file.
+    let gate = bed.directory().join("gate");
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in *quarantine*) touch {0}; while [ -e {0} ]; do sleep 0.1; done; esac\n\
+         exec {1}/.lustre/bin/lfs \"$@\"\n",
+        gate.display(),
+        bed.mount(0).display()
+    );
+    write_program(&bed.directory().join("lfs"), &script);
+    let rule = policy("quarantine: 7d").replace("every: 1d", "every: 1s");
+    let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{rule}"));
+    let mut command = engine.command("coordinatool-policy");
+    command.env("PATH", format!("{}:{}", bed.directory().display(), std::env::var("PATH").unwrap()));
+    engine.spawn_command(command);
+    engine.wait_scanned();
+    engine.enable(RULE);
+    bed.wait("a batch starts", || gate.exists());
+
+    engine.process().signal(Signal::TERM);
+    bed.wait("the engine waits", || engine.process().log().contains("stop=\"waiting\""));
+    fs::remove_file(&gate).unwrap();
+    assert!(engine.process().wait(wait_limit()).unwrap().success());
+    assert_eq!(logged(&bed, &engine), ["quarantined local", "quarantined remote/old"]);
+}
