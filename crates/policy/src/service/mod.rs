@@ -6,6 +6,7 @@
 
 mod api;
 mod catalogs;
+mod children;
 mod engine;
 mod health;
 mod job;
@@ -66,15 +67,14 @@ fn system_failure(error: impl Display) -> Failure {
 
 /// Starts the API and the supervisor, and runs until a stop signal. SIGHUP requests a reload. systemd is told
 /// that the service is ready without waiting for this engine to become the active one. At the end, the
-/// workers get at most `STOP_TIMEOUT`. A purge and the undeletes of users may finish their batches.
+/// workers get at most `STOP_TIMEOUT`. A purge and running undeletes get time to end.
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;
 
     // Dropping this value at the end removes the API's socket.
     let _socket_file = api::start(engine)?;
-    let user_commands = users::RunningCommands::default();
-    users::start(engine, &user_commands)?;
+    users::start(engine)?;
     let (reload_sender, reload_receiver) = mpsc::channel();
     let supervisor = supervisor::spawn(Arc::clone(engine), reload_receiver)?;
     spawn_local(status::log_alerts(Arc::clone(engine)));
@@ -96,9 +96,9 @@ async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let has_stopped =
         tokio::time::timeout(STOP_TIMEOUT, spawn_blocking(move || supervisor.join())).await.is_ok();
 
-    let engine = Arc::clone(engine);
-    let purge = spawn_blocking(move || wait_for_purge(&engine));
-    user_commands.stop().await;
+    let purging_engine = Arc::clone(engine);
+    let purge = spawn_blocking(move || wait_for_purge(&purging_engine));
+    engine.children.stop().await;
     purge.await.map_err(io::Error::other)?;
     if !has_stopped {
         tracing::info!("exiting; the next start repeats any unfinished work");
