@@ -200,10 +200,15 @@ impl Controls {
     pub const KEY: &str = "controls";
 
     pub fn mode(&self, policy: &Policy, rule: &Rule) -> Mode {
+        self.mode_with_definition(rule, &policy.definition(rule))
+    }
+
+    /// Like [`Self::mode`], for a caller that has the rule's [`Policy::definition`].
+    pub(crate) fn mode_with_definition(&self, rule: &Rule, definition: &str) -> Mode {
         if self.paused || self.paused_rules.contains(&rule.name) {
             Mode::Paused
         } else if rule.action.is_destructive()
-            && self.enabled.get(&rule.name) != Some(&policy.definition(rule))
+            && self.enabled.get(&rule.name).is_none_or(|enabled| enabled != definition)
         {
             Mode::DryRun
         } else {

@@ -34,12 +34,16 @@ impl EmptyDirectories {
                 continue;
             }
             self.indexed_directories += 1;
-            let view = FileView::at(self.paths.of(entry, index)?, &entry.attributes, None);
             let is_full = self.found.len() >= decider.rule.limits.max_files;
-            if is_full || decider.purges_directory(purge, &view) < Verdict::Unknown {
+            if is_full || decider.purges_directory(purge, &FileView::indexed(entry)) < Verdict::Unknown {
                 continue;
             }
 
+            // The path and the entries cost queries, so they come last.
+            let view = FileView::at(self.paths.of(entry, index)?, &entry.attributes, None);
+            if decider.purges_directory(purge, &view) < Verdict::Unknown {
+                continue;
+            }
             index.children_after(entry.fid, Fid::default(), &mut children)?;
             if children.is_empty() {
                 self.found.push(entry.fid);

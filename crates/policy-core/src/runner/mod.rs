@@ -276,7 +276,7 @@ impl Runner {
         now: Now,
         transaction: &mut Transaction,
     ) -> Result<Progress> {
-        let Decider { policy, rule, .. } = context.decider;
+        let rule = context.decider.rule;
         let controls: Controls = documents::load(context.ports.index, Controls::KEY)?;
         // Each `ctool policy run` increments this counter. The rule's state has the last value that was
         // served.
@@ -297,17 +297,17 @@ impl Runner {
         }
 
         // A rule in dry-run mode never starts to act, so one that is acting has just been disabled.
-        let mode = controls.mode(policy, rule);
+        let mode = controls.mode_with_definition(rule, &self.state.definition);
         let was_disabled = mode == Mode::DryRun && self.is_acting();
         if mode == Mode::Paused || was_disabled {
             self.update_full_osts_for_alert(context, now);
             return Ok(Progress::Ended(RunEnd::Stopped));
         }
 
-        if self.must_wait_for_scan(context)? {
+        if !matches!(self.phase, Phase::Purging(_)) && self.must_wait_for_scan(context)? {
             return Ok(Progress::Blocked(Blocked::IndexIncomplete));
         }
-        if self.takes_files_by_age_with_clock_ahead(context)? {
+        if self.releases_with_clock_ahead(context)? {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
 
@@ -411,8 +411,8 @@ impl Runner {
     }
 
     /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
-    fn takes_files_by_age_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
-        if !matches!(context.decider.rule.action, Action::Release { .. } | Action::Purge(_)) {
+    fn releases_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
+        if !matches!(context.decider.rule.action, Action::Release { .. }) {
             return Ok(false);
         }
         let cursors = Cursors::load(context.ports.index, &self.mdts)?;

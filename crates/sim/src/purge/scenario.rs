@@ -53,9 +53,11 @@ pub struct Watermark {
 impl Scenario {
     pub fn generate(rng: &mut Rng) -> Self {
         let files = rng.between(3, 12);
+        let low = rng.between(files / 3, files * 2 / 3);
         let watermark = match rng.below(8) {
-            0 => Some(Watermark { resource: Resource::Space, high: files * 3 / 4, low: files / 3 }),
-            1 => Some(Watermark { resource: Resource::Inodes, high: 4 + files, low: 4 + files / 2 }),
+            0 => Some(Watermark { resource: Resource::Space, high: low + 1, low }),
+            // The directories need inodes too.
+            1 => Some(Watermark { resource: Resource::Inodes, high: low + 7, low: low + 6 }),
             _ => None,
         };
         Self {

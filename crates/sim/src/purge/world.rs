@@ -152,7 +152,8 @@ impl World {
         let mut workers = self.living_workers();
         workers.retain(|worker| is_wanted(worker.role));
         let Some(worker) = self.site().rng.pick(&workers).cloned() else { return };
-        for _ in 0..=self.below(48) {
+        // Short turns let other events happen between the steps of a run.
+        for _ in 0..=self.below(if self.below(3) == 0 { 6 } else { 32 }) {
             if worker.step(self) == Step::Idle {
                 break;
             }
@@ -270,6 +271,8 @@ impl World {
             Ok(FromQuarantine::Refused(Refusal::QuarantineEnded)) => site.report.late_undeletes += 1,
             _ => {}
         }
+        // The checker orders an undelete and a list by their times.
+        site.advance_time(1);
     }
 
     fn settle(&self) -> Result<(), String> {

@@ -38,7 +38,10 @@ impl Directories {
         if run.purge.empty_directories.is_none() {
             return Ok(Step::Idle);
         }
-        let Some(allowance) = self.allowance else { return self.select(run).map(|()| Step::Busy) };
+        if self.allowance.is_none() {
+            self.select(run)?;
+        }
+        let Some(allowance) = self.allowance else { return Ok(Step::Busy) };
 
         let is_dry_run = run.setup.kind == RunKind::Dry;
         run.state.old_directories = if is_dry_run { self.candidates.len() as u64 } else { 0 };

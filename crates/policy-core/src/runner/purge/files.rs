@@ -95,7 +95,9 @@ impl Files {
             return Ok(Step::Idle);
         }
         let Some(candidates) = &mut self.candidates else {
-            return self.select(run, goal).map(|()| Step::Busy);
+            self.select(run, goal)?;
+            let has_no_files = self.candidates.as_ref().is_some_and(VecDeque::is_empty);
+            return Ok(if has_no_files { Step::Idle } else { Step::Busy });
         };
         if candidates.is_empty() || run.setup.kind == RunKind::Dry {
             return Ok(Step::Idle);

@@ -29,7 +29,7 @@ use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
 use crate::documents::{self, RunEnd};
 use crate::file::Amount;
-use crate::ports::{Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result};
+use crate::ports::{Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result, Transaction};
 use crate::purge::batch::{BatchState, Name, PurgedFile, QuarantineBatch};
 use crate::purge::{Notice, Purge, PurgeBookkeeping, PurgeState};
 use crate::time::Uptime;
@@ -143,8 +143,25 @@ impl PurgeRun {
         }
     }
 
-    /// Does one step of the current stage. After an error, the next call repeats that step.
+    /// Does one step of the next stage that has work. After an error, the next call repeats that step.
     pub(super) fn advance(
+        &mut self,
+        context: &Context<'_>,
+        state: &mut PurgeState,
+        results: &mut StepResults<'_>,
+    ) -> Result<Progress> {
+        loop {
+            let stages_before = self.stages.len();
+            let progress = self.advance_stage(context, state, results)?;
+
+            // The next stage must find the changes of this one in the index.
+            if self.stages.len() == stages_before || *results.transaction != Transaction::default() {
+                return Ok(progress);
+            }
+        }
+    }
+
+    fn advance_stage(
         &mut self,
         context: &Context<'_>,
         state: &mut PurgeState,
