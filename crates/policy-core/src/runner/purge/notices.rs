@@ -114,8 +114,12 @@ impl Addition {
             }
         }
 
-        let notices = run.notices(&fids)?;
-        Ok(fids.into_iter().zip(notices).filter(|(_, notice)| notice.is_none()).map(|(fid, _)| fid).collect())
+        // Another rule must first drop its notice, or the file would stay in that rule's list.
+        let policy = run.context.decider.policy;
+        let is_current = |notice: &Notice| policy.purge_rules().any(|(rule, _)| rule.name == notice.rule);
+        let mut notices = run.context.ports.index.notices(&fids)?.into_iter();
+        fids.retain(|_| !notices.next().flatten().as_ref().is_some_and(is_current));
+        Ok(fids)
     }
 
     fn add_if_old(&self, file: &Examined, run: &mut PurgeContext<'_, '_>) {
