@@ -21,7 +21,13 @@ fn return_files_of(batch: &QuarantineBatch, ports: PurgePorts<'_>) -> Result<()>
 
     for (file, current) in files.iter().zip(ports.quarantine.attributes(batch, &fids)) {
         let Some(current) = current? else { continue };
-        if current.links == 1 && file.was_used(&current) && file.put_back(ports.files)? {
+        if !file.was_used(&current) {
+            continue;
+        }
+
+        // A crash can also leave a file in two batches.
+        let has_no_name = ports.quarantine.batches_of(file.fid)?.len() >= current.links as usize;
+        if has_no_name && file.put_back(ports.files)? {
             ports.log.write(&batch.rule, PurgeEvent::Returned, &[file])?;
         }
     }

@@ -181,8 +181,11 @@ impl Site {
     pub fn observe_examination(&mut self, watch: &mut Watch, fid: Fid) {
         self.last_handled = fid;
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
-        // This call only completes the check of a file in a batch.
-        if matches!(watch.step.checks.get(&fid), Some(Evidence { finding: Finding::InBatch { .. }, .. })) {
+        // This call completes the check of a file in a batch, by reading its names.
+        if let Some(Evidence { finding: Finding::InBatch { has_link, .. }, .. }) =
+            watch.step.checks.get_mut(&fid)
+        {
+            *has_link = inode.has_link();
             return;
         }
 

@@ -29,6 +29,8 @@ pub struct Scenario {
     pub loses_flags: bool,
     /// The clock of the engine is then never ahead.
     pub is_mds_clock_ahead: bool,
+    /// Backups of different ages replace the index in turn.
+    pub restores_often: bool,
     pub has_two_rules: bool,
     pub watermark: Option<Watermark>,
     pub interrupt_odds: u64,
@@ -67,6 +69,7 @@ impl Scenario {
             has_local_indexes: rng.one_in(3),
             loses_flags: rng.one_in(2),
             is_mds_clock_ahead: rng.one_in(8),
+            restores_often: rng.one_in(16),
             has_two_rules: rng.one_in(if watermark.is_some() { 2 } else { 8 }),
             watermark,
             interrupt_odds: 32 << rng.below(3),

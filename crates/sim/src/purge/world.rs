@@ -126,7 +126,12 @@ impl World {
     fn turn(&self) {
         let elapsed_ms = 1 + self.below(if self.below(5) == 0 { 30 * MINUTE_MS } else { 3000 });
         self.site().advance_time(elapsed_ms);
+        let has_crashed = !self.site().has_active_engine();
+        let restores_often = self.site().scenario.restores_often;
         match self.below(100) {
+            0..30 if has_crashed => self.undelete_after_restart(),
+            22..28 if restores_often => self.site().restore_index(),
+            28..32 if restores_often => self.site().back_up_index(),
             0..15 => self.site().user_acts(false),
             15..19 => self.undelete_something(),
             19..22 => self.repair(),
@@ -140,7 +145,7 @@ impl World {
     /// Starts an engine if none is active, and returns the workers of all living engines.
     fn living_workers(&self) -> Vec<Rc<Worker>> {
         let claimant = self.site().claimant;
-        if !self.site().processes.contains(&claimant) {
+        if !self.site().has_active_engine() {
             self.start_engine(claimant.host);
         }
         let mut workers = self.workers.borrow_mut();
@@ -234,6 +239,14 @@ impl World {
         }
     }
 
+    /// Undeletes a file as soon as a new engine has recorded it, and before any rule runs.
+    fn undelete_after_restart(&self) {
+        for role in [Role::Reader, Role::Indexer] {
+            self.step_some_worker(|other| other == role);
+        }
+        self.undelete_something();
+    }
+
     /// Follows the alert about files whose names are taken.
     fn undelete_stranded_files(&self) {
         for record in self.undeletable_files() {
@@ -322,6 +335,10 @@ impl World {
 }
 
 impl Site {
+    fn has_active_engine(&self) -> bool {
+        self.processes.contains(&self.claimant)
+    }
+
     fn change_rule(&mut self) {
         self.report.rule_changes += 1;
         self.policy_file = PolicyFile::generate(&self.scenario, &mut self.rng);
