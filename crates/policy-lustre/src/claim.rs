@@ -12,7 +12,7 @@
 //! | `undelete-gate.lock` | Locked by an administrator, so that no further batch of a user starts. |
 //! | `recover.lock` | Locked by a running recovery. |
 //! | `quarantine` | The [batches](crate::quarantine) of purge rules. |
-//! | `clock*` | Exists while a purge rule [reads the MDS's clock](crate::mds_clock). |
+//! | `clock` | A purge rule creates it anew to [read the MDS's clock](crate::mds_clock). |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
 //! Texts are the targets of symbolic links, and lock files are never opened for writing. Neither needs an

@@ -4,45 +4,47 @@
 use std::io;
 
 use coordinatool_policy_core::ports::Credentials;
-use rustix::process::{Gid, Uid, getegid, geteuid};
+use rustix::process::{DumpableBehavior, Gid, Uid, dumpable_behavior, set_dumpable_behavior};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid,
 };
 
-pub(crate) fn with_credentials<T>(
+/// Fails only before the call. The call gets a thread of its own, so that nothing else can run with its
+/// credentials.
+pub(crate) fn with_credentials<T: Send>(
     credentials: Credentials,
-    call: impl FnOnce() -> io::Result<T>,
+    call: impl FnOnce() -> T + Send,
 ) -> io::Result<T> {
-    let full = capabilities(None)?;
-    let without =
-        |dropped| set_capabilities(None, CapabilitySets { effective: full.effective - dropped, ..full });
-    let result = match credentials {
-        Credentials::Root => return call(),
-        Credentials::RootWithoutFowner => {
-            without(CapabilitySet::FOWNER)?;
-            call()
-        }
-        // A change of the ids also changes the capabilities, so it comes first.
-        Credentials::Owner { uid, gid } => with_ids(uid, gid, || {
-            without(CapabilitySet::FOWNER | CapabilitySet::DAC_OVERRIDE)?;
-            call()
-        }),
-    };
-    set_capabilities(None, full)?;
+    if credentials == Credentials::Root {
+        return Ok(call());
+    }
+
+    let was_dumpable = dumpable_behavior()? == DumpableBehavior::Dumpable;
+    let result = std::thread::scope(|scope| {
+        let thread =
+            std::thread::Builder::new().spawn_scoped(scope, || adopt(credentials).map(|()| call()))?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+
+    // A change of the ids turns the core dumps of the whole process off.
+    if was_dumpable && let Err(error) = set_dumpable_behavior(DumpableBehavior::Dumpable) {
+        tracing::debug!("cannot turn core dumps on again: {error}");
+    }
     result
 }
 
-/// Changes only the effective ids. The user therefore cannot send a signal to the thread, or trace it.
-fn with_ids<T>(uid: u32, gid: u32, call: impl FnOnce() -> io::Result<T>) -> io::Result<T> {
-    let (earlier_uid, earlier_gid) = (geteuid(), getegid());
-    set_thread_res_gid(None, Gid::from_raw_unchecked(gid), None)?;
-    let result = set_thread_res_uid(None, Uid::from_raw_unchecked(uid), None)
-        .map_err(io::Error::from)
-        .and_then(|()| call());
+fn adopt(credentials: Credentials) -> io::Result<()> {
+    let full = capabilities(None)?;
+    let mut effective = full.effective - CapabilitySet::FOWNER;
 
-    set_thread_res_uid(None, earlier_uid, None)?;
-    set_thread_res_gid(None, earlier_gid, None)?;
-    result
+    // The real ids stay, so that the user cannot send a signal to the thread, or trace it. A change of the ids
+    // clears the effective capabilities, so it comes first.
+    if let Credentials::Owner { uid, gid } = credentials {
+        set_thread_res_gid(None, Gid::from_raw_unchecked(gid), None)?;
+        set_thread_res_uid(None, Uid::from_raw_unchecked(uid), None)?;
+        effective -= CapabilitySet::DAC_OVERRIDE;
+    }
+    Ok(set_capabilities(None, CapabilitySets { effective, ..full })?)
 }
 
 #[cfg(test)]
@@ -71,9 +73,9 @@ mod tests {
             (65534, Credentials::Owner { uid: 65534, gid: 65534 }),
         ] {
             chown(&file, Some(owner), None).unwrap();
-            let error = with_credentials(credentials, || fs::remove_file(&file)).unwrap_err();
+            let error = with_credentials(credentials, || fs::remove_file(&file)).unwrap().unwrap_err();
             assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{credentials:?}");
         }
-        with_credentials(Credentials::Root, || fs::remove_file(&file)).unwrap();
+        with_credentials(Credentials::Root, || fs::remove_file(&file)).unwrap().unwrap();
     }
 }

@@ -12,7 +12,8 @@ use coordinatool_lustre::guard::open_trusted_directory;
 use coordinatool_policy_core::ports::{Draft, PublishedLists, Result};
 use coordinatool_system::random;
 use rustix::fs::{
-    AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, mkdirat, openat, renameat, statat, symlinkat, unlinkat,
+    AtFlags, Mode, OFlags, Uid, fchmod, fchown, fsync, linkat, mkdirat, openat, renameat, statat, symlinkat,
+    unlinkat,
 };
 use rustix::io::Errno;
 use rustix::process::geteuid;
@@ -78,8 +79,14 @@ impl ListFiles<'_> {
 
     pub fn add_marker(&self, rule: &str, marker: u64) -> Result<()> {
         let result = self.open_for_writing(rule).and_then(|directory| {
-            // Only the name matters. A symbolic link needs no OST.
-            symlinkat(".", &directory, marker_name(marker)).none_on_errno(Errno::EXIST)?;
+            // Only the name matters. A symbolic link needs no OST, and a further name for it needs no inode.
+            let names = list(&directory)?;
+            let name = marker_name(marker);
+            match names.iter().find(|name| name.as_bytes().starts_with(MARKER_PREFIX.as_bytes())) {
+                Some(earlier) => linkat(&directory, earlier, &directory, name, AtFlags::empty()),
+                None => symlinkat(".", &directory, name),
+            }
+            .none_on_errno(Errno::EXIST)?;
             Ok(fsync(directory)?)
         });
         result.or_cannot(|| format!("update {}", self.describe(rule)))

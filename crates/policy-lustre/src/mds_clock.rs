@@ -17,17 +17,13 @@ const OVERFLOWING_LINKS: usize = 16;
 
 /// Creates a file in the engine's state directory, and returns a time that the MDS has recorded for it.
 pub(crate) fn read(directory: &OwnedFd) -> io::Result<Timestamp> {
+    // The file of the last reading has stayed, so that a full MDT has an inode for this one.
     remove(directory, FILE)?;
     symlinkat(".", directory, FILE)?;
 
     // The MDS sets the birth time, and reports it from Lustre 2.14.
     let file = DirectoryEntry::new(directory.as_fd(), FILE)?;
-    let time = match file.info()?.birth_time {
-        Some(time) => time,
-        None => time_of_overflow(directory, &file)?,
-    };
-    remove(directory, FILE)?;
-    Ok(time)
+    file.info()?.birth_time.map_or_else(|| time_of_overflow(directory, &file), Ok)
 }
 
 /// The MDS records when the names of a file cease to fit in `trusted.link` (`linkea_add_buf`).

@@ -13,7 +13,7 @@ use coordinatool_policy_core::ports::{
     Creation, Credentials, DirectoryPath, Error, Examined, InodeUsage, Lookup, Needs, Parent, Place,
     PurgeFiles, Removal, Result,
 };
-use coordinatool_policy_core::purge::batch::Name;
+use coordinatool_policy_core::purge::batch::{DataOnMdt, Name};
 use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, paths};
 use coordinatool_system::parallel;
@@ -71,8 +71,12 @@ impl PurgeFiles for Lustre {
             if started.elapsed() >= within {
                 return Ok(vec![Removal::TooLate; fids.len()]);
             }
-            let results = with_credentials(credentials, || removal::remove(&self.mount, fids))
-                .or_cannot(|| "remove files by FID".to_owned())?;
+            let results = match with_credentials(credentials, || removal::remove(&self.mount, fids))
+                .or_cannot(|| "change the credentials, which needs CAP_SETUID and CAP_SETGID".to_owned())
+            {
+                Ok(results) => results.or_cannot(|| "remove files by FID".to_owned())?,
+                Err(error) => return Ok(vec![Removal::Failed(error); fids.len()]),
+            };
             Ok(fids.iter().zip(results).map(|(fid, result)| classify(*fid, result)).collect())
         });
         Ok(replies.into_iter().collect::<Result<Vec<_>>>()?.concat())
@@ -86,8 +90,6 @@ impl PurgeFiles for Lustre {
             }
             None => Ok(Creation::NameInUse),
         });
-        // An immutable directory takes no name.
-        let linked = linked.none_on_errno(Errno::PERM).map(|linked| linked.unwrap_or(Creation::NameInUse));
         linked.or_cannot(|| format!("give {fid} its name {} back", quoted(&name.path)))
     }
 
@@ -132,6 +134,7 @@ impl Lustre {
         let fid = info.fid;
         let dir_entry = self.entry_by_fid(fid)?;
         let file_type = info.attributes.file_type;
+        let data_on_mdt = DataOnMdt::of(&info.attributes);
 
         // The OSTs have the time of a write, and possibly of a read, that the MDT has not learned of.
         if !info.is_exact {
@@ -171,6 +174,7 @@ impl Lustre {
             },
             parents,
             places,
+            data_on_mdt,
         })
     }
 

@@ -5,6 +5,7 @@
 //! | Name | Content |
 //! |---|---|
 //! | `record.N` | A symbolic link whose target is a part of the record. It needs no OST, which may be full. |
+//! | `returned.FID` | A symbolic link that marks a file which has got a name back. |
 //! | `mdt.N` | A directory on that MDT, with the names of the MDT's files. |
 //! | `mdt.N/test` | A symbolic link on which the protection of that directory was tested. |
 
@@ -39,6 +40,7 @@ const QUARANTINE: &str = "quarantine";
 /// belong to `nobody`, who cannot enter the directories above them.
 const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
+const RETURNED_PREFIX: &str = "returned.";
 const MDT_PREFIX: &str = "mdt.";
 const TEST_LINK: &CStr = c"test";
 /// The target of a symbolic link must fit in one block of ldiskfs.
@@ -117,6 +119,30 @@ impl Quarantine for Lustre {
             });
             let record = parts.into_iter().collect::<io::Result<Vec<_>>>()?.concat();
             String::from_utf8(record).map(Some).map_err(|_| unknown_format("the record"))
+        })
+    }
+
+    fn files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch(batch, "list", |top| {
+            let mut fids = BTreeSet::new();
+            for directory in names_with_prefix(top, MDT_PREFIX)? {
+                let names = list(&open_below(top, &directory)?)?;
+                fids.extend(names.iter().filter_map(|name| batch::fid_of_file_name(name.to_str().ok()?)));
+            }
+            Ok(fids)
+        })
+    }
+
+    fn mark_as_returned(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
+        self.in_batch(batch, &format!("mark {fid} in"), |top| {
+            symlinkat(".", top, format!("{RETURNED_PREFIX}{fid}")).none_on_errno(Errno::EXIST).map(drop)
+        })
+    }
+
+    fn returned_files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch(batch, "list", |top| {
+            let names = names_with_prefix(top, RETURNED_PREFIX)?;
+            Ok(names.iter().filter_map(|name| name.strip_prefix(RETURNED_PREFIX)?.parse().ok()).collect())
         })
     }
 

@@ -60,6 +60,7 @@ pub enum AlertKind {
     PurgeListFailed,
     QuarantineFailed,
     QuarantineNotEmptied,
+    UnpurgeableFiles,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -398,6 +399,14 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
             "rule {name} cannot empty its quarantine, so the files there keep their space: {problem}"
         );
         alerts.push(AlertKind::QuarantineFailed.warning(name, text, None));
+    }
+    if let Some(fid) = &purge.unpurgeable_example {
+        let text = format!(
+            "rule {name} cannot purge {} of sufficient age; `ctool policy explain {fid}` shows the reason \
+             for one of them",
+            count(purge.unpurgeable.files, "file")
+        );
+        alerts.push(AlertKind::UnpurgeableFiles.warning(name, text, None));
     }
     if purge.quarantined.files > 0 && rule.mode != Mode::Active {
         let text = format!(

@@ -12,7 +12,7 @@ use crate::Fid;
 use crate::file::{Attributes, Details};
 use crate::policy::Rule;
 use crate::purge::ListedFile;
-use crate::purge::batch::{Name, PurgedFile, QuarantineBatch};
+use crate::purge::batch::{DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use crate::time::Timestamp;
 
 #[derive(Clone, Copy)]
@@ -87,6 +87,7 @@ pub struct Examined {
     /// `None` if any of them is unknown.
     pub places: Option<Vec<Place>>,
     pub is_empty_directory: bool,
+    pub data_on_mdt: DataOnMdt,
 }
 
 /// The directory of one name of a file.
@@ -120,6 +121,7 @@ pub enum Removal {
     Open,
     /// The time was over, so nothing was sent to the MDT.
     TooLate,
+    /// No request is on its way any more.
     Failed(super::Error),
 }
 
@@ -145,6 +147,14 @@ pub trait Quarantine {
 
     /// Returns `None` if the batch has no file. Its record can then be incomplete.
     fn record(&self, batch: &QuarantineBatch) -> Result<Option<String>>;
+
+    /// Returns the files that have a name in the batch.
+    fn files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>>;
+
+    /// Records that a file has got a name back, although it is still in the batch.
+    fn mark_as_returned(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()>;
+
+    fn returned_files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>>;
 
     /// Deletes the batch, unless it has a file.
     fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()>;

@@ -1,8 +1,8 @@
 //! The name and the record of a batch. Both are stored in Lustre, so that the quarantine outlives the index.
 //!
 //! The record is a line with the format's version, and one line per file: the FID, the type, the mode, the
-//! owner, the group, the size, the atime, the mtime and the ctime, and for each name the FID of its directory
-//! and its path. Paths are percent-encoded.
+//! owner, the group, the size, the atime, the mtime, the ctime, the allocated bytes, the size and the mtime on
+//! the MDT, and for each name the FID of its directory and its path. Paths are percent-encoded.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
@@ -101,6 +101,11 @@ pub fn file_name(fid: Fid) -> String {
     format!("{FILE_PREFIX}{}", fid.file_name())
 }
 
+/// Parses the result of [`file_name`].
+pub fn fid_of_file_name(name: &str) -> Option<Fid> {
+    name.strip_prefix(FILE_PREFIX)?.parse().ok()
+}
+
 pub fn is_file_name(name: &[u8], fid: Fid) -> bool {
     name.starts_with(FILE_PREFIX.as_bytes()) && name == file_name(fid).as_bytes()
 }
@@ -113,22 +118,39 @@ pub struct Name {
     pub path: Vec<u8>,
 }
 
+/// The size and the mtime as the MDT has them. They can differ from those of the OSTs, and change with a write.
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
+pub struct DataOnMdt {
+    pub size: u64,
+    pub mtime: Timestamp,
+}
+
+impl DataOnMdt {
+    pub fn of(attributes: &Attributes) -> Self {
+        Self { size: attributes.size, mtime: attributes.mtime }
+    }
+}
+
 /// A file as it was at the last check before its purge.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct PurgedFile {
     pub fid: Fid,
     /// A record has only the type, the mode, the owner, the group, the size and the times.
     pub attributes: Attributes,
-    /// Less than the size for a sparse or released file. A record has only the size.
+    /// Less than the size for a sparse or released file.
     pub allocated_bytes: u64,
+    pub data_on_mdt: DataOnMdt,
     pub names: Vec<Name>,
 }
 
 impl PurgedFile {
-    /// The ctime is of no use here, because the purge itself has changed it.
+    /// `current` is from the MDT. The ctime is of no use here, because the purge itself has changed it.
     pub(crate) fn was_used(&self, current: &Attributes) -> bool {
         let before = &self.attributes;
-        current.atime > before.atime || current.mtime > before.mtime || current.uid != before.uid
+        // `cp -p` and `rsync` write new data with old times.
+        let has_other_data = DataOnMdt::of(current) != self.data_on_mdt;
+        let has_other_access = (current.gid, current.permissions) != (before.gid, before.permissions);
+        current.atime > before.atime || has_other_data || current.uid != before.uid || has_other_access
     }
 
     /// Gives the file its former names, as far as they are free. Returns whether it has one of them.
@@ -143,10 +165,11 @@ impl PurgedFile {
 
 pub fn encode_record<'f>(files: impl IntoIterator<Item = &'f PurgedFile>) -> String {
     let mut record = format!("{RECORD_HEADER}\n");
-    for PurgedFile { fid, attributes, names, .. } in files {
+    for PurgedFile { fid, attributes, allocated_bytes, data_on_mdt, names } in files {
         let Attributes { file_type, permissions, uid, gid, size, atime, mtime, ctime, .. } = attributes;
         record += &format!("{fid} {} {permissions:o} {uid} {gid} {size}", file_type.name());
         record += &format!(" {} {} {}", atime.0, mtime.0, ctime.0);
+        record += &format!(" {allocated_bytes} {} {}", data_on_mdt.size, data_on_mdt.mtime.0);
         for name in names {
             record += &format!(" {} {}", name.parent, encode_path(&name.path));
         }
@@ -166,9 +189,10 @@ pub fn decode_record(record: &str) -> Option<Vec<PurgedFile>> {
 
 fn decode_file(line: &str) -> Option<PurgedFile> {
     let fields: Vec<_> = line.split(' ').collect();
-    let [fid, file_type, mode, uid, gid, size, atime, mtime, ctime, names @ ..] = fields.as_slice() else {
+    let [fid, file_type, mode, uid, gid, size, atime, mtime, ctime, rest @ ..] = fields.as_slice() else {
         return None;
     };
+    let [allocated_bytes, size_on_mdt, mtime_on_mdt, names @ ..] = rest else { return None };
 
     let names = names.chunks(2).map(|name| match name {
         [parent, path] => Some(Name { parent: parent.parse().ok()?, path: decode_path(path)? }),
@@ -188,7 +212,10 @@ fn decode_file(line: &str) -> Option<PurgedFile> {
         ctime: Timestamp(ctime.parse().ok()?),
         ..Attributes::default()
     };
-    Some(PurgedFile { fid: fid.parse().ok()?, allocated_bytes: attributes.size, attributes, names })
+    let data_on_mdt =
+        DataOnMdt { size: size_on_mdt.parse().ok()?, mtime: Timestamp(mtime_on_mdt.parse().ok()?) };
+    let allocated_bytes = allocated_bytes.parse().ok()?;
+    Some(PurgedFile { fid: fid.parse().ok()?, attributes, allocated_bytes, data_on_mdt, names })
 }
 
 fn encode_path(path: &[u8]) -> String {
@@ -256,7 +283,8 @@ mod tests {
         fn any_path_survives_the_record(path in prop::collection::vec(any::<u8>(), 1..40)) {
             let names = vec![Name { parent: Fid::new(1, 2, 0), path }];
             let attributes = Attributes { links: 1, ..Attributes::default() };
-            let files = vec![PurgedFile { fid: Fid::new(1, 3, 0), attributes, allocated_bytes: 0, names }];
+            let (fid, data_on_mdt) = (Fid::new(1, 3, 0), DataOnMdt::default());
+            let files = vec![PurgedFile { fid, attributes, allocated_bytes: 0, data_on_mdt, names }];
             prop_assert_eq!(decode_record(&encode_record(&files)), Some(files));
         }
     }

@@ -73,6 +73,7 @@ mod tests {
                 }],
                 places: None,
                 is_empty_directory: false,
+                data_on_mdt: Default::default(),
             };
             assert_eq!(file.credentials_that_stop_at_batch(), expected, "{file:?}");
         }

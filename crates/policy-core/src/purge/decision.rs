@@ -2,7 +2,7 @@
 //! which the run tests.
 
 use super::Purge;
-use crate::condition::{FileView, Predicate, Truth};
+use crate::condition::{FileView, Predicate, Quantity, Truth};
 use crate::decision::{Decider, Reason, Verdict};
 use crate::file::FileType;
 
@@ -45,6 +45,22 @@ impl Decider<'_> {
         is_exempt
             .max(self.policy.exclude.evaluate(file, self.now))
             .max(self.rule.unless.evaluate(file, self.now))
+    }
+
+    /// Returns whether [`Self::protects`] tests nothing but paths, the type, the owner and the group.
+    pub(crate) fn protects_only_by_place_and_owner(&self, purge: &Purge) -> bool {
+        let exemptions = purge.exemptions.iter().map(|exemption| &exemption.when);
+        let conditions = exemptions.chain([&self.policy.exclude, &self.rule.unless]);
+        conditions.flat_map(|condition| condition.leaves()).all(|predicate| {
+            matches!(
+                predicate,
+                Predicate::Path(_)
+                    | Predicate::Name(_)
+                    | Predicate::NameIgnoringCase(_)
+                    | Predicate::Type(_)
+                    | Predicate::Number(Quantity::Owner | Quantity::Group, ..)
+            )
+        })
     }
 
     /// Lustre does not record the use of a symbolic link or a special file, so a rule must name these types.

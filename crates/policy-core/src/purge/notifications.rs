@@ -20,6 +20,8 @@ pub struct Announcement {
     pub due: Timestamp,
     /// Includes the new files.
     pub listed: Amount,
+    /// The rule had `notify` at the time. The notification is then sent even after its date.
+    pub is_owed: bool,
 }
 
 impl Announcement {
@@ -31,15 +33,6 @@ impl Announcement {
     pub fn mark_as_sent(&self, rule: &str, index: &dyn Index) -> Result<()> {
         documents::commit(index, &sent_key(rule, self.owner), &self.number, Transaction::default())
     }
-
-    /// Stores that a delivery has failed. It is then repeated until it succeeds, even after the date.
-    pub fn mark_as_failed(&self, rule: &str, index: &dyn Index) -> Result<()> {
-        documents::commit(index, &failed_key(rule, self.owner), &self.number, Transaction::default())
-    }
-}
-
-fn failed_key(rule: &str, owner: u32) -> String {
-    format!("purge/{rule}/failed/{owner}")
 }
 
 fn sent_key(rule: &str, owner: u32) -> String {
@@ -55,7 +48,7 @@ pub struct Unsent {
 
 impl Unsent {
     /// Returns the announcements that have not been sent, unless the rule has made none since the last call.
-    /// Those whose date has passed before any attempt are left out: the rule had no `notify` then.
+    /// Those whose date has passed are left out, unless they are owed.
     pub fn find(&mut self, rule: &str, index: &dyn Index, now: Timestamp) -> Result<Vec<Announcement>> {
         let bookkeeping: PurgeBookkeeping = documents::load(index, &PurgeBookkeeping::key(rule))?;
         let mut unsent = Vec::new();
@@ -66,8 +59,7 @@ impl Unsent {
         for owner in bookkeeping.announced_owners {
             let announcement: Announcement = documents::load(index, &Announcement::key(rule, owner))?;
             let sent: u64 = documents::load(index, &sent_key(rule, owner))?;
-            let failed: u64 = documents::load(index, &failed_key(rule, owner))?;
-            if sent != announcement.number && (announcement.due > now || failed > sent) {
+            if sent != announcement.number && (announcement.due > now || announcement.is_owed) {
                 unsent.push(announcement);
             }
         }

@@ -22,6 +22,10 @@ pub struct PurgeState {
     /// The files in the quarantine, and the space that they occupy. An undeleted file counts
     /// until its quarantine would have ended.
     pub quarantined: Amount,
+    /// The old files that the last search has found, and that no purge rule can take as they are.
+    pub unpurgeable: Amount,
+    /// The FID of one of them.
+    pub unpurgeable_example: Option<String>,
     /// The sum over all runs.
     pub removed_directories: u64,
     /// The directories that were old and empty according to the index, if the last run was a dry run.

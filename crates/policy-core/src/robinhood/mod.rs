@@ -134,7 +134,9 @@ impl Import {
     /// Returns the warnings about the extended file, or `None` if the policy has no rules.
     fn add_policy(&mut self, definition: &Item, site: &Site<'_>) -> Result<Option<Vec<String>>> {
         let mut notes = Notes::new();
-        let Some(rules) = policy::convert(definition, site, &mut notes)? else { return Ok(None) };
+        let Some(rules) = policy::convert(definition, site, &mut notes, &mut self.failed)? else {
+            return Ok(None);
+        };
         let heading = if self.converted.is_empty() { "\nrules:" } else { "" };
         let yaml = format!("{}{heading}{rules}", self.yaml);
         let warnings = validate(&yaml, site.accounts, &definition.place)?;

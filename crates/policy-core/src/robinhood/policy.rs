@@ -11,7 +11,7 @@ use super::actions::{Invocation, Kind, Request};
 use super::criteria::{self, Formula};
 use super::site::Site;
 use super::tree::{Block, Item, Term, at_most_one};
-use super::{Notes, Result, purge, triggers, values, yaml};
+use super::{Failure, Notes, Result, purge, triggers, values, yaml};
 use crate::condition::Expression;
 use crate::config::MAX_RULES;
 use crate::units::format_duration;
@@ -33,8 +33,14 @@ pub(super) fn owner<'a>(block: &Item, policies: &'a [String]) -> Option<(&'a str
     policies.iter().filter_map(split).max_by_key(|(policy, _)| policy.len())
 }
 
-/// Returns the elements of the YAML list `rules`, or `None` if the policy is defined but not used.
-pub(super) fn convert(definition: &Item, site: &Site<'_>, notes: &mut Notes) -> Result<Option<String>> {
+/// Returns the elements of the YAML list `rules`, or `None` if the policy is defined but not used. Adds
+/// the rules that are left out to `failed`.
+pub(super) fn convert(
+    definition: &Item,
+    site: &Site<'_>,
+    notes: &mut Notes,
+    failed: &mut Vec<Failure>,
+) -> Result<Option<String>> {
     let name = definition.id()?;
     let Some(rules) = rules_block(definition, site.file)? else { return Ok(None) };
     at_most_one(site.file.all("define_policy").filter(|other| other.has_id(name)))?;
@@ -54,7 +60,14 @@ pub(super) fn convert(definition: &Item, site: &Site<'_>, notes: &mut Notes) -> 
     policy.rules.reject_keys_except(&["ignore", "ignore_fileclass", "rule", "policy"])?;
     triggers::check_parameters(policy.parameters, notes)?;
 
-    policy.to_yaml(notes).map(Some)
+    let yaml = policy.to_yaml(notes)?;
+    for rule in policy.rules.items.iter().filter(|item| item.is_any(&["rule", "policy"])) {
+        if policy.removes_directories_by_command(rule.block()?)? {
+            let cause = rule.place.error("it runs a command");
+            failed.push(Failure { policy: format!("{name}'s rule {}", rule.id()?), cause });
+        }
+    }
+    Ok(Some(yaml))
 }
 
 /// Returns the block with the rules of a policy. Fails if the policy has a block of an unknown kind.
@@ -289,10 +302,7 @@ impl Policy<'_> {
 
         // A command can delete whole trees, which no purge rule does. Later rules must still leave its
         // classes alone.
-        let action = self.action(block)?;
-        if self.kind == Kind::PurgeDirectories && action.value_and_arguments()?.0 == "cmd" {
-            let name = rule.id()?;
-            notes.insert(format!("the rule `{name}` was NOT converted, because it runs a command"));
+        if self.removes_directories_by_command(block)? {
             let classes = self.target_classes(rule)?.into_iter();
             let condition = Formula::Constant(false);
             let case = |(_, class)| Case { class, condition: condition.clone(), settings: Vec::new() };
@@ -301,6 +311,7 @@ impl Policy<'_> {
 
         // In a remove policy, `rm_time > AGE` becomes the rule's grace period. A purge has an age too.
         let (condition, age) = self.split_off_age(block.required("condition")?)?;
+        let action = self.action(block)?;
 
         let mut cases = Vec::new();
         for (class_block, class) in self.target_classes(rule)? {
@@ -337,6 +348,10 @@ impl Policy<'_> {
             cases.push(Case { class, condition, settings });
         }
         Ok(cases)
+    }
+
+    fn removes_directories_by_command(&self, rule: &Block) -> Result<bool> {
+        Ok(self.kind == Kind::PurgeDirectories && self.action(rule)?.value_and_arguments()?.0 == "cmd")
     }
 
     /// The action of a rule overrides that of the policy's parameters, which overrides the default.

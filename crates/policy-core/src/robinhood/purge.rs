@@ -159,11 +159,12 @@ mod tests {
                  rule default {{ condition {{ last_mod > 30d }} }}
              }}"
         );
-        let policy = converted(&text).policy;
+        let import = run(&text).unwrap();
+        let policy = crate::config::parse(&import.yaml, &crate::config::NoAccounts).unwrap().config.policy;
         let [(rule, purge)] = policy.purge_rules().collect::<Vec<_>>()[..] else { panic!() };
         assert_eq!(purge.empty_directories, Some(30 * DAY));
         assert_eq!(rule.when.to_string(), r#"not name == "tmp""#);
-        assert!(run(&text).unwrap().notes.iter().any(|note| note.contains("`recursive`")));
+        assert_eq!((import.converted.len(), import.failed.len()), (1, 1));
     }
 
     #[test]

@@ -271,12 +271,16 @@ fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Resul
     let lists = Lists::new(lustre);
     let batches = lustre.batches()?;
     let log = DeletionLog(engine);
-    return_used_files(&batches, PurgePorts { files: lustre, quarantine: lustre, lists: &lists, log: &log });
+    let rescue = return_used_files(
+        &batches,
+        PurgePorts { files: lustre, quarantine: lustre, lists: &lists, log: &log },
+    );
     withdraw_lists_of_other_rules(policy, &term.index, &lists, &term.claim)?;
 
     // Any other purge rule takes over the quarantine of a removed one.
     let has_purge_rule = policy.purge_rules().next().is_some();
     *engine.abandoned_files.lock() = if has_purge_rule { 0 } else { total_amount(&batches).files };
+    rescue?;
     Ok(if has_purge_rule || !batches.is_empty() { PURGE_CLEANUP_INTERVAL } else { FINISHED })
 }
 

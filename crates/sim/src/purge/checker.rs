@@ -25,6 +25,8 @@ pub struct History {
     last_return_ms: Option<u64>,
     /// Present while the file is pinned, or while the directory is excluded.
     pub protected_since_ms: Option<u64>,
+    /// Counts the writes that have kept old times.
+    pub data_version: u64,
     /// Counts the changes that restart the age of a directory.
     pub changes: u64,
     /// The names that an engine has removed, and has not tried to give back.
@@ -50,6 +52,7 @@ pub struct Purge {
     time_ms: u64,
     step: u64,
     owner: u32,
+    data_version: u64,
     listing: Listing,
     links: Vec<Link>,
 }
@@ -103,6 +106,7 @@ enum Finding {
         /// Present if the notice has ended.
         listing: Option<Listing>,
         owner: u32,
+        data_version: u64,
         links: Vec<Link>,
     },
     Directory {
@@ -172,7 +176,7 @@ impl Site {
     fn is_selected(&self, inode: &Inode, rule: Rule, safeguards: Safeguards) -> bool {
         let owner = inode.attributes.uid;
         rule.takes_files_of(owner)
-            && !safeguards.exempts(owner, self.time())
+            && !safeguards.exempts(&inode.attributes, self.time())
             && !inode.is_pinned
             && !inode.links().any(|link| self.namespace.is_excluded(link))
             && (!inode.is_directory() || inode.links().all(|link| self.namespace.level(link) > KEEP_LEVELS))
@@ -209,7 +213,13 @@ impl Site {
                     && self.is_old(listing.due, 0)
             });
             let links = inode.links().cloned().collect();
-            Finding::File { matches: is_old && is_selected, listing, owner: attributes.uid, links }
+            Finding::File {
+                matches: is_old && is_selected,
+                listing,
+                owner: attributes.uid,
+                data_version: inode.history.data_version,
+                links,
+            }
         };
         watch.record(fid, self.now_ms, finding);
     }
@@ -219,7 +229,7 @@ impl Site {
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
         let purge = inode.history.purge.as_ref();
         let is_protected = purge.is_some_and(|purge| {
-            watch.safeguards.exempts(inode.attributes.uid, self.time())
+            watch.safeguards.exempts(&inode.attributes, self.time())
                 || self.is_protected_since(inode, purge, purge.time_ms.max(watch.step.started_ms))
         });
         let has_quarantine_ended = purge
@@ -295,7 +305,7 @@ impl Site {
                 self.report.deletions += 1;
                 self.report.early_deletions += u64::from(self.has_faults);
             }
-            (Finding::File { matches, listing, owner, links }, Name::OfUser(link)) => {
+            (Finding::File { matches, listing, owner, data_version, links }, Name::OfUser(link)) => {
                 let is_recorded = inode
                     .batches()
                     .any(|id| self.namespace.batches[&id].record.contains(&link.parent.to_string()));
@@ -311,6 +321,7 @@ impl Site {
                     time_ms: self.now_ms,
                     step: evidence.step,
                     owner: *owner,
+                    data_version: *data_version,
                     listing,
                     links: links.clone(),
                 });
@@ -436,5 +447,7 @@ impl Site {
 }
 
 fn was_used(inode: &Inode, purge: &Purge) -> bool {
-    inode.history.last_use_ms > purge.listing.since_ms || inode.attributes.uid != purge.owner
+    inode.history.last_use_ms > purge.listing.since_ms
+        || inode.attributes.uid != purge.owner
+        || inode.history.data_version != purge.data_version
 }

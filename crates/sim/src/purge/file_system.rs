@@ -257,6 +257,7 @@ impl Site {
             parents: links().map(|link| self.parent(link.parent)).collect(),
             places: Some(self.namespace.places(inode)),
             is_empty_directory: self.namespace.is_empty_directory(fid),
+            data_on_mdt: batch::DataOnMdt::of(&inode.attributes),
         }
     }
 

@@ -1,6 +1,6 @@
 //! The true files and directories, and the MDT's operations on their names.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType, Link};
@@ -80,6 +80,7 @@ pub struct Batch {
     pub name: QuarantineBatch,
     pub is_protected: bool,
     pub record: String,
+    pub returned: BTreeSet<Fid>,
 }
 
 #[derive(Debug, Default)]

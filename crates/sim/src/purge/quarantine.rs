@@ -1,5 +1,6 @@
 //! The directories of the batches.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use coordinatool_policy_core::Fid;
@@ -64,7 +65,12 @@ impl Quarantine for Thread<'_> {
                 return Err(Error::Lustre(format!("{batch} exists")));
             }
             site.namespace.last_id += 1;
-            let batch = Batch { name: batch.clone(), is_protected: true, record: record.to_owned() };
+            let batch = Batch {
+                name: batch.clone(),
+                is_protected: true,
+                record: record.to_owned(),
+                returned: BTreeSet::new(),
+            };
             site.namespace.batches.insert(BatchId(site.namespace.last_id), batch);
             Ok(())
         })
@@ -79,7 +85,9 @@ impl Quarantine for Thread<'_> {
 
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
         self.in_batch("rename_batch", batch, |site, watch, id| {
-            if renamed.state == BatchState::Quarantined {
+            let is_recount =
+                QuarantineBatch { files: batch.files, bytes: batch.bytes, ..renamed.clone() } == *batch;
+            if renamed.state == BatchState::Quarantined && !is_recount {
                 site.check_start_of_quarantine(watch, self.process.host, id);
             }
             site.note(format_args!("renaming {batch} to {renamed}"));
@@ -93,6 +101,24 @@ impl Quarantine for Thread<'_> {
         self.in_batch("record", batch, |site, _, id| {
             Ok(site.namespace.has_files_in(id).then(|| site.namespace.batches[&id].record.clone()))
         })
+    }
+
+    fn files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch("files", batch, |site, _, id| {
+            let fids = site.namespace.inodes.keys().copied();
+            Ok(fids.filter(|fid| site.namespace.file_in(id, *fid).is_some()).collect())
+        })
+    }
+
+    fn mark_as_returned(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
+        self.in_batch("mark_as_returned", batch, |site, _, id| {
+            site.namespace.batches.entry(id).and_modify(|batch| batch.returned.extend([fid]));
+            Ok(())
+        })
+    }
+
+    fn returned_files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch("returned_files", batch, |site, _, id| Ok(site.namespace.batches[&id].returned.clone()))
     }
 
     fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()> {

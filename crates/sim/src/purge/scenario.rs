@@ -1,6 +1,7 @@
 //! The properties of a site that a seed chooses.
 
 use coordinatool_policy_core::config::{self, NoAccounts};
+use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::time::Timestamp;
 
@@ -12,6 +13,7 @@ pub const KEEP_LEVELS: usize = 1;
 /// With two rules, the first one takes only the files of this owner.
 const FIRST_OWNER: u32 = 1;
 pub const EXEMPT_OWNER: u32 = 3;
+pub const EXEMPT_GROUP: u32 = 4;
 pub const TEMPORARILY_EXEMPT_OWNER: u32 = 2;
 const LAST_EXEMPT_DAY: &str = "2027-01-15";
 /// When that day has ended in all time zones: four hours after the first turn.
@@ -135,8 +137,10 @@ impl Safeguards {
         Self { has_temporary_exemption: rng.one_in(4), max_files }
     }
 
-    pub fn exempts(&self, owner: u32, now: Timestamp) -> bool {
+    pub fn exempts(&self, file: &Attributes, now: Timestamp) -> bool {
+        let owner = file.uid;
         owner == EXEMPT_OWNER
+            || file.gid == EXEMPT_GROUP
             || (self.has_temporary_exemption && owner == TEMPORARILY_EXEMPT_OWNER && now < END_OF_EXEMPTION)
     }
 }
@@ -184,7 +188,7 @@ impl PolicyFile {
             keys.push(format!("when: owner == {FIRST_OWNER}"));
         }
 
-        let mut exemptions = format!("{{when: owner == {EXEMPT_OWNER}}}");
+        let mut exemptions = format!("{{when: owner == {EXEMPT_OWNER} or group == {EXEMPT_GROUP}}}");
         if self.safeguards.has_temporary_exemption {
             exemptions +=
                 &format!(", {{when: owner == {TEMPORARILY_EXEMPT_OWNER}, until: {LAST_EXEMPT_DAY}}}");

@@ -7,7 +7,7 @@ use coordinatool_policy_core::ports::Change;
 
 use super::namespace::{Inode, Name, ROOT};
 use super::permissions::STICKY;
-use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_OWNER, Resource};
+use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_GROUP, EXEMPT_OWNER, Resource};
 use super::site::Site;
 
 const DAY_MS: u64 = 86_400_000;
@@ -114,7 +114,7 @@ impl Site {
     fn act_on_file(&mut self, fid: Fid, link: &Link) {
         let time = self.time();
         let owner = self.random_owner();
-        match self.rng.below(18) {
+        match self.rng.below(20) {
             0..3 => self.use_file(fid, "read", |inode| inode.attributes.atime = time),
             3..5 => self.use_file(fid, "read with a cached close", |inode| inode.cached_read = Some(time)),
             5..8 => self.open_or_close(fid),
@@ -127,6 +127,14 @@ impl Site {
             11..13 => self.rename_somewhere(fid, link),
             13..15 => self.link_somewhere(fid),
             15..17 => self.rename_directory_of(link),
+            17 => {
+                // `cp -p` writes new data with old times.
+                self.change(Change::Written(fid), |inode| {
+                    inode.attributes.mtime.0 -= 1000;
+                    inode.history.data_version += 1;
+                });
+            }
+            18 => self.change(Change::AccessChanged(fid), |inode| inode.attributes.gid ^= EXEMPT_GROUP),
             _ => self.unlink(fid, link),
         }
     }

@@ -190,7 +190,7 @@ impl Worker {
                 runner.step(policy, &policy.rules[*position], runner_ports(thread))
             }
             Instance::Cleanup => {
-                purge::return_used_files(&thread.batches()?, purge_ports(thread));
+                purge::return_used_files(&thread.batches()?, purge_ports(thread))?;
                 purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
             }
         }

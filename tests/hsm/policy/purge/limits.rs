@@ -56,6 +56,10 @@ fn two_rules_with_a_quarantine_purge_the_excess_only_once() {
     engine.run("other");
     assert_eq!(engine.rule("other")["purge"]["listed"]["files"], 3);
     assert_eq!(logged(&bed, &engine), ["quarantined flash/51", "quarantined flash/52"]);
+
+    // An undeleted file frees no space, so another one must go.
+    super::quarantine::undelete(&bed, &engine, "flash/52");
+    run_until_gone(&bed, &engine, "flash/50");
 }
 
 #[test]

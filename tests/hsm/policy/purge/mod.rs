@@ -250,4 +250,6 @@ fn files_in_sticky_directories_go_unless_only_root_could_remove_them() {
     run_until_gone(&bed, &engine, "sticky/writable");
     assert_eq!(existing(&bed, &names), ["sticky/read-only", "private/of-root"]);
     assert_eq!(explanation(&bed, &engine, "private/of-root")["reason"], "owner_cannot_remove");
+    assert_eq!(engine.rule(RULE)["purge"]["unpurgeable"]["files"], 2);
+    assert!(engine.has_alert("unpurgeable_files"));
 }

@@ -14,7 +14,7 @@ use super::{
 };
 
 /// Repeats `ctool undelete` until the engine has recorded the deletion.
-fn undelete(bed: &Testbed, engine: &Engine<'_>, name: &str) {
+pub(super) fn undelete(bed: &Testbed, engine: &Engine<'_>, name: &str) {
     let path = bed.mount(0).join(name);
     bed.wait(&format!("{name} is undeleted"), || {
         engine.ctool(&["undelete", path.to_str().unwrap()]).status.success() && path.exists()
@@ -74,6 +74,8 @@ fn the_quarantine_outlives_the_index_and_its_rule() {
     fs::remove_dir_all(engine.state_dir()).unwrap();
     engine.spawn();
     engine.wait_scanned();
+    engine.run(RULE);
+    assert!(engine.has_alert("quarantine_not_emptied"));
     engine.enable(RULE);
     engine.run(RULE);
     undelete(&bed, &engine, "a/one");
@@ -171,4 +173,22 @@ fn a_used_file_whose_name_is_taken_stays_until_it_is_undeleted() {
     engine.run(RULE);
     assert_eq!(batches(&bed), 0);
     assert!(!engine.has_alert("quarantine_failed"));
+}
+
+#[test]
+fn an_exemption_by_an_hsm_flag_is_tested_on_the_file_in_the_quarantine() {
+    let bed = Testbed::start("quarantine-flag");
+    create_old(&bed, &["marked", "plain"]);
+    tiers::lfs(&bed, "hsm_set --noarchive marked");
+    make_old(&bed.mount(0).join("marked"));
+    let mut engine = start_and_publish(&bed, &policy("quarantine: 5s"));
+    run_until_gone(&bed, &engine, "marked");
+
+    engine.reload(&policy("notice: 7d, quarantine: 1s, exemptions: [{when: flag == noarchive}]"));
+    engine.enable(RULE);
+    bed.wait("the quarantine is empty", || {
+        engine.run(RULE);
+        batches(&bed) == 0
+    });
+    assert_eq!(existing(&bed, &["marked", "plain"]), ["marked"]);
 }

@@ -2,9 +2,24 @@
 
 use super::survivors::{self, FileOutcome, Removals, files_with};
 use super::{PurgeContext, allocated_amount, fids_of_files, records};
+use crate::Fid;
 use crate::file::Amount;
-use crate::ports::{Credentials, PurgeEvent, Removal, Result};
+use crate::ports::{Credentials, Error, PurgeEvent, Removal, Result};
 use crate::purge::batch::{BatchState, PurgedFile, QuarantineBatch};
+
+#[derive(Debug, thiserror::Error)]
+enum DeletionError {
+    #[error("the MDT has refused to delete {0}")]
+    Refused(Fid),
+    #[error("{0} was not deleted, because its check took too long")]
+    TooLate(Fid),
+}
+
+impl From<DeletionError> for Error {
+    fn from(error: DeletionError) -> Self {
+        Self::Lustre(error.to_string())
+    }
+}
 
 /// Finishes a batch from whose files no engine removes names any more. Returns the outcome of each file. If
 /// one has failed, the batch stays for a later sweep.
@@ -77,9 +92,7 @@ pub(super) fn delete(
 
     // The log comes first, so that a crash cannot hide a deletion.
     run.ports.log.write(run.rule(), PurgeEvent::Deleted, &unused)?;
-    let mut refusals: Removals =
-        fids.iter().copied().zip(run.remove(&fids, Credentials::Root, checked)?).collect();
-    refusals.retain(|_, removal| *removal != Removal::Removed);
+    let mut refusals = run.remaining_after(&fids, run.remove(&fids, Credentials::Root, checked)?);
     if run.setup.is_scan_only && removals.is_some() {
         fids.iter().for_each(|fid| run.results.read_again(*fid));
     }
@@ -90,7 +103,9 @@ pub(super) fn delete(
         match refusals.remove(&file.fid) {
             Some(Removal::Failed(error)) => *outcome = FileOutcome::Failed(error),
             Some(Removal::Open) => *outcome = survivors::save_open_file(&expired, file, run)?,
-            Some(Removal::Removed | Removal::Stopped | Removal::TooLate) | None => {}
+            Some(Removal::Stopped) => *outcome = FileOutcome::Failed(DeletionError::Refused(file.fid).into()),
+            Some(Removal::TooLate) => *outcome = FileOutcome::Failed(DeletionError::TooLate(file.fid).into()),
+            Some(Removal::Removed) | None => {}
         }
     }
 

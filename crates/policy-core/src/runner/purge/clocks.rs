@@ -41,15 +41,19 @@ impl MdsClock {
     pub(in crate::runner) fn earlier_time(&mut self, context: &Context<'_>) -> Result<Option<Timestamp>> {
         let clock = context.ports.clock;
         if clock.now().mono >= self.next_reading {
-            self.last_reading = settings_and_ports(context)?.1.files.mds_time()?;
-            self.read_at = clock.now().mono;
-            self.next_reading = self.read_at + READ_INTERVAL;
+            match settings_and_ports(context)?.1.files.mds_time() {
+                Ok(time) => (self.last_reading, self.read_at) = (time, clock.now().mono),
+                // A reading needs an inode, and a full MDT needs the purge most.
+                Err(error) if self.last_reading != Timestamp::default() => tracing::warn!("{error}"),
+                Err(error) => return Err(error),
+            }
+            self.next_reading = clock.now().mono + READ_INTERVAL;
         }
 
         let system_time = context.decider.now;
         let mds_time = self.last_reading.plus(clock.now().mono.since(self.read_at));
         if system_time.since(mds_time) > MAX_CLOCK_STEP {
-            self.next_reading = self.read_at + RETRY_INTERVAL;
+            self.next_reading = self.next_reading.min(clock.now().mono + RETRY_INTERVAL);
             return Ok(None);
         }
         Ok(Some(system_time.min(mds_time)))

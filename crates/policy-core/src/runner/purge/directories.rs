@@ -88,13 +88,14 @@ impl Directories {
         let fids: Vec<_> = due.iter().map(|directory| directory.fid).collect();
         run.ports.log.write(run.rule(), PurgeEvent::Deleted, &Vec::from_iter(&due))?;
         let mut kept = Vec::new();
-        for (directory, removal) in due.iter().zip(run.remove(&fids, Credentials::Root, checked)?) {
+        let mut refusals = run.remaining_after(&fids, run.remove(&fids, Credentials::Root, checked)?);
+        for directory in &due {
             run.results.read_again(directory.fid);
-            if removal == Removal::Removed {
+            let Some(removal) = refusals.remove(&directory.fid) else {
                 run.state.removed_directories += 1;
                 *run.bookkeeping.removed_directories.of_run(run.setup.started) += 1;
                 continue;
-            }
+            };
             kept.push(directory);
             if let Removal::Failed(error) = removal {
                 run.results.fail(&Candidate::new(directory.attributes.ctime, directory.fid, 0), error);

@@ -239,7 +239,7 @@ fn judge(
 }
 
 /// Purges files through a new batch, and records the result of each. An error of Lustre counts as a failure
-/// of all files, and can leave the batch to a later sweep.
+/// of all files, ends the run, and can leave the batch to a later sweep.
 fn purge_files(
     due: &[DueFile],
     checked: Mono,
@@ -255,7 +255,10 @@ fn purge_files(
     let mut results = match purge_through_batch(due, checked, run, goal) {
         Ok(results) => results,
         Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
-        Err(error) => due.iter().map(|due| (due.file.fid, failed(error.clone()))).collect(),
+        Err(error) => {
+            goal.is_abandoned = true;
+            due.iter().map(|due| (due.file.fid, failed(error.clone()))).collect()
+        }
     };
 
     for DueFile { candidate, file, .. } in due {
@@ -291,10 +294,7 @@ fn purge_through_batch(
     let all_files = Vec::from_iter(files);
 
     // No file may lose its names while the log cannot be written.
-    run.ports
-        .log
-        .write(run.rule(), PurgeEvent::Started, &all_files)
-        .inspect_err(|_| goal.is_abandoned = true)?;
+    run.ports.log.write(run.rule(), PurgeEvent::Started, &all_files)?;
 
     // The record comes first, so that a crash cannot leave a file whose names are forgotten.
     let batch = run.new_batch(BatchState::Unfinished, &all_files);
@@ -304,7 +304,7 @@ fn purge_through_batch(
         &fids_of_files(&all_files),
         &batch::encode_record(files),
     )?;
-    use_up_notices(due, run).inspect_err(|_| goal.is_abandoned = true)?;
+    use_up_notices(due, run)?;
 
     let mut results = FileResults::new();
     let linked = link_into(&batch, files, &mut results, run);

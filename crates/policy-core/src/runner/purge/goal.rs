@@ -19,7 +19,7 @@ pub(super) struct Goal {
     space: Option<SpaceToFree>,
     /// The inodes that the run has yet to free. Present if the rule has a watermark of inodes.
     inodes: Option<u64>,
-    is_above_watermark: bool,
+    pub is_above_watermark: bool,
     /// After some errors, the run must not start another batch.
     pub is_abandoned: bool,
     /// How the run ends if it uses up its candidates. `None` until it has selected them.

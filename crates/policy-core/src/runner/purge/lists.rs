@@ -135,6 +135,7 @@ impl Publishing {
             new: list.new,
             due: list.due,
             listed: list.total,
+            is_owed: run.purge.notify.is_some(),
         };
         let key = Announcement::key(run.rule(), owner);
         documents::put(run.results.transaction, &key, &announcement)?;

@@ -12,7 +12,7 @@ mod records;
 mod survivors;
 mod sweep;
 
-use std::collections::{BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
@@ -69,6 +69,8 @@ pub(super) struct PurgeRun {
 #[derive(Debug)]
 enum Stage {
     TakeOver,
+    /// Only updates the amount in the status.
+    QuarantineCount,
     Sweep(Sweep),
     Review(Review),
     Addition(Addition),
@@ -112,8 +114,10 @@ impl PurgeRun {
         let stages = match setup.kind {
             RunKind::Sweep => vec![Stage::TakeOver, Stage::Sweep(Sweep::default())],
             // The notices of the earlier definition are deleted, so this only empties its lists.
-            RunKind::Dry if state.lists_outdated => vec![Stage::TakeOver, publishing, files, directories],
-            RunKind::Dry => vec![files, directories],
+            RunKind::Dry if state.lists_outdated => {
+                vec![Stage::TakeOver, Stage::QuarantineCount, publishing, files, directories]
+            }
+            RunKind::Dry => vec![Stage::QuarantineCount, files, directories],
             // Lists are published before the deletions, which can take long or fail, and again after them.
             RunKind::Scheduled | RunKind::Requested => vec![
                 Stage::TakeOver,
@@ -189,7 +193,8 @@ impl PurgeRun {
         };
         let step = match stage {
             Stage::TakeOver => markers::take_over(run).map(|()| Step::Idle),
-            Stage::Sweep(sweep) => sweep.step(run),
+            Stage::QuarantineCount => sweep::list_batches(run).map(|_| Step::Idle),
+            Stage::Sweep(sweep) => sweep.step(run, &self.goal),
             Stage::Review(review) => review.step(run),
             Stage::Addition(addition) => addition.step(run),
             Stage::Publishing(publishing) => publishing.step(run),
@@ -290,6 +295,21 @@ impl PurgeContext<'_, '_> {
         self.ports.files.remove(fids, credentials, MAX_GAP.saturating_sub(self.now().since(checked)))
     }
 
+    /// Returns the files that still exist although their removal has not succeeded. A request that is sent
+    /// again fails for the files that it has deleted the first time.
+    fn remaining_after(&self, fids: &[Fid], removals: Vec<Removal>) -> BTreeMap<Fid, Removal> {
+        let mut refusals: BTreeMap<_, _> = fids.iter().copied().zip(removals).collect();
+        refusals.retain(|_, removal| *removal != Removal::Removed);
+
+        let refused = Vec::from_iter(refusals.keys().copied());
+        for (fid, lookup) in refused.iter().zip(self.ports.files.examine(&refused, &Needs::default())) {
+            if matches!(lookup, Ok(Lookup::Gone | Lookup::Unlinked)) {
+                refusals.remove(fid);
+            }
+        }
+        refusals
+    }
+
     /// Returns this rule's notice of each file.
     fn notices(&self, fids: &[Fid]) -> Result<Vec<Option<Notice>>> {
         let notices = self.context.ports.index.notices(fids)?.into_iter();
@@ -316,6 +336,7 @@ fn with_names(file: &Examined) -> Option<PurgedFile> {
         fid: file.details.fid,
         attributes: file.details.attributes.clone(),
         allocated_bytes: file.details.allocated_bytes.unwrap_or(file.details.attributes.size),
+        data_on_mdt: file.data_on_mdt,
         names: names.collect(),
     })
 }

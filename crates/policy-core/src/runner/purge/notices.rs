@@ -3,10 +3,10 @@
 use std::time::Duration;
 
 use super::{PurgeContext, RunKind};
-use crate::decision::{Reason, Verdict};
+use crate::decision::Verdict;
 use crate::file::{Amount, Row};
 use crate::paths::Paths;
-use crate::ports::{Examined, Lookup, Result};
+use crate::ports::{Examined, Lookup, Place, Result};
 use crate::purge::Notice;
 use crate::runner::selection::Candidate;
 use crate::time::MAX_CLOCK_STEP;
@@ -67,6 +67,8 @@ impl Review {
 #[derive(Debug, Default)]
 pub(super) struct Addition {
     has_started: bool,
+    unpurgeable: Amount,
+    unpurgeable_example: Option<Fid>,
     after: Fid,
     page: Vec<Row>,
     paths: Paths,
@@ -87,6 +89,8 @@ impl Addition {
         run.context.ports.index.rows_after(self.after, &mut self.page)?;
         let Some(last_fid) = self.page.last().map(|row| row.entry.fid) else {
             run.bookkeeping.last_addition = Some(run.setup.started);
+            run.state.unpurgeable = self.unpurgeable;
+            run.state.unpurgeable_example = self.unpurgeable_example.map(|fid| fid.to_string());
             return Ok(Step::Idle);
         };
 
@@ -122,19 +126,25 @@ impl Addition {
         Ok(fids)
     }
 
-    fn add_if_old(&self, file: &Examined, run: &mut PurgeContext<'_, '_>) {
+    fn add_if_old(&mut self, file: &Examined, run: &mut PurgeContext<'_, '_>) {
         let fid = file.details.fid;
         let attributes = &file.details.attributes;
         if self.is_row_outdated(file) {
             run.results.read_again(fid);
         }
-        if file.details.paths.is_none()
-            || run.context.decider.decide_from_lustre(&file.details) != Verdict::Eligible
-        {
+        let verdict = run.context.decider.decide_from_lustre(&file.details);
+        let is_in_batch = file.places.iter().flatten().any(|place| matches!(place, Place::InQuarantine(_)));
+        if verdict < Verdict::Unknown || is_in_batch {
             return;
         }
-        if file.credentials_that_stop_at_batch().is_none() {
-            run.results.skip(&Candidate::new(attributes.ctime, fid, 0), Reason::OwnerCannotRemove);
+
+        // Users can bring this about, so the administrator must learn of it.
+        if file.details.paths.is_none() || file.credentials_that_stop_at_batch().is_none() {
+            self.unpurgeable.add_file(attributes.size);
+            self.unpurgeable_example = Some(fid);
+            return;
+        }
+        if verdict != Verdict::Eligible {
             return;
         }
 

@@ -7,7 +7,7 @@ use crate::condition::{FileView, Truth};
 use crate::deleted::{CopyState, Deleted};
 use crate::file::{Attributes, Xattr};
 use crate::ports::{DirectoryPath, Error, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result};
-use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
+use crate::purge::batch::{self, BatchState, Name, PurgedFile, QuarantineBatch};
 use crate::{Fid, paths};
 
 /// The results of the removal of the users' names. Only the run that has created a batch has them.
@@ -39,6 +39,11 @@ pub(super) fn take_out(
     removals: Option<&Removals>,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<Vec<FileOutcome>> {
+    let mut returned = BTreeSet::new();
+    if removals.is_none() {
+        returned = run.ports.quarantine.returned_files(batch)?;
+    }
+
     // The times and the number of links are read last, so that they are as fresh as possible.
     let protections = find_protected(batch, files, run)?;
     let fids: Vec<_> = files.iter().map(|file| file.fid).collect();
@@ -49,6 +54,8 @@ pub(super) fn take_out(
         let removal = removals.and_then(|removals| removals.get(&file.fid));
         let outcome = match current {
             Ok(None) => Ok(FileOutcome::Left),
+            // If it has no name now, a user has deleted it.
+            Ok(Some(_)) if returned.contains(&file.fid) => leave(batch, file, run),
             Ok(Some(current)) => take_out_if_needed(batch, file, &current, removal, is_protected, run),
             Err(error) => Err(error),
         };
@@ -87,11 +94,18 @@ fn take_out_if_needed(
     let has_other_links = current.links > 1;
     let mut other_batches = Vec::new();
     if has_other_links {
-        let Some(batches) = batches_if_no_other_name(file.fid, run)? else {
+        let places = places_of(file.fid, run)?;
+        let Some(batches) = only_batches(places.as_deref()) else {
             // The removal may have stopped halfway. In an older batch, a missing name can be the user's own
             // doing.
             if removal.is_some_and(|removal| *removal != Removal::TooLate) {
                 file.put_back(run.ports.files)?;
+                let has_name = |name: &Name| {
+                    places.iter().flatten().any(|place| *place == Place::Visible(name.path.clone()))
+                };
+                if !file.names.iter().all(has_name) {
+                    run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;
+                }
             }
             return leave(batch, file, run);
         };
@@ -130,6 +144,7 @@ fn find_protected(
     let parents = Vec::from_iter(parents);
     let directories = parents.iter().copied().zip(run.ports.files.directory_paths(&parents)).collect();
 
+    let is_record_enough = run.context.decider.protects_only_by_place_and_owner(run.purge);
     let mut protections = Vec::new();
     let mut undecided = Vec::new();
     for (position, file) in files.iter().enumerate() {
@@ -141,19 +156,18 @@ fn find_protected(
                 return true;
             }
 
-            let recorded = Attributes { project: None, ..file.attributes.clone() };
-            let protection = protection(&paths, &recorded, None, run);
-            if protection == Truth::Unknown {
+            if !is_record_enough {
                 undecided.push((position, paths));
+                return false;
             }
-            protection == Truth::True
+            protection(&paths, &file.attributes, None, run) != Truth::False
         }));
     }
     if undecided.is_empty() {
         return Ok(protections);
     }
 
-    // Projects and xattrs cost further requests. The purge has changed the ctime and the number of links.
+    // The other attributes cost further requests. The purge has changed the ctime and the number of links.
     let fids: Vec<_> = undecided.iter().map(|(position, _)| files[*position].fid).collect();
     for ((position, paths), lookup) in undecided.into_iter().zip(run.examine(&fids)?) {
         protections[position] = lookup.map(|lookup| {
@@ -198,27 +212,38 @@ fn protection(
     views.map(|view| run.context.decider.protects(run.purge, &view)).max().unwrap_or(Truth::False)
 }
 
-/// Returns the batches of a file that has no name outside them. An unknown name counts as one of a user.
-fn batches_if_no_other_name(fid: Fid, run: &PurgeContext<'_, '_>) -> Result<Option<Vec<QuarantineBatch>>> {
-    let Some(Lookup::Found(file)) = run.ports.files.examine(&[fid], &Needs::default()).pop().transpose()?
-    else {
-        return Ok(Some(Vec::new()));
-    };
-    let Some(places) = file.places else { return Ok(None) };
-    let batches = places.into_iter().map(|place| match place {
-        Place::InQuarantine(batch) => Some(batch),
-        Place::Visible(_) | Place::Internal => None,
-    });
-    Ok(batches.collect())
+/// Returns `None` if any name of the file is unknown.
+fn places_of(fid: Fid, run: &PurgeContext<'_, '_>) -> Result<Option<Vec<Place>>> {
+    Ok(match run.ports.files.examine(&[fid], &Needs::default()).pop().transpose()? {
+        Some(Lookup::Found(file)) => file.places,
+        _ => Some(Vec::new()),
+    })
 }
 
-/// Takes a file out of its batch, unless none of its former names is free.
+/// Returns the batches of a file that has no name outside them. An unknown name counts as one of a user.
+fn only_batches(places: Option<&[Place]>) -> Option<Vec<QuarantineBatch>> {
+    let batches = places?.iter().map(|place| match place {
+        Place::InQuarantine(batch) => Some(batch.clone()),
+        Place::Visible(_) | Place::Internal => None,
+    });
+    batches.collect()
+}
+
+/// Takes a file out of its batch, unless it can get none of its former names.
 fn give_back(
     batch: &QuarantineBatch,
     file: &PurgedFile,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileOutcome> {
-    if !file.put_back(run.ports.files)? {
+    let has_name = match file.put_back(run.ports.files) {
+        // An error such as a used-up quota can last, and undelete takes no file from an expired batch.
+        Err(error) if only_batches(places_of(file.fid, run)?.as_deref()).is_some() => {
+            tracing::warn!(rule = run.rule(), "{error}");
+            false
+        }
+        result => result?,
+    };
+    if !has_name {
         return Ok(FileOutcome::Stranded);
     }
     run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;

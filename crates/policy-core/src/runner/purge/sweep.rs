@@ -3,9 +3,11 @@
 
 use std::time::Duration;
 
+use super::goal::Goal;
 use super::survivors::{self, FileOutcome};
-use super::{PurgeContext, batches, markers, records};
+use super::{PurgeContext, allocated_amount, batches, markers, records};
 use crate::Step;
+use crate::file::Amount;
 use crate::ports::{Error, Result, Transaction};
 use crate::purge::QuarantineProblem;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
@@ -23,14 +25,16 @@ pub(super) struct Sweep {
 
 impl Sweep {
     /// Works on one batch. An error leaves that batch to a later sweep.
-    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>) -> Result<Step> {
+    pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>, goal: &Goal) -> Result<Step> {
         let Some(batches) = &mut self.batches else {
             let mut batches = list_batches(run)?;
             // Without a marker, each run would start the waits of the batches again.
             if !batches.is_empty() && run.bookkeeping.markers.is_empty() {
                 markers::replace(Transaction::default(), run)?;
             }
-            batches.retain(|batch| needs_work(batch, run));
+            let is_recounted =
+                |batch: &QuarantineBatch| goal.is_above_watermark && batch.state == BatchState::Quarantined;
+            batches.retain(|batch| needs_work(batch, run) || is_recounted(batch));
             if batches.is_empty() {
                 self.report_problem(run);
                 return Ok(Step::Idle);
@@ -44,7 +48,12 @@ impl Sweep {
             return Ok(Step::Idle);
         };
 
-        match sweep_batch(&batch, run) {
+        let result = if needs_work(&batch, run) {
+            sweep_batch(&batch, run)
+        } else {
+            recount(&batch, run).map(|()| None)
+        };
+        match result {
             Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
             Err(error) => self.problem = Some(QuarantineProblem::CallFailed { error: error.to_string() }),
             Ok(problem) => self.problem = problem.or(self.problem.take()),
@@ -62,7 +71,7 @@ impl Sweep {
 
 /// Returns the batches of this rule, and updates the state with them. The first purge rule also has the
 /// batches of the rules that the policy no longer has.
-fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<QuarantineBatch>> {
+pub(super) fn list_batches(run: &mut PurgeContext<'_, '_>) -> Result<Vec<QuarantineBatch>> {
     let rules: Vec<_> =
         run.context.decider.policy.purge_rules().map(|(rule, _)| rule.name.as_str()).collect();
     let takes_orphans = rules.first() == Some(&run.rule());
@@ -127,6 +136,20 @@ fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Resul
         }
     }
     Ok(None)
+}
+
+/// Takes the undeleted files off the amount of a batch, which a watermark counts as freed.
+fn recount(batch: &QuarantineBatch, run: &PurgeContext<'_, '_>) -> Result<()> {
+    let fids = run.ports.quarantine.files(batch)?;
+    if fids.len() as u64 >= batch.files {
+        return Ok(());
+    }
+
+    let record = run.ports.quarantine.record(batch)?;
+    let files = record.as_deref().and_then(batch::decode_record).unwrap_or_default();
+    let remaining: Vec<_> = files.iter().filter(|file| fids.contains(&file.fid)).collect();
+    let Amount { files, bytes } = allocated_amount(&remaining);
+    run.ports.quarantine.rename(batch, &QuarantineBatch { files, bytes, ..batch.clone() })
 }
 
 /// Their names may have become free.

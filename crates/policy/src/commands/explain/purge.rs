@@ -40,6 +40,9 @@ pub(super) fn complete_verdict(
         Verdict::NotBefore(at) => at,
         Verdict::Ineligible(_) | Verdict::Unknown => return Ok((verdict, None)),
     };
+    if file.paths.is_none() {
+        return Ok((Verdict::Unknown, None));
+    }
     if let Some(reason) = obstacle(site, file)? {
         return Ok((Verdict::Ineligible(reason), None));
     }

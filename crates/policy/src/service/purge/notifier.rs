@@ -63,7 +63,6 @@ impl<'a> Notifier<'a> {
         match self.deliver(&announcement) {
             Ok(()) => announcement.mark_as_sent(self.rule, &self.term.index)?,
             Err(error) => {
-                announcement.mark_as_failed(self.rule, &self.term.index)?;
                 self.error =
                     Some(Error::Lustre(format!("cannot notify the user {}: {error}", announcement.owner)));
             }
