@@ -115,7 +115,16 @@ fn take_out_if_needed(
     // The MDT learns the atime of an open file only when the file is closed.
     let is_open = removal == Some(&Removal::Open);
     if batch.state == BatchState::Stranded || is_open || file.was_used(current) || is_protected? {
-        return give_back(batch, file, run);
+        return match give_back(batch, file, run) {
+            // An error such as a used-up quota can last, and undelete takes no file from an expired batch.
+            Err(Error::Lustre(error))
+                if removal.is_none() && only_batches(places_of(file.fid, run)?.as_deref()).is_some() =>
+            {
+                tracing::warn!(rule = run.rule(), "{error}");
+                Ok(FileOutcome::Stranded)
+            }
+            outcome => outcome,
+        };
     }
 
     // Two engines have put the file into their batches, or a crash has interrupted its move to a batch of
@@ -235,15 +244,7 @@ fn give_back(
     file: &PurgedFile,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileOutcome> {
-    let has_name = match file.put_back(run.ports.files) {
-        // An error such as a used-up quota can last, and undelete takes no file from an expired batch.
-        Err(error) if only_batches(places_of(file.fid, run)?.as_deref()).is_some() => {
-            tracing::warn!(rule = run.rule(), "{error}");
-            false
-        }
-        result => result?,
-    };
-    if !has_name {
+    if !file.put_back(run.ports.files)? {
         return Ok(FileOutcome::Stranded);
     }
     run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;
