@@ -60,6 +60,7 @@ pub enum AlertKind {
     PurgeListFailed,
     QuarantineFailed,
     QuarantineNotEmptied,
+    UnpurgeableFiles,
     /// A kind of a newer version.
     #[serde(other)]
     Unknown,
@@ -346,11 +347,6 @@ fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
     let (kind, advice, action) = match reason {
         // These are part of normal operation.
         Blocked::IndexIncomplete | Blocked::SlotsReserved => return None,
-        Blocked::ClockJump if rule.state.purge.as_ref().is_some_and(|purge| purge.is_clock_unconfirmed) => (
-            AlertKind::ClockJump,
-            "; the clock has advanced by days, so this rule waits until you start it with `ctool policy run`",
-            Some(SuggestedAction::CheckClock),
-        ),
         Blocked::ClockJump | Blocked::ClockAhead => {
             (AlertKind::ClockJump, "", Some(SuggestedAction::CheckClock))
         }
@@ -398,10 +394,19 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
         let action = SuggestedAction::RunRule { rule: name.clone() };
         alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
     }
-    if let Some(error) = &purge.quarantine_error {
-        let text =
-            format!("rule {name} cannot empty its quarantine, so the files there keep their space: {error}");
+    if let Some(problem) = &purge.quarantine_problem {
+        let text = format!(
+            "rule {name} cannot empty its quarantine, so the files there keep their space: {problem}"
+        );
         alerts.push(AlertKind::QuarantineFailed.warning(name, text, None));
+    }
+    if let Some(fid) = &purge.unpurgeable_example {
+        let text = format!(
+            "rule {name} cannot purge {} of sufficient age; `ctool policy explain {fid}` shows the reason \
+             for one of them",
+            count(purge.unpurgeable.files, "file")
+        );
+        alerts.push(AlertKind::UnpurgeableFiles.warning(name, text, None));
     }
     if purge.quarantined.files > 0 && rule.mode != Mode::Active {
         let text = format!(

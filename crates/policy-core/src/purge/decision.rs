@@ -1,10 +1,8 @@
 //! Decides whether a file or a directory is old enough for a purge rule. The notice is a further condition,
 //! which the run tests.
 
-use std::time::Duration;
-
 use super::Purge;
-use crate::condition::{FileView, Predicate, Truth};
+use crate::condition::{FileView, Predicate, Quantity, Truth};
 use crate::decision::{Decider, Reason, Verdict};
 use crate::file::FileType;
 
@@ -19,8 +17,9 @@ impl Decider<'_> {
         self.delayed(verdict, purge.last_use(file.attributes).plus(age))
     }
 
-    /// Does not test whether the directory is empty. `age` is the time for which it must have been unchanged.
-    pub(crate) fn purges_directory(&self, purge: &Purge, directory: &FileView<'_>, age: Duration) -> Verdict {
+    /// Does not test whether the directory is empty.
+    pub fn purges_directory(&self, purge: &Purge, directory: &FileView<'_>) -> Verdict {
+        let Some(age) = purge.empty_directories else { return Verdict::Ineligible(Reason::NoMatch) };
         let attributes = directory.attributes;
         if attributes.file_type != FileType::Directory {
             return Verdict::Ineligible(Reason::NoMatch);
@@ -28,7 +27,7 @@ impl Decider<'_> {
 
         let by_level = match directory.path {
             None => Verdict::Unknown,
-            Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::Excluded),
+            Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::TopLevel),
             Some(_) => Verdict::Eligible,
         };
         let verdict = by_level.min(self.selects(directory)).min(self.unless_exempt(purge, directory));
@@ -46,6 +45,22 @@ impl Decider<'_> {
         is_exempt
             .max(self.policy.exclude.evaluate(file, self.now))
             .max(self.rule.unless.evaluate(file, self.now))
+    }
+
+    /// Returns whether [`Self::protects`] tests nothing but paths, the type, the owner and the group.
+    pub(crate) fn protects_only_by_place_and_owner(&self, purge: &Purge) -> bool {
+        let exemptions = purge.exemptions.iter().map(|exemption| &exemption.when);
+        let conditions = exemptions.chain([&self.policy.exclude, &self.rule.unless]);
+        conditions.flat_map(|condition| condition.leaves()).all(|predicate| {
+            matches!(
+                predicate,
+                Predicate::Path(_)
+                    | Predicate::Name(_)
+                    | Predicate::NameIgnoringCase(_)
+                    | Predicate::Type(_)
+                    | Predicate::Number(Quantity::Owner | Quantity::Group, ..)
+            )
+        })
     }
 
     /// Lustre does not record the use of a symbolic link or a special file, so a rule must name these types.
@@ -97,7 +112,7 @@ mod tests {
         let decider = Decider { policy: &policy, rule, now: Timestamp(NOW) };
         let view = FileView::at(Some(path.as_bytes()), attributes, None);
         match attributes.file_type {
-            FileType::Directory => decider.purges_directory(purge, &view, purge.empty_directories.unwrap()),
+            FileType::Directory => decider.purges_directory(purge, &view),
             _ => decider.purges_file(purge, &view),
         }
     }

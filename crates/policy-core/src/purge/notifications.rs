@@ -20,6 +20,8 @@ pub struct Announcement {
     pub due: Timestamp,
     /// Includes the new files.
     pub listed: Amount,
+    /// The rule had `notify` at the time. The notification is then sent even after its date.
+    pub is_owed: bool,
 }
 
 impl Announcement {
@@ -46,7 +48,7 @@ pub struct Unsent {
 
 impl Unsent {
     /// Returns the announcements that have not been sent, unless the rule has made none since the last call.
-    /// Those whose date has passed are left out.
+    /// Those whose date has passed are left out, unless they are owed.
     pub fn find(&mut self, rule: &str, index: &dyn Index, now: Timestamp) -> Result<Vec<Announcement>> {
         let bookkeeping: PurgeBookkeeping = documents::load(index, &PurgeBookkeeping::key(rule))?;
         let mut unsent = Vec::new();
@@ -56,9 +58,8 @@ impl Unsent {
 
         for owner in bookkeeping.announced_owners {
             let announcement: Announcement = documents::load(index, &Announcement::key(rule, owner))?;
-            if announcement.due > now
-                && documents::load::<u64>(index, &sent_key(rule, owner))? != announcement.number
-            {
+            let sent: u64 = documents::load(index, &sent_key(rule, owner))?;
+            if sent != announcement.number && (announcement.due > now || announcement.is_owed) {
                 unsent.push(announcement);
             }
         }

@@ -1,9 +1,9 @@
 //! The directories of the batches.
 
+use std::collections::BTreeSet;
 use std::fmt::Debug;
 
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Error, Linking, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{BatchState, QuarantineBatch};
@@ -58,14 +58,19 @@ impl Quarantine for Thread<'_> {
         })
     }
 
-    fn create_protected(&self, batch: &QuarantineBatch, _: MdtIndex, record: &str) -> Result<()> {
+    fn create_protected(&self, batch: &QuarantineBatch, _: &[Fid], record: &str) -> Result<()> {
         self.purge_call("create_batch", |site, _| {
             site.note(format_args!("creating {batch}"));
             if site.namespace.find_batch(batch).is_some() {
                 return Err(Error::Lustre(format!("{batch} exists")));
             }
             site.namespace.last_id += 1;
-            let batch = Batch { name: batch.clone(), is_protected: true, record: record.to_owned() };
+            let batch = Batch {
+                name: batch.clone(),
+                is_protected: true,
+                record: record.to_owned(),
+                returned: BTreeSet::new(),
+            };
             site.namespace.batches.insert(BatchId(site.namespace.last_id), batch);
             Ok(())
         })
@@ -80,8 +85,10 @@ impl Quarantine for Thread<'_> {
 
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
         self.in_batch("rename_batch", batch, |site, watch, id| {
-            if renamed.state == BatchState::Quarantined {
-                site.check_open_files(watch, id);
+            let is_recount =
+                QuarantineBatch { files: batch.files, bytes: batch.bytes, ..renamed.clone() } == *batch;
+            if renamed.state == BatchState::Quarantined && !is_recount {
+                site.check_start_of_quarantine(watch, self.process.host, id);
             }
             site.note(format_args!("renaming {batch} to {renamed}"));
             site.namespace.ensure_unprotected(id)?;
@@ -94,6 +101,24 @@ impl Quarantine for Thread<'_> {
         self.in_batch("record", batch, |site, _, id| {
             Ok(site.namespace.has_files_in(id).then(|| site.namespace.batches[&id].record.clone()))
         })
+    }
+
+    fn files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch("files", batch, |site, _, id| {
+            let fids = site.namespace.inodes.keys().copied();
+            Ok(fids.filter(|fid| site.namespace.file_in(id, *fid).is_some()).collect())
+        })
+    }
+
+    fn mark_as_returned(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
+        self.in_batch("mark_as_returned", batch, |site, _, id| {
+            site.namespace.batches.entry(id).and_modify(|batch| batch.returned.extend([fid]));
+            Ok(())
+        })
+    }
+
+    fn returned_files(&self, batch: &QuarantineBatch) -> Result<BTreeSet<Fid>> {
+        self.in_batch("returned_files", batch, |site, _, id| Ok(site.namespace.batches[&id].returned.clone()))
     }
 
     fn remove_if_empty(&self, batch: &QuarantineBatch) -> Result<()> {
@@ -114,6 +139,7 @@ impl Quarantine for Thread<'_> {
                     return Ok(Linking::Gone);
                 }
                 site.add_name(fid, Name::InBatch(id));
+                site.report.stranded_files += u64::from(batch.state == BatchState::Stranded);
                 Ok(Linking::Linked)
             })
         };
@@ -124,7 +150,7 @@ impl Quarantine for Thread<'_> {
         let read = |&fid| {
             self.world.site().last_handled = fid;
             self.in_batch("attributes", batch, |site, watch, id| {
-                site.observe_recheck(watch, self.rule, fid);
+                site.observe_recheck(watch, fid);
                 Ok(site.namespace.file_in(id, fid).map(Inode::attributes_on_mdt))
             })
         };

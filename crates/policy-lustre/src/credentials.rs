@@ -1,0 +1,81 @@
+//! Makes a call with other credentials. They belong to the calling thread. A request carries them to the MDT,
+//! also when it is resent or replayed.
+
+use std::io;
+
+use coordinatool_policy_core::ports::Credentials;
+use rustix::process::{DumpableBehavior, Gid, Uid, dumpable_behavior, set_dumpable_behavior};
+use rustix::thread::{
+    CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid,
+};
+
+/// Fails only before the call. The call gets a thread of its own, so that nothing else can run with its
+/// credentials.
+pub(crate) fn with_credentials<T: Send>(
+    credentials: Credentials,
+    call: impl FnOnce() -> T + Send,
+) -> io::Result<T> {
+    if credentials == Credentials::Root {
+        return Ok(call());
+    }
+
+    let was_dumpable = dumpable_behavior()? == DumpableBehavior::Dumpable;
+    let result = std::thread::scope(|scope| {
+        let thread =
+            std::thread::Builder::new().spawn_scoped(scope, || adopt(credentials).map(|()| call()))?;
+        thread.join().unwrap_or_else(|panic| std::panic::resume_unwind(panic))
+    });
+
+    // A change of the ids turns the core dumps of the whole process off.
+    if was_dumpable && let Err(error) = set_dumpable_behavior(DumpableBehavior::Dumpable) {
+        tracing::debug!("cannot turn core dumps on again: {error}");
+    }
+    result
+}
+
+fn adopt(credentials: Credentials) -> io::Result<()> {
+    let full = capabilities(None)?;
+    let mut effective = full.effective - CapabilitySet::FOWNER;
+
+    // The real ids stay, so that the user cannot send a signal to the thread, or trace it. A change of the ids
+    // clears the effective capabilities, so it comes first.
+    if let Credentials::Owner { uid, gid } = credentials {
+        set_thread_res_gid(None, Gid::from_raw_unchecked(gid), None)?;
+        set_thread_res_uid(None, Uid::from_raw_unchecked(uid), None)?;
+        effective -= CapabilitySet::DAC_OVERRIDE;
+    }
+    Ok(set_capabilities(None, CapabilitySets { effective, ..full })?)
+}
+
+#[cfg(test)]
+mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{PermissionsExt, chown};
+
+    use super::*;
+
+    /// Linux tests the modes and the sticky bit as an MDT does.
+    #[test]
+    fn only_full_credentials_remove_a_name_from_a_batch() {
+        if !rustix::process::geteuid().is_root() {
+            return;
+        }
+        let batch = tempfile::tempdir().unwrap();
+        crate::quarantine::close_to_removals(&fs::File::open(batch.path()).unwrap().into()).unwrap();
+        let file = batch.path().join("file");
+        fs::write(&file, "").unwrap();
+        fs::set_permissions(&file, Permissions::from_mode(0o666)).unwrap();
+
+        for (owner, credentials) in [
+            (1000, Credentials::RootWithoutFowner),
+            (1000, Credentials::Owner { uid: 1000, gid: 0 }),
+            (0, Credentials::Owner { uid: 0, gid: 0 }),
+            (65534, Credentials::Owner { uid: 65534, gid: 65534 }),
+        ] {
+            chown(&file, Some(owner), None).unwrap();
+            let error = with_credentials(credentials, || fs::remove_file(&file)).unwrap().unwrap_err();
+            assert_eq!(error.kind(), io::ErrorKind::PermissionDenied, "{credentials:?}");
+        }
+        with_credentials(Credentials::Root, || fs::remove_file(&file)).unwrap().unwrap();
+    }
+}
