@@ -10,6 +10,8 @@ use crate::keywords::Keywords;
 use crate::layout::Layout;
 use crate::time::Timestamp;
 
+pub const ROOT_UID: u32 = 0;
+
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum FileType {
     #[default]

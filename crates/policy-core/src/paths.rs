@@ -90,6 +90,11 @@ pub fn push(path: &mut Vec<u8>, name: &[u8]) {
     path.extend_from_slice(name);
 }
 
+/// Returns whether `path` is `directory` or is below it. The empty path is the root.
+pub fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
+    directory.is_empty() || matches!(path.strip_prefix(directory), Some([] | [b'/', ..]))
+}
+
 /// Splits a path into its directory and its last name.
 pub fn split(path: &[u8]) -> (&[u8], &[u8]) {
     match path.iter().rposition(|byte| *byte == b'/') {

@@ -7,7 +7,7 @@
 use lustreapi_sys::abi::HS_DIRTY;
 
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use crate::file::{Attributes, Entry, FileType, Hsm, Row};
+use crate::file::{Attributes, Entry, FileType, Hsm, ROOT_UID, Row};
 use crate::ports::{
     Archives, CopyRecord, Creation, FileSystem, Index, Lookup, Rebuilder, Result, StoredCopy,
 };
@@ -16,7 +16,6 @@ use crate::{Fid, paths};
 const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
 /// How often the file of a hard link may have got a new FID, by an undelete or a move to another MDT.
 const MAX_SUCCESSORS: usize = 64;
-const ROOT_UID: u32 = 0;
 
 /// Returns the name under which a new file is built for the file `fid`.
 pub(crate) fn hidden_name(fid: Fid) -> String {

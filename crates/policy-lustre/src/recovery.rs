@@ -9,7 +9,7 @@ use coordinatool_lustre::import::{import_with_layout, import_without_recording_s
 use coordinatool_lustre::{attributes, released_layout, striping};
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::documents::MdtIndex;
-use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType};
+use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType, ROOT_UID};
 use coordinatool_policy_core::ports::{
     Creation, DefaultLayouts, DirectoryInfo, Result, Target, TargetDirectory,
 };
@@ -27,7 +27,6 @@ use crate::released_default::{self, ReleasedDefault};
 use crate::saved_xattrs::{self, InheritedAcls};
 
 const DEFAULT_STRIPING: &str = "trusted.dmv";
-const ROOT_UID: u32 = 0;
 
 impl Target for Lustre {
     fn open_path(&self, path: &[u8]) -> Result<Option<Box<dyn TargetDirectory + '_>>> {

@@ -6,10 +6,9 @@ use rustc_hash::FxHashMap;
 
 use super::{Obstacle, Options, Outcome, Shortcoming, Source, version};
 use crate::catalog::CatalogEntry;
+use crate::file::ROOT_UID;
 use crate::paths;
 use crate::ports::{DefaultLayouts, DirectoryInfo, Error, Result, Target, TargetDirectory};
-
-const ROOT_UID: u32 = 0;
 
 /// The directories that have been handled, by their paths in the lost file system.
 pub(super) type Places = FxHashMap<Vec<u8>, Place>;

@@ -9,13 +9,12 @@ use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Fid;
 use crate::catalog::{CatalogEntry, Tree};
-use crate::file::{Attributes, FileType, Link};
+use crate::file::{Attributes, FileType, Link, ROOT_UID};
 use crate::time::Timestamp;
 
 /// Real FIDs never have this sequence, so it can number the directories.
 const DIRECTORY_SEQUENCE: u64 = 0;
 const ROOT: usize = 0;
-const ROOT_UID: u32 = 0;
 /// The former mode of a directory is unknown, and its files may have relied on its protection.
 const PRIVATE_MODE: u16 = 0o700;
 const ROOT_MODE: u16 = 0o755;

@@ -53,7 +53,7 @@ pub enum Source {
 impl Options {
     /// `path` is one of the lost file system.
     pub fn selects(&self, path: &[u8]) -> bool {
-        is_at_or_below(path, &self.subtree)
+        paths::is_at_or_below(path, &self.subtree)
     }
 
     /// Returns the path in the target for one of the lost file system.
@@ -64,10 +64,6 @@ impl Options {
         }
         whole
     }
-}
-
-fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
-    directory.is_empty() || path.strip_prefix(directory).is_some_and(|rest| matches!(rest, [] | [b'/', ..]))
 }
 
 #[derive(Clone, Copy)]
@@ -139,7 +135,7 @@ impl<'a, D: Driver> Recovery<'a, D> {
         let options = self.options;
         let mut directories = Vec::new();
         for (path, entry) in tree.directories() {
-            if !options.selects(&path) && !is_at_or_below(&options.subtree, &path) {
+            if !options.selects(&path) && !paths::is_at_or_below(&options.subtree, &path) {
                 continue;
             }
             if path.len() > MAX_PATH_BYTES {

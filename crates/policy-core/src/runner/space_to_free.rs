@@ -298,6 +298,7 @@ fn shares(mirrors: &[Mirror], bytes: u64) -> impl Iterator<Item = (OstIndex, u64
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::layout::MirrorId;
 
     /// Measures two OSTs of 100 bytes against the watermarks 85 % and 80 %. The second is in the pool
     /// `flash`.
@@ -314,6 +315,24 @@ mod tests {
         let full_before = full_before.iter().copied().map(OstIndex).collect();
         let space_to_free = SpaceToFree::measure(&watermark, &osts, &full_before)?;
         Ok(space_to_free.groups.iter().map(|group| group.bytes_to_free).collect())
+    }
+
+    #[test]
+    fn only_the_surplus_mirror_on_the_full_ost_is_dropped() {
+        let mirrors = (0..).zip(["flash", "flash", "disk"]).map(|(ost, pool)| Mirror {
+            id: MirrorId(ost + 1),
+            pools: vec![pool.to_owned()],
+            osts: vec![OstIndex(ost.into())],
+            ..Mirror::default()
+        });
+        let layout = Layout { mirrors: mirrors.collect() };
+
+        let space_to_free = SpaceToFree {
+            group_of: BTreeMap::from([(OstIndex(1), 0)]),
+            groups: vec![OstGroup { bytes_to_free: 1, ..OstGroup::default() }],
+            kept_mirrors: Some(vec![Some("disk".to_owned())]),
+        };
+        assert_eq!(space_to_free.mirror_to_drop(&layout), Some(&layout.mirrors[1]));
     }
 
     #[test]

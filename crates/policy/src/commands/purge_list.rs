@@ -2,14 +2,13 @@
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Entry;
-use coordinatool_policy_core::paths::Paths;
+use coordinatool_policy_core::paths::{Paths, is_at_or_below};
 use coordinatool_policy_core::ports::{self, Index, Lookup, PAGE_ROWS};
 use coordinatool_policy_core::purge::{self, ListedFile};
 
 use super::Result;
 use super::candidate::Candidate;
 use super::search::Search;
-use super::site::is_at_or_below;
 use super::user::Requester;
 
 impl Search<'_> {

@@ -7,12 +7,12 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::condition::{Condition, Context, FileView, Truth};
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Row};
-use coordinatool_policy_core::paths::Paths;
+use coordinatool_policy_core::paths::{Paths, is_at_or_below};
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
 use coordinatool_policy_core::time::Timestamp;
 
 use super::output::warn;
-use super::site::{Site, is_at_or_below};
+use super::site::Site;
 use super::{Exit, Result, freshness, user};
 use crate::setup::SystemAccounts;
 

@@ -177,10 +177,6 @@ fn deleted_files(
         })
 }
 
-pub(super) fn is_at_or_below(path: &[u8], directory: &[u8]) -> bool {
-    directory.is_empty() || matches!(path.strip_prefix(directory), Some([] | [b'/', ..]))
-}
-
 /// Returns the part of `path` below `directory`, which must contain it.
 pub(super) fn below<'a>(path: &'a [u8], directory: &[u8]) -> &'a [u8] {
     let rest = path.strip_prefix(directory).unwrap_or(path);

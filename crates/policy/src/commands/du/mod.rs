@@ -10,6 +10,7 @@ use coordinatool_cli_common::du::Grouping;
 use coordinatool_cli_common::policy::DuOptions;
 use coordinatool_cli_common::table::columns;
 use coordinatool_policy_core::file::FileType;
+use coordinatool_policy_core::paths::is_at_or_below;
 use coordinatool_policy_core::ports::FileSystem;
 use coordinatool_policy_core::survey::LARGE_INDEX_FILES;
 use coordinatool_policy_core::survey::report::{self as survey, LARGEST_FILES};
@@ -17,7 +18,7 @@ use coordinatool_policy_core::survey::report::{self as survey, LARGEST_FILES};
 use self::summation::Summation;
 use super::output::warn;
 use super::search::Query;
-use super::site::{Site, is_at_or_below};
+use super::site::Site;
 use super::{Exit, Result, freshness};
 
 pub(super) fn run(options: &DuOptions) -> Result<Exit> {

@@ -20,7 +20,7 @@ use coordinatool_policy_core::time::Timestamp;
 use super::render::{Content, Report};
 use crate::commands::output::Names;
 use crate::commands::search::Match;
-use crate::commands::site::{below, is_at_or_below};
+use crate::commands::site::below;
 
 /// Bounds the memory. Further keys are counted as [`Key::Other`].
 pub(super) const MAX_ROWS: usize = 100_000;
@@ -108,7 +108,7 @@ impl<'a> Summation<'a> {
         let rows: Vec<_> = match self.options.by {
             Grouping::Directory => {
                 let top = self.start_directory;
-                let inside = directories.totals.iter().filter(|(path, _)| is_at_or_below(path, top));
+                let inside = directories.totals.iter().filter(|(path, _)| paths::is_at_or_below(path, top));
                 let mut rows: Vec<_> =
                     inside.map(|(path, totals)| (key_of_directory(path, top), *totals)).collect();
                 if top.is_empty() {

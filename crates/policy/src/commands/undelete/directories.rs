@@ -8,7 +8,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_cli_common::policy::UndeleteOptions;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
-use coordinatool_policy_core::file::{Attributes, FileType};
+use coordinatool_policy_core::file::{Attributes, FileType, ROOT_UID};
 use coordinatool_policy_core::ports::{self, Creation, FileSystem, Index, Rebuilder};
 use coordinatool_policy_core::undelete::{add_to_index, safe_attributes};
 use coordinatool_policy_core::{Fid, paths};
@@ -20,7 +20,6 @@ use crate::commands::Result;
 use crate::commands::output::{Names, warn};
 use crate::commands::site::Site;
 
-const ROOT_UID: u32 = 0;
 const PRIVATE_MODE: u16 = 0o700;
 /// Stands for the FID of a directory that a dry run would have created.
 const NOT_CREATED: Fid = Fid::new(0, 0, 0);

@@ -25,7 +25,7 @@ use self::report::{Outcome, Report};
 use super::find::{Format, Listing};
 use super::output::warn;
 use super::search::Match;
-use super::site::{Site, below, is_at_or_below, recency};
+use super::site::{Site, below, recency};
 use super::user::{Records, may_see_record, visible_records};
 use super::{Exit, Result, arguments, freshness};
 use crate::archives::Destinations;
@@ -273,7 +273,7 @@ fn recreate_batch(
     let mut files: Vec<&PathToRecreate> = Vec::new();
     for item in batch {
         // A file that had replaced a directory gets its name before that directory's entries can claim it.
-        if files.iter().any(|file| is_at_or_below(&item.target, &file.target)) {
+        if files.iter().any(|file| paths::is_at_or_below(&item.target, &file.target)) {
             recreate_files(recreator, std::mem::take(&mut files), report);
         }
 

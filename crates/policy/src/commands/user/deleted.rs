@@ -17,7 +17,7 @@ use super::{
     Requester, deepest_directory_above, none_if_hidden, permissions_unreadable, searchable_directory,
 };
 use crate::commands::Result;
-use crate::commands::site::{Site, is_at_or_below};
+use crate::commands::site::Site;
 
 /// The number of deleted directories above a file. Records from different times can form a cycle.
 const MAX_DELETED_DEPTH: usize = 256;
@@ -187,7 +187,7 @@ impl<'a> RecordFilter<'a> {
         };
 
         paths::push(&mut path, name);
-        let is_typed = is_at_or_below(self.start, &path);
+        let is_typed = paths::is_at_or_below(self.start, &path);
         Ok(if is_typed || self.requester.user.may_find(name, &permissions) { Some(path) } else { None })
     }
 

@@ -5,14 +5,13 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 
 use coordinatool_cli_common::text::{shown, span};
+use coordinatool_policy_core::file::ROOT_UID;
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{Draft, Error, PublishedLists, PurgeLists, Result};
 use coordinatool_policy_core::purge::{ListedFile, Purge};
 use coordinatool_policy_lustre::{ListFiles, LookupError, Lustre, User, UserView};
 
 use super::local_time;
-
-const ROOT_UID: u32 = 0;
 
 pub(in crate::service) struct Lists<'a> {
     lustre: &'a Lustre,
