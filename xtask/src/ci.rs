@@ -88,7 +88,6 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     steps.extend([
         // Unoptimized: this only checks that the benchmark still works.
         Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
-        Step { requirements: SITE_REQUIREMENTS, ..Step::new("site", Foreground, "tests/demo_site.sh") },
         Step::new("clippy", Background, clippy),
         Step {
             requirements: &[Requirement::Library("libclang-", "libclang-dev")],
@@ -103,7 +102,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
             Step {
                 requirements: SITE_REQUIREMENTS,
-                ..Step::new("site-full", Foreground, "tests/demo_site.sh --full")
+                ..Step::new("site", Foreground, "tests/demo_site.sh --full")
             },
             Step::new("rhel8", Foreground, "tests/rhel8.sh"),
             Step::new("lustre:2.17.0", Foreground, &tests_on("2.17.0")),
