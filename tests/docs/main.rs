@@ -8,6 +8,7 @@
 mod c_differences;
 mod commands;
 mod executed;
+mod length;
 mod links;
 mod manuals;
 mod messages;
