@@ -37,8 +37,8 @@ fn adopt(credentials: Credentials) -> io::Result<()> {
     let full = capabilities(None)?;
     let mut effective = full.effective - CapabilitySet::FOWNER;
 
-    // The real ids stay, so that the user cannot send a signal to the thread, or trace it. A change of the ids
-    // clears the effective capabilities, so it comes first.
+    // The real ids stay, so that the user cannot send a signal to the thread, or trace it. A change of the
+    // ids clears the effective capabilities, so it comes first.
     if let Credentials::Owner { uid, gid } = credentials {
         set_thread_res_gid(None, Gid::from_raw_unchecked(gid), None)?;
         set_thread_res_uid(None, Uid::from_raw_unchecked(uid), None)?;

@@ -343,7 +343,8 @@ fn in_turns(mdts: &[u32]) -> Vec<usize> {
 }
 
 /// Makes a directory sticky and read-only, so that removing a name needs `CAP_DAC_OVERRIDE`, and for another
-/// user's file also `CAP_FOWNER`. Only tests run the engine as another user, who could then add no name either.
+/// user's file also `CAP_FOWNER`. Only tests run the engine as another user, who could then add no name
+/// either.
 pub(crate) fn close_to_removals(directory: &OwnedFd) -> io::Result<()> {
     if geteuid().is_root() {
         fchmod(directory, Mode::RUSR | Mode::XUSR | Mode::SVTX)?;

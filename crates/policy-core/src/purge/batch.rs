@@ -1,8 +1,8 @@
 //! The name and the record of a batch. Both are stored in Lustre, so that the quarantine outlives the index.
 //!
 //! The record is a line with the format's version, and one line per file: the FID, the type, the mode, the
-//! owner, the group, the size, the atime, the mtime, the ctime, the allocated bytes, the size and the mtime on
-//! the MDT, and for each name the FID of its directory and its path. Paths are percent-encoded.
+//! owner, the group, the size, the atime, the mtime, the ctime, the allocated bytes, the size and the mtime
+//! on the MDT, and for each name the FID of its directory and its path. Paths are percent-encoded.
 
 use std::fmt::{self, Write};
 use std::time::Duration;
@@ -118,7 +118,8 @@ pub struct Name {
     pub path: Vec<u8>,
 }
 
-/// The size and the mtime as the MDT has them. They can differ from those of the OSTs, and change with a write.
+/// The size and the mtime as the MDT has them. They can differ from those of the OSTs, and change with a
+/// write.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct DataOnMdt {
     pub size: u64,

@@ -64,8 +64,8 @@ pub(super) struct Engine {
     pub passes: PassQueue,
     /// A full OST must not wait for the passes of all other rules.
     pub watermark_passes: PassQueue,
-    /// Held during each step of a purge rule. Two rules would otherwise purge the same excess over a watermark
-    /// at the same time.
+    /// Held during each step of a purge rule. Two rules would otherwise purge the same excess over a
+    /// watermark at the same time.
     pub purge_turn: Mutex<()>,
     config: Mutex<Arc<Config>>,
     clients: Mutex<Arc<Clients>>,

@@ -25,7 +25,8 @@ crate::coverage::checks! {
     NamesReturn: Common,
     /// Taking a file out of a batch does not delete it.
     LeavingDeletesNothing: Common,
-    /// At its last check, a deleted file had no name of a user. It has not been undeleted or given back since.
+    /// At its last check, a deleted file had no name of a user. It has not been undeleted or given back
+    /// since.
     DeletedFileHasNoName: Common,
     /// A file that the MDT has reported as open is neither quarantined nor deleted.
     OpenFileIsKept: Common,

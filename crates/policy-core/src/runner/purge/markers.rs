@@ -1,8 +1,8 @@
 //! Detects that the index has missed changes of the lists or the batches: it is new, it was restored from a
 //! backup, or a standby with an index of its own has been active.
 //!
-//! A *marker* is a unique number next to the rule's lists. The engine replaces it before each such change, and
-//! stores the new one in the index first. An index that does not have all present markers is outdated.
+//! A *marker* is a unique number next to the rule's lists. The engine replaces it before each such change,
+//! and stores the new one in the index first. An index that does not have all present markers is outdated.
 
 use super::{PurgeContext, RunKind};
 use crate::documents;

@@ -171,8 +171,8 @@ impl Addition {
     }
 }
 
-/// Each addition notifies the owners, so a rule that runs often adds files only once a day, or once per notice
-/// period if that is shorter. The margin keeps a daily rule from missing every other day.
+/// Each addition notifies the owners, so a rule that runs often adds files only once a day, or once per
+/// notice period if that is shorter. The margin keeps a daily rule from missing every other day.
 fn is_too_early(run: &PurgeContext<'_, '_>) -> bool {
     let interval: Duration = run.purge.notice.min(DAY) * 9 / 10;
     run.setup.kind != RunKind::Requested
