@@ -58,9 +58,9 @@ pub(super) async fn imports_and_owners(root: &Root, mut pools: Vec<String>) -> R
 /// `multihost` too.
 async fn owners(root: &Root, mut pools: Vec<String>) -> BTreeMap<String, String> {
     let mut owners = BTreeMap::new();
-    let Ok(survey) = survey::survey_without_pools(root, true).await else { return owners };
+    let Ok(detailed) = survey::survey_without_pools(root, true).await else { return owners };
 
-    for device in survey.devices {
+    for device in detailed.survey.devices {
         let Some(Signature { kind, label: pool }) = device.signature else { continue };
         if kind != MEMBER_SIGNATURE || !pools.contains(&pool) {
             continue;
