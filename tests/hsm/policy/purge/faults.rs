@@ -1,6 +1,7 @@
 //! A wrong clock, a restored index, an unwritable log, and a stop in the middle of a batch.
 
 use std::fs;
+use std::os::unix::fs::lchown;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
@@ -80,11 +81,11 @@ fn no_file_loses_its_name_while_the_log_cannot_be_written() {
     assert!(engine.has_alert("run_failed"));
 }
 
-#[test]
-fn a_stop_waits_for_the_batch() {
-    let bed = Testbed::start("purge-stop");
+/// Purges `local` and `remote/old` with a rule that has these `keys`. Calls `meanwhile` between the first check of
+/// the files and the removal of their names, and stops the engine there. Returns the engine after its exit.
+fn stop_during_a_batch<'a>(bed: &'a Testbed, keys: &str, meanwhile: impl FnOnce()) -> Engine<'a> {
     bed.lustre().make_directory("remote", 1);
-    create_old(&bed, &["local", "remote/old"]);
+    create_old(bed, &["local", "remote/old"]);
 
     // A batch with files of two MDTs runs `lfs mkdir`. This `lfs` then waits until the test deletes a file.
     let gate = bed.directory().join("gate");
@@ -95,18 +96,38 @@ fn a_stop_waits_for_the_batch() {
         bed.mount(0).display()
     );
     write_program(&bed.directory().join("lfs"), &script);
-    let rule = policy("quarantine: 7d").replace("every: 1d", "every: 1s");
-    let mut engine = Engine::new(&bed, "policy", &format!("changelog_user: none\n{rule}"));
+    let rule = policy(keys).replace("every: 1d", "every: 1s");
+    let mut engine = Engine::new(bed, "policy", &format!("changelog_user: none\n{rule}"));
     let mut command = engine.command("coordinatool-policy");
     command.env("PATH", format!("{}:{}", bed.directory().display(), std::env::var("PATH").unwrap()));
     engine.spawn_command(command);
     engine.wait_scanned();
     engine.enable(RULE);
     bed.wait("a batch starts", || gate.exists());
+    meanwhile();
 
     engine.process().signal(Signal::TERM);
     bed.wait("the engine waits", || engine.process().log().contains("stop=\"waiting\""));
     fs::remove_file(&gate).unwrap();
     assert!(engine.process().wait(wait_limit()).unwrap().success());
+    engine
+}
+
+#[test]
+fn a_stop_waits_for_the_batch() {
+    let bed = Testbed::start("purge-stop");
+    let engine = stop_during_a_batch(&bed, "quarantine: 7d", || {});
     assert_eq!(logged(&bed, &engine), ["quarantined local", "quarantined remote/old"]);
+}
+
+#[test]
+fn a_file_that_joins_an_exempt_group_during_its_batch_stays() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, to change the group of a file");
+    }
+    let bed = Testbed::start("purge-late-chgrp");
+    stop_during_a_batch(&bed, "exemptions: [{when: group == 4711}]", || {
+        lchown(bed.mount(0).join("local"), None, Some(4711)).unwrap();
+    });
+    assert_eq!(existing(&bed, &["local", "remote/old"]), ["local"]);
 }
