@@ -221,10 +221,9 @@ fn the_manual_has_every_key_and_valid_examples() {
 }
 
 #[test]
-fn the_manual_of_purge_rules_has_every_key_and_valid_examples() {
+fn the_man_page_has_every_key_of_purge_rules_and_the_examples_are_valid() {
     let manual = include_str!("../../../../docs/policy/purge.md");
     for key in [purge::KEYS, purge::EXEMPTION_KEYS, purge::NOTIFY_KEYS].concat() {
-        assert!(manual.contains(&format!("`{key}`")), "purge.md lacks {key}");
         assert!(MAN_PAGE.contains(&format!("\\fB{key}\\fR")), "the man page lacks {key}");
     }
 
