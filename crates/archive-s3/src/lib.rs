@@ -1,4 +1,5 @@
-//! An archive destination in an S3 bucket. `docs/hsm/s3.md` describes its options and its objects.
+//! An archive destination in an S3 bucket. coordinatool-mover(8) describes its options, and
+//! `docs/internals/archive-format.md` its objects.
 //!
 //! | layer | modules |
 //! |---|---|

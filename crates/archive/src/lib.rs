@@ -1,6 +1,6 @@
 //! Verified copies of Lustre files in one or two destinations. All calls block. Lustre is behind the trait
-//! [`FileSystem`].
-//! `docs/internals/archive-format.md` describes the stored format and why a restore returns the right version.
+//! [`FileSystem`]. `docs/internals/archive-format.md` describes the stored format and why a restore returns
+//! the right version.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.

@@ -5,8 +5,8 @@
 //! accepts or rejects operations.
 //!
 //! The central safety rule: a resource may start on a host only if that host has no unfinished operation on
-//! it, and every other candidate host has a stopped-proof or an off-proof. `docs/internals/ha-safety.md` defines these
-//! proofs.
+//! it, and every other candidate host has a stopped-proof or an off-proof. `docs/internals/ha-safety.md`
+//! defines these proofs.
 //!
 //! Terms that the code uses:
 //!

@@ -1,5 +1,5 @@
 //! Storage components, from enclosures to pools, as reported by Linux or by a plugin
-//! (`docs/web/storage-plugins.md`).
+//! (`docs/reference/storage-plugins.md`).
 
 use std::collections::BTreeMap;
 

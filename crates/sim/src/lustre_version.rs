@@ -1,4 +1,5 @@
-//! The Lustre versions that the simulators can model. `docs/internals/embedded-lustre.md` lists their differences.
+//! The Lustre versions that the simulators can model. `docs/internals/embedded-lustre.md` lists their
+//! differences.
 
 use std::fmt;
 

@@ -1,4 +1,5 @@
-//! Decides which files are storage plugins (`docs/web/storage-plugins.md`), and whether they are safe to run.
+//! Decides which files are storage plugins (`docs/reference/storage-plugins.md`), and whether they are safe
+//! to run.
 
 use std::os::unix::fs::MetadataExt;
 use std::path::Path;

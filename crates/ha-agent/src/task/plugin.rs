@@ -1,4 +1,4 @@
-//! Runs the `plan` and `apply` actions of storage plugins (`docs/web/storage-plugins.md`).
+//! Runs the `plan` and `apply` actions of storage plugins (`docs/reference/storage-plugins.md`).
 
 use std::path::Path;
 use std::time::Duration;

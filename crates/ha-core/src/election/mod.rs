@@ -4,7 +4,7 @@
 //! A process starts as a [`Standby`] and becomes the [`Leader`] at most once. After losing leadership it
 //! starts again with a new run id. Each manager has at most one etcd request in flight. As with a single
 //! manager, only registered epochs and proofs decide whether a resource may start, so a lease that expires
-//! early or late costs time but never safety. `docs/ha/multiple-managers.md` lists the keys.
+//! early or late costs time but never safety. `docs/internals/ha-core.md` lists the keys.
 
 pub mod authentication;
 pub mod etcd;

@@ -1,8 +1,8 @@
 //! The earlier daemons of this file system that did not stop cleanly.
 //!
 //! An MDT keeps their active requests under the UUID of their client mount, and sends new requests to that
-//! mount for as long as it is registered. `docs/hsm/reconciliation.md` has the details and cites Lustre's
-//! source.
+//! mount for as long as it is registered. `docs/internals/hsm-durability.md` has the details and cites
+//! Lustre's source.
 
 use std::collections::BTreeMap;
 use std::sync::Arc;

@@ -1,5 +1,5 @@
 //! Runs storage plugins: programs in the plugin directory that list storage components
-//! (`docs/web/storage-plugins.md`).
+//! (`docs/reference/storage-plugins.md`).
 
 pub mod output;
 

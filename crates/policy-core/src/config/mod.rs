@@ -1,4 +1,4 @@
-//! Parses the policy file. `docs/policy/rules.md` describes its format.
+//! Parses the policy file. coordinatool-policy.yaml(5) describes its format.
 
 mod error;
 mod purge;

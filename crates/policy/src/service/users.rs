@@ -87,7 +87,9 @@ impl Handler for Users {
         let max_write_wait = if undelete.is_some() { MAX_UNDELETE_WRITE_WAIT } else { Duration::MAX };
         tokio::select! {
             forwarded = forward(stdout, stderr, client, max_write_wait) => forwarded?,
-            () = self.engine.children.stopping() => return Err(failed("the engine is stopping; run it again")),
+            () = self.engine.children.stopping() => {
+                return Err(failed("the engine is stopping; run it again"));
+            }
         }
         exit.await.ok().flatten().ok_or_else(|| failed("its process was killed"))
     }

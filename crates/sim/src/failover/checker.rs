@@ -1,4 +1,4 @@
-//! Checks the guarantees of `docs/hsm/failover.md` about terms, epochs and messages.
+//! Checks the guarantees of `docs/internals/hsm-durability.md` about terms, epochs and messages.
 //!
 //! The checker records the true time and order of events. It reads no lease record, and uses no code or
 //! constant of the election.

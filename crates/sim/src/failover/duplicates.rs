@@ -1,8 +1,9 @@
 //! Checks that no request runs twice.
 //!
 //! A request runs twice if two movers may work on it at the same time. A remove also runs twice if a mover
-//! works on it after another attempt has finished. The exceptions are those that `docs/hsm/failover.md` lists
-//! under "What is not covered" and "Movers with the C library".
+//! works on it after another attempt has finished. The exceptions are those that
+//! `docs/internals/hsm-durability.md` lists under "What failover does not cover" and "Movers with the C
+//! library".
 
 use std::collections::BTreeSet;
 

@@ -23,7 +23,7 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// Longer than the request timeout, so that a slow response is not taken for a wrong clock.
 const MAX_CLOCK_ERROR_SECONDS: u64 = 10;
 
-/// The response of `/api/v1/logs` (docs/web/logs.md).
+/// The response of `/api/v1/logs` (docs/reference/observer.md).
 #[derive(Deserialize)]
 struct Response {
     lines: Vec<Line>,

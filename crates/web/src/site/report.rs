@@ -1,4 +1,5 @@
-//! The parts of an observer's response at `/api/v1/observer` that the web UI uses (`docs/web/observer.md`).
+//! The parts of an observer's response at `/api/v1/observer` that the web UI uses
+//! (`docs/reference/observer.md`).
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
@@ -399,7 +400,7 @@ impl Storage {
     }
 }
 
-/// A storage component (`docs/web/storage-plugins.md`).
+/// A storage component (`docs/reference/storage-plugins.md`).
 #[derive(Debug, Default, Deserialize)]
 #[serde(default)]
 pub(crate) struct Component {

@@ -160,7 +160,7 @@ impl World {
         }
 
         // Only the lost records showed that a resource may be active elsewhere, or that a host is on again.
-        // See docs/ha/multiple-managers.md.
+        // See docs/internals/ha-safety.md.
         let faults = &self.scenario.faults;
         if facts.went_back()
             && lacks_records

@@ -1,4 +1,4 @@
-//! The JSON of the observer's `jobs` and `clients` sources (`docs/web/jobs.md`).
+//! The JSON of the observer's `jobs` and `clients` sources (`docs/reference/observer.md`).
 
 use std::collections::{BTreeMap, HashMap};
 

@@ -1,5 +1,5 @@
-//! Assesses the health of targets and LNet interfaces from consecutive readings. `docs/web/health.md`
-//! publishes the rules.
+//! Assesses the health of targets and LNet interfaces from consecutive readings.
+//! `docs/reference/web-alerts.md` publishes the rules.
 //!
 //! An assessment runs after each round of polls. The alert rules and the pages only read its results.
 
