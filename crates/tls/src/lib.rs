@@ -9,6 +9,7 @@
 
 #![warn(unreachable_pub)]
 
+pub mod external;
 pub mod mover;
 #[cfg(feature = "runtime")]
 pub mod pki;

@@ -7,14 +7,13 @@ use std::time::{Duration, SystemTime};
 use coordinatool_base::duration::span;
 use coordinatool_http_client::service_list::HostPort;
 use coordinatool_http_client::{self as http, Connection, ErrorResponse, connect_tcp, connect_tls};
+use coordinatool_tls::external::{self, ServerTrust};
 use coordinatool_tls::pki::peer::Facts;
 use coordinatool_tls::pki::{Identity, Trust};
 use hyper::body::Bytes;
 use hyper::{Request, StatusCode, header};
-use rustls::client::danger::{HandshakeSignatureValid, ServerCertVerified, ServerCertVerifier};
-use rustls::crypto::{WebPkiSupportedAlgorithms, verify_tls12_signature, verify_tls13_signature};
+use rustls::ClientConfig;
 use rustls::pki_types::{CertificateDer, ServerName, UnixTime};
-use rustls::{ClientConfig, DigitallySignedStruct, SignatureScheme};
 use tokio::sync::Semaphore;
 
 /// Limits the open files, and the memory for responses, on a site with thousands of servers.
@@ -169,7 +168,9 @@ impl Client {
         let host = endpoint.address.host.as_str();
         let config = match (endpoint.security, &self.identity) {
             (Security::Plain, _) => return Ok(None),
-            (Security::Anonymous, _) => return anonymous_config().map(Some).map_err(io::Error::other),
+            (Security::Anonymous, _) => {
+                return external::client_config(AnyCertificate).map(Some).map_err(io::Error::other);
+            }
             (Security::Api, Some(identity)) => identity.api_client_config(host),
             (Security::Agent, Some(identity)) => {
                 identity.client_config(&[&endpoint.name, host], &Trust::default())
@@ -180,51 +181,18 @@ impl Client {
     }
 }
 
-fn anonymous_config() -> Result<ClientConfig, rustls::Error> {
-    let provider = coordinatool_tls::mover::provider();
-    let verifier = AnyCertificate(provider.signature_verification_algorithms);
-    Ok(ClientConfig::builder_with_provider(provider)
-        .with_safe_default_protocol_versions()?
-        .dangerous()
-        .with_custom_certificate_verifier(Arc::new(verifier))
-        .with_no_client_auth())
-}
-
-/// Verifies only that the server has the key of its certificate.
+/// Trusts every certificate; see [`Security::Anonymous`].
 #[derive(Debug)]
-struct AnyCertificate(WebPkiSupportedAlgorithms);
+struct AnyCertificate;
 
-impl ServerCertVerifier for AnyCertificate {
-    fn verify_server_cert(
+impl ServerTrust for AnyCertificate {
+    fn verify(
         &self,
         _certificate: &CertificateDer<'_>,
         _intermediates: &[CertificateDer<'_>],
         _name: &ServerName<'_>,
-        _ocsp_response: &[u8],
         _now: UnixTime,
-    ) -> Result<ServerCertVerified, rustls::Error> {
-        Ok(ServerCertVerified::assertion())
-    }
-
-    fn verify_tls12_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls12_signature(message, certificate, signature, &self.0)
-    }
-
-    fn verify_tls13_signature(
-        &self,
-        message: &[u8],
-        certificate: &CertificateDer<'_>,
-        signature: &DigitallySignedStruct,
-    ) -> Result<HandshakeSignatureValid, rustls::Error> {
-        verify_tls13_signature(message, certificate, signature, &self.0)
-    }
-
-    fn supported_verify_schemes(&self) -> Vec<SignatureScheme> {
-        self.0.supported_schemes()
+    ) -> Result<(), rustls::Error> {
+        Ok(())
     }
 }
