@@ -182,6 +182,7 @@ pub(super) async fn group(
 ) -> ApiResult {
     let body = Body::parse(&bytes)?;
     let group: GroupId = id.as_str().into();
+
     let command = match verb.as_str() {
         "manage" => Command::Manage { group },
         "unmanage" => Command::Unmanage { group },

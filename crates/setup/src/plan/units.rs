@@ -32,9 +32,11 @@ pub(super) struct Host<'a> {
     pub material: &'a Material<'a>,
 }
 
-/// The settings of a service, as text.
+/// The settings of a service, as text. Only their digests are stored and compared.
 struct Inputs {
+    /// The settings that the service reads only when it starts.
     restart: String,
+    /// The settings that the service can apply while it runs.
     reload: String,
 }
 
@@ -103,38 +105,56 @@ impl Host<'_> {
 
     fn inputs(&self, service: Service) -> Inputs {
         let site = self.site;
-        let (restart, reload) = match service {
-            Service::Redis => (String::new(), self.contents(&Purpose::Redis.files())),
+        match service {
+            Service::Redis => {
+                Inputs { restart: String::new(), reload: self.contents(&Purpose::Redis.files()) }
+            }
             // Sentinel has no command that reloads certificates.
-            Service::Sentinel => (self.contents(&Purpose::Redis.files()), site.hosts(Role::Redis).join(",")),
+            Service::Sentinel => Inputs {
+                restart: self.contents(&Purpose::Redis.files()),
+                reload: site.hosts(Role::Redis).join(","),
+            },
             // etcd reads its certificate for each connection, but its authorities only once.
-            Service::Etcd => (self.contents(&Purpose::Etcd.files()[..1]), site.etcd_hosts().join(",")),
+            Service::Etcd => Inputs {
+                restart: self.contents(&Purpose::Etcd.files()[..1]),
+                reload: site.etcd_hosts().join(","),
+            },
             Service::Agent | Service::Observer | Service::Web => {
-                (self.contents(self.configuration(service)), String::new())
+                Inputs { restart: self.contents(self.configuration(service)), reload: String::new() }
             }
-            Service::Manager => {
-                let etcd = site.etcd_hosts().join(",") + &selected(cluster_settings(site), is_etcd_key);
-                (self.contents(&[MANAGER_OPTIONS_FILE]) + &etcd, self.contents(&[HA_FILE]))
-            }
-            Service::Daemon => {
-                let mut settings = daemon_settings(site);
-                let all = lines(&settings, Owner::Client);
-                settings.retain(|(key, _)| !KEYS_WITHOUT_DAEMON_RESTART.contains(&key.as_str()));
-                (self.with_secrets(lines(&settings, Owner::Client)), all)
-            }
-            Service::Mover => {
-                let settings = lines(&mover_settings(site, self.name), Owner::Server);
-                (self.with_secrets(settings) + &self.configuration(service).concat(), String::new())
-            }
-            // The engine's client for the daemon reads its certificate only at a reload.
-            Service::Policy => {
-                let mount = site.mount.clone().unwrap_or_default();
-                let files = self.with_secrets(self.contents(self.configuration(service)));
-                let restart = mount + &selected(&site.policy, is_policy_restart_key);
-                (restart, files + &self.contents(&Purpose::Policy.files()))
-            }
-        };
-        Inputs { restart, reload }
+            Service::Manager => self.manager_inputs(),
+            Service::Daemon => self.daemon_inputs(),
+            Service::Mover => self.mover_inputs(),
+            Service::Policy => self.policy_inputs(),
+        }
+    }
+
+    fn manager_inputs(&self) -> Inputs {
+        let etcd = self.site.etcd_hosts().join(",") + &selected(cluster_settings(self.site), is_etcd_key);
+        Inputs { restart: self.contents(&[MANAGER_OPTIONS_FILE]) + &etcd, reload: self.contents(&[HA_FILE]) }
+    }
+
+    fn daemon_inputs(&self) -> Inputs {
+        let mut settings = daemon_settings(self.site);
+        let reload = lines(&settings, Owner::Client);
+
+        settings.retain(|(key, _)| !KEYS_WITHOUT_DAEMON_RESTART.contains(&key.as_str()));
+        Inputs { restart: self.with_secrets(lines(&settings, Owner::Client)), reload }
+    }
+
+    fn mover_inputs(&self) -> Inputs {
+        let settings = lines(&mover_settings(self.site, self.name), Owner::Server);
+        let paths = self.configuration(Service::Mover).concat();
+        Inputs { restart: self.with_secrets(settings) + &paths, reload: String::new() }
+    }
+
+    fn policy_inputs(&self) -> Inputs {
+        let mount = self.site.mount.clone().unwrap_or_default();
+        let restart = mount + &selected(&self.site.policy, is_policy_restart_key);
+
+        // The engine's client for the HSM daemon reads its certificate only at a reload.
+        let files = self.with_secrets(self.contents(self.configuration(Service::Policy)));
+        Inputs { restart, reload: files + &self.contents(&Purpose::Policy.files()) }
     }
 
     fn seed(&self, service: Service) -> Option<String> {
