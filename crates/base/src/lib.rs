@@ -20,6 +20,6 @@ pub mod text;
 pub mod time;
 pub mod wwid;
 
-/// The version and, if the build knew it, the commit: `0.1.0 (1234567890ab)`. Machine-readable output has
+/// The version and, if the build knew it, the commit: `1.0.0 (1234567890ab)`. Machine-readable output has
 /// the version alone.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));
