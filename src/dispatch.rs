@@ -22,7 +22,7 @@ pub fn main() -> ExitCode {
             let words: Vec<_> = arguments.map(|word| word.to_string_lossy().into_owned()).collect();
             return phobos::main(&words);
         }
-        // `web` can also be the relative path of a Lustre mount point.
+        // `web` is the subcommand, unless it is the relative path of a Lustre mount point.
         Some("web") if !Path::new("web/.lustre").exists() => return web(),
         _ => {}
     }
@@ -46,7 +46,8 @@ pub fn main() -> ExitCode {
     coordinatool_hsm_daemon::run(&options)
 }
 
-/// Executes the web UI. It is a separate program, so that browsers cannot reach code that touches Lustre or fences.
+/// Executes the web UI. It is a separate program, so that browsers cannot reach code that touches Lustre or
+/// that fences hosts.
 fn web() -> ExitCode {
     let program = std::env::current_exe().unwrap_or_default().with_file_name("coordinatool-web");
     let error = std::process::Command::new(&program).args(std::env::args_os().skip(2)).exec();

@@ -13,7 +13,8 @@
 
 #[cfg(feature = "hsm-daemon")]
 mod dispatch;
-// One line for each small module is easier to compare with the list of names than three.
+// Keep each small module in this file on one line, which makes it easier to compare with the list of
+// exported names.
 #[rustfmt::skip]
 mod released;
 

@@ -535,7 +535,8 @@ pub mod ops {
     pub mod alerts {}
     pub mod record {
         pub use coordinatool_hsm_core::ops::record::{LOST, RecordFile, name};
-        /// The record's files in a directory, the oldest first. Defined here because the core performs no I/O.
+        /// Returns the files of the HSM daemon's request record in a directory, oldest first. It is defined
+        /// here because the core crate performs no I/O.
         pub fn files(directory: &std::path::Path, fsname: Option<&str>) -> std::io::Result<Vec<RecordFile>> {
             let paths = coordinatool_system::files::entries(directory)?;
             Ok(coordinatool_hsm_core::ops::record::select(paths, fsname))

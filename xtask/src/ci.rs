@@ -76,7 +76,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
         Step::new("mutation-texts", Prepare, "cargo xtask mutate --check"),
         Step::new(BUILD_STEP, Prepare, "cargo xtask test --no-run"),
     ];
-    // One of these blocks runs the tests.
+    // Each `sh ci` block of the README is a step. One of those blocks runs the tests.
     for block in readme_blocks(&workspace::read("README.md")?)? {
         let program = block.split_whitespace().next().unwrap_or_default();
         steps.push(Step::new(&format!("readme:{program}"), Foreground, &block));

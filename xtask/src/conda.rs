@@ -21,7 +21,8 @@ pub struct Tool {
 }
 
 impl Tool {
-    /// Returns what to run after [`install`]. A program in `PATH` is preferred, whatever its version.
+    /// Returns the path with which to run the program after [`install`]. A program in `PATH` is preferred,
+    /// whatever its version.
     pub fn path(&self) -> PathBuf {
         if is_installed(self.program) { PathBuf::from(self.program) } else { self.link() }
     }

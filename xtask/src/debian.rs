@@ -30,7 +30,8 @@ impl Requirement {
     }
 }
 
-/// Returns the missing packages. Fails if there are some, and this is not root on Debian.
+/// Returns the missing packages. Fails if some are missing and cannot be installed, which requires root on
+/// Debian.
 pub fn check_installable<'a>(
     requirements: impl IntoIterator<Item = &'a Requirement>,
 ) -> Result<Vec<&'static str>> {

@@ -15,7 +15,7 @@ pub fn run() -> Result {
     let sysroot =
         conda::install_libraries(&package, "2.28")?.join(format!("{architecture}-conda-linux-gnu/sysroot"));
 
-    // The sysroot lacks this library, and that of the host needs a newer glibc.
+    // The sysroot lacks libgcc, and the host's libgcc needs a newer glibc.
     let libgcc = conda::install_libraries("libgcc", "15.2.0")?.join("lib/libgcc_s.so.1");
     fs::copy(libgcc, sysroot.join("lib64/libgcc_s.so.1"))?;
 

@@ -1,10 +1,11 @@
-//! The alert that the HSM daemon, the HA manager, the policy engine and the web UI have in common.
+//! The alert type that the HSM daemon, the HA manager, the policy engine and the web UI share.
 //!
 //! Each service has its own enum of kinds and of suggested actions. A client that handles the alerts of all
 //! services reads them as `Alert<String, serde_json::Value>`.
 //!
-//! In JSON, a service adds the fields of its released alert format to the same object. That is why the
-//! severity is called `level` there: the released `severity` has different values in different services.
+//! For compatibility, a service adds the fields of its older alert format to the same JSON object. One of
+//! them is `severity`, whose values differ between the services. The common severity is therefore called
+//! `level` in JSON.
 
 use std::fmt;
 
@@ -34,12 +35,12 @@ pub struct Alert<Kind, Action> {
 pub struct AlertId(String);
 
 impl AlertId {
-    /// `kind` is the kind's name in JSON.
+    /// Creates the id `KIND/SUBJECT`. `kind` is the name that the alert's kind has in JSON.
     pub fn new(kind: &str, subject: &str) -> Self {
         Self(format!("{kind}/{subject}"))
     }
 
-    /// Tells apart several alerts with the same kind and subject.
+    /// Appends `detail` to the id, to distinguish several alerts with the same kind and subject.
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
         Self(format!("{}/{detail}", self.0))

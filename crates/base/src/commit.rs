@@ -1,4 +1,5 @@
-//! Holds effects back until their commit is durable, so that no peer sees a change that a crash could undo.
+//! Delays the effects of a state change, such as messages, until the commit that stores the change is
+//! durable. No peer can then see a change that a crash could undo.
 //!
 //! There is no I/O and no clock here, so the daemons and the simulators run the same code.
 //! `coordinatool_hsm_core::commit` and `coordinatool_ha_core::engine::CommitGate` decide which effect waits
@@ -68,8 +69,8 @@ impl<T> Gate<T> {
         self.held.push_back((commit, item));
     }
 
-    /// Queues an effect until `commit` is durable. `commit` is 0 if the step that caused the effect stored
-    /// nothing.
+    /// Queues an effect until `commit` is durable. `commit` is 0 if the state change that caused the effect
+    /// had nothing to store.
     #[must_use = "the coordinator has to release the state of an undelivered effect"]
     #[inline]
     pub fn route<P>(&mut self, commit: u64, effect: T, fsname: &str, peers: &mut P) -> Option<T::Undelivered>

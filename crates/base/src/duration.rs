@@ -25,14 +25,14 @@ const UNITS: [(&[&str], Duration); 7] = [
 /// The units that [`parse_ocf`] accepts.
 const OCF_UNITS: [&str; 9] = ["ms", "msec", "s", "sec", "m", "min", "h", "hr", "d"];
 
-/// The reason why a text is not a duration. Each variant holds the text.
+/// The reason why a text is not a duration. Each variant contains the rejected text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum DurationError {
     #[error("`{0}` is not a duration; use a number with the unit s, min, h, d, w or y")]
     Invalid(String),
     #[error("the duration `{0}` has no unit; write {0}d for days or {0}s for seconds")]
     NoUnit(String),
-    /// The unit is months, or can be meant as months.
+    /// The unit is months, or the user may have meant months by it.
     #[error("`{0}` is ambiguous; write minutes like 6min, and months in days, like 180d")]
     Months(String),
     #[error("the duration `{0}` is too long")]
@@ -66,13 +66,13 @@ pub fn try_parse(text: &str) -> Result<Duration, DurationError> {
     from_nanos(total_nanos).ok_or_else(|| DurationError::TooLong(text.to_owned()))
 }
 
-/// Like [`try_parse`], for a caller that has its own message.
+/// Like [`try_parse`], but returns `None` instead of an error, for a caller that writes its own message.
 pub fn parse(text: &str) -> Option<Duration> {
     try_parse(text).ok()
 }
 
-/// Parses a duration that decides when data is released or removed, so that it must not be misread. Only `0`
-/// needs no unit, and `M` is rejected.
+/// Like [`try_parse`], but rejects ambiguous forms: the unit `M`, and a number other than `0` without a
+/// unit. Use it for durations that decide when data is released or removed.
 pub fn parse_strict(text: &str) -> Result<Duration, DurationError> {
     let text = text.trim();
     let terms = split_terms(text).unwrap_or_default();
@@ -95,8 +95,8 @@ pub fn parse_ocf(text: &str) -> Option<Duration> {
     parse(text)
 }
 
-/// Returns whether the text has the form `6m` or `6M`. That means minutes, but in an age it is often meant as
-/// months.
+/// Returns whether the text has the form `6m` or `6M`. The parser reads that as minutes, but a user who
+/// writes the age of a file often means months.
 pub fn may_mean_months(text: &str) -> bool {
     let terms = split_terms(text.trim()).unwrap_or_default();
     matches!(terms[..], [Term { unit: "m" | "M", .. }])
@@ -191,7 +191,8 @@ fn exact_with_minutes_as(minutes: &str, time: Duration) -> String {
     format!("{millis}ms")
 }
 
-/// Formats a duration in the largest unit that it contains twice, rounding down: `119 s`, `5 min`, `47 h`.
+/// Formats a duration in the largest unit in which the number is at least 2, rounding down: `119 s`, `5
+/// min`, `47 h`.
 pub fn rough(time: Duration) -> String {
     match time.as_secs() {
         seconds @ 0..120 => format!("{seconds} s"),

@@ -9,7 +9,7 @@ pub type Error = Box<dyn std::error::Error + Send + Sync>;
 
 pub type Result<T = (), E = Error> = std::result::Result<T, E>;
 
-/// An error with the operation that it interrupted.
+/// An error, together with the operation that failed.
 ///
 /// Its text always includes the cause, so that no log line or API response can leave the cause out.
 #[derive(Debug, thiserror::Error)]

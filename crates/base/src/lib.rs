@@ -20,6 +20,6 @@ pub mod text;
 pub mod time;
 pub mod wwid;
 
-/// The version and, if the build knew it, the commit: `1.0.0 (1234567890ab)`. Machine-readable output has
-/// the version alone.
+/// The version, followed by the commit if the build script found one: `1.0.0 (1234567890ab)`.
+/// Machine-readable output contains only the version.
 pub const VERSION: &str = concat!(env!("CARGO_PKG_VERSION"), env!("COORDINATOOL_COMMIT_SHOWN"));

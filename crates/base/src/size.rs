@@ -7,7 +7,7 @@
 /// The prefixes of the powers of 1024, from the first power.
 const PREFIXES: [&str; 6] = ["K", "M", "G", "T", "P", "E"];
 
-/// The reason why a text is not a size. Each variant holds the text.
+/// The reason why a text is not a size. Each variant contains the rejected text.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum SizeError {
     #[error("`{0}` is not a size; write it like 4096, 10MiB or 1.5TiB")]
@@ -46,7 +46,7 @@ pub fn parse_copytool_option(text: &str) -> Result<u64, SizeError> {
         unit => unit_bytes(unit).ok_or_else(invalid)?,
     };
 
-    // A float could also have a sign or an exponent.
+    // Allow only digits and a point, because Rust's float parser would also accept a sign or an exponent.
     if !number.chars().all(|c| c.is_ascii_digit() || c == '.') {
         return Err(invalid());
     }

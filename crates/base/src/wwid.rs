@@ -11,7 +11,8 @@ pub fn plain_wwid(text: &str) -> Option<String> {
     let digits = prefixes.iter().find_map(|prefix| text.strip_prefix(prefix)).unwrap_or(&text);
     let mut digits = digits.replace([':', '-', ' '], "");
 
-    // A WWID has an even number of digits, and can itself start with 2 or 3.
+    // A WWID can itself start with 2 or 3, but has an even number of digits. The first digit is therefore a
+    // type digit only if the number of digits is odd.
     let has_type_digit = digits.len() % 2 == 1 && digits.starts_with(['2', '3']);
     if has_type_digit {
         digits.remove(0);

@@ -86,7 +86,7 @@ impl Connection {
     pub async fn start(stream: impl Stream) -> Result<Self, Error> {
         let stream: Box<dyn Stream> = Box::new(stream);
         let (sender, driver) = http1::handshake(TokioIo::new(stream)).await?;
-        // The request and its response body also receive the task's error.
+        // The task's result can be ignored, because an error also reaches the request or its response body.
         tokio::spawn(driver);
         Ok(Self { sender })
     }
@@ -147,8 +147,8 @@ mod tests {
 
     const OK: &str = "HTTP/1.1 200 OK\r\nContent-Length: 4\r\n\r\npong";
 
-    /// Connects to a mock server that sends one of `responses` for each request with a length, and then
-    /// closes.
+    /// Connects to a mock server that answers each request with the next of `responses`, and then closes the
+    /// connection.
     async fn connect(responses: &'static [&'static str]) -> Connection {
         let (client, mut server) = tokio::io::duplex(4096);
         tokio::spawn(async move {

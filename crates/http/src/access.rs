@@ -38,7 +38,7 @@ impl FromStr for Access {
             "admin" => Ok(Self::Admin),
             _ => {
                 let hint = did_you_mean(&name, ["viewer", "mover", "admin", "read_only"]);
-                Err(format!("`{text}` is not a role: viewer, mover or admin{hint}"))
+                Err(format!("`{text}` is not a role; use viewer, mover or admin{hint}"))
             }
         }
     }
@@ -62,7 +62,7 @@ mod tests {
         }
     }
 
-    /// The mover protocol has no operator level, so that name must not be mapped to another role.
+    /// The mover protocol has no role `operator`, so that name must not be mapped to another role.
     #[test]
     fn unknown_roles_are_rejected() {
         for name in ["", "operator", "root", "read", "none"] {

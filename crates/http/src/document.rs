@@ -128,7 +128,7 @@ impl Operation {
             responses["200"]["content"] = json_content(body);
         }
 
-        // The response has the same type as that of a dry run.
+        // The 202 response has the same type as the response to a dry run.
         if self.accepted {
             responses["202"] = responses["200"].clone();
             responses["202"]["description"] =
@@ -138,8 +138,8 @@ impl Operation {
     }
 }
 
-/// The generators for the two directions. They differ because a member with a default is optional in a request,
-/// but always present in a response.
+/// The schema generators for requests and for responses. They are separate because a member with a default
+/// is optional in a request, but always present in a response.
 struct Schemas {
     requests: SchemaGenerator,
     responses: SchemaGenerator,
@@ -156,7 +156,8 @@ impl Schemas {
             responses: responses.for_serialize().with_transform(schema_forms::simplify).into_generator(),
         };
 
-        // The first type with a name keeps it, and clients rely on the name `Error`.
+        // Register this type first. If several types have the same name, only the first keeps it, and
+        // clients rely on the name `Error`.
         schemas.responses.subschema_for::<ErrorEnvelope>();
         schemas
     }

@@ -72,8 +72,8 @@ pub async fn no_such_method(method: Method, uri: Uri) -> Problem {
     Problem::new(ErrorKind::MethodNotAllowed, error)
 }
 
-/// The fallback handler for unknown paths. Released clients match the prefix "there is no /", so it must not
-/// change.
+/// The fallback handler for unknown paths. Clients of earlier releases match the prefix "there is no /", so
+/// it must not change.
 pub async fn no_such_path(uri: Uri) -> Problem {
     Problem::new(
         ErrorKind::UnknownPath,

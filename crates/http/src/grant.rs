@@ -1,5 +1,5 @@
-//! Authorizes the API requests of a certificate holder. Pure: it maps a request to the caller's name for the
-//! history, or to a refusal.
+//! Authorizes the API requests of a certificate holder, without any I/O. The result is either a refusal, or
+//! the caller's name for the history of actions.
 
 use axum::http::{HeaderMap, Method};
 use coordinatool_base::config::Permission;

@@ -99,8 +99,8 @@ pub fn advice(error: &io::Error, fsname: &str, key: &str, none: &str) -> String 
         return format!("set `{key} PATH` to use another path, or `{key} {none}` to disable the socket");
     }
     format!(
-        "another daemon for {fsname} runs on this host, and ctool connects to that one; stop one \
-             of the two, or give this daemon its own socket with `{key} PATH` and point ctool to it"
+        "another daemon for {fsname} runs on this host, and ctool connects to the other daemon; stop one \
+         of the two, or give this daemon its own socket with `{key} PATH` and pass that path to ctool"
     )
 }
 

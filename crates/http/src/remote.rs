@@ -18,8 +18,8 @@ use super::grant::Grant;
 use super::serve::{bind_tcp, clients, serve_stream};
 
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(5);
-/// The delay after each accepted connection. It keeps TLS handshakes of unauthenticated peers from starving
-/// the manager's heartbeats.
+/// The delay after each accepted connection. Without it, the TLS handshakes of unauthenticated peers could
+/// use so much CPU time that the HA manager would process heartbeats late.
 const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 
 /// Decides what the holder of a certificate may do. It is called for each request, so that a reload also

@@ -26,7 +26,8 @@ pub(crate) fn simplify(schema: &mut Schema) {
     }
 }
 
-/// Turns a union of strings into one string type, and lists their descriptions in its own.
+/// Turns a union of string constants into one string type. The descriptions of the variants are added to the
+/// description of that type.
 fn merge_string_variants(schema: &mut Map<String, Value>, keyword: &str) {
     let Some(Value::Array(variants)) = schema.get(keyword) else { return };
     if !variants.iter().all(|variant| variant["type"] == "string") {

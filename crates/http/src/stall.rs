@@ -11,8 +11,8 @@ use tokio::time::Sleep;
 /// The time for which a write may stay blocked.
 const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// A stream whose writes fail if they are blocked for too long. This frees the client's slot, of which there
-/// are few.
+/// A stream whose writes fail if they are blocked for too long. A client that has stopped reading then no
+/// longer occupies one of the server's few connection slots.
 #[derive(Debug)]
 pub(crate) struct WriteTimeout<S> {
     inner: S,
@@ -36,7 +36,7 @@ impl<S> WriteTimeout<S> {
         let waiting = self.waiting.get_or_insert_with(|| Box::pin(tokio::time::sleep(timeout)));
         match waiting.as_mut().poll(cx) {
             Poll::Ready(()) => {
-                let text = format!("the client has read nothing for {} s", timeout.as_secs());
+                let text = format!("the client has not read any of the response for {} s", timeout.as_secs());
                 Poll::Ready(Err(io::Error::new(io::ErrorKind::TimedOut, text)))
             }
             Poll::Pending => Poll::Pending,

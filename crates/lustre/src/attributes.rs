@@ -65,7 +65,8 @@ pub fn layout(file: impl AsFd) -> io::Result<Option<Vec<u8>>> {
     const PLAIN_MAGICS: [u32; 2] = [LOV_MAGIC_V1, LOV_MAGIC_V3];
     const STRIPE_OFFSET: Range<usize> = 30..32;
     let Some(mut layout) = sys::get_attribute(file.as_fd(), LAYOUT)? else { return Ok(None) };
-    // Lustre returns the layout generation in this field, but would take it as the index of the first OST.
+    // When a layout is read, this field holds the layout generation. When a layout is set, Lustre takes the
+    // same field as the index of the first OST.
     if PLAIN_MAGICS.iter().any(|magic| layout.starts_with(&magic.to_ne_bytes()))
         && let Some(offset) = layout.get_mut(STRIPE_OFFSET)
     {
@@ -101,8 +102,9 @@ pub fn cached_stat(file: impl AsFd) -> io::Result<Statx> {
     Ok(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS)?)
 }
 
-/// Returns the size that a released file had at its release. It is unknown after an import or a `truncate`,
-/// which changes the size on the MDT before the restore (llite_lib.c `ll_setattr_raw`).
+/// Returns the size that a released file had when it was released. That size is unknown after an import. It
+/// is also unknown after a `truncate`, which changes the size on the MDT before the restore (llite_lib.c
+/// `ll_setattr_raw`).
 pub fn size_at_release(file: impl AsFd) -> io::Result<Option<u64>> {
     Ok(sys::get_attribute(file.as_fd(), c"trusted.som")?.as_deref().and_then(xattr::strict_size))
 }

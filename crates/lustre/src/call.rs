@@ -114,8 +114,9 @@ pub fn errno_of(result: io::Result<()>) -> i32 {
 
 /// Returns the error number to report to an MDT.
 ///
-/// Up to Lustre 2.15, the MDT completes a request with a higher number than a changelog record can hold, but
-/// returns EINVAL as if it had rejected the completion (mdt_coordinator.c `hsm_cdt_request_completed`).
+/// The number must fit in a changelog record. Up to Lustre 2.15, if it is too high, the MDT completes the
+/// request but returns EINVAL, as if it had rejected the completion (mdt_coordinator.c
+/// `hsm_cdt_request_completed`).
 fn reported_errno(errno: i32) -> u16 {
     const CLF_HSM_MAXERROR: u16 = 126;
     u16::try_from(errno).ok().filter(|errno| *errno <= CLF_HSM_MAXERROR).unwrap_or(libc::EIO as u16)

@@ -21,9 +21,9 @@ pub struct Copytools {
     mdts: BTreeSet<u32>,
     /// The number of requests that the MDTs have sent to each copytool since it registered.
     sent: BTreeMap<Box<str>, u64>,
-    /// A copytool may be missing from `sent`.
+    /// Whether a line was invalid or a limit was reached, so that a copytool may be missing from `sent`.
     is_incomplete: bool,
-    /// The latest heading belongs to another file system.
+    /// Whether the latest heading in the listing names an MDT of another file system.
     is_elsewhere: bool,
 }
 

@@ -26,7 +26,8 @@ pub fn xattr_names(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<Vec<u8>
     sys::list_attributes_by_path(&path(directory, name)?)
 }
 
-/// Linux has `getxattrat` and `listxattrat` only since 6.13.
+/// Returns a path to the entry, for the attribute calls that take no directory descriptor. Linux has
+/// `getxattrat` and `listxattrat` only since 6.13.
 fn path(directory: BorrowedFd<'_>, name: &CStr) -> io::Result<CString> {
     let mut path = format!("/proc/self/fd/{}/", directory.as_raw_fd()).into_bytes();
     path.extend_from_slice(name.to_bytes());

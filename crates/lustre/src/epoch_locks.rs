@@ -18,7 +18,7 @@ use crate::sys;
 
 /// The name of the file in the directory of the claim files.
 const FILE_NAME: &str = "epochs";
-/// Each peer holds one lock, so this is far more than one check can find.
+/// The maximum number of locks that one check looks at. Each peer holds one lock, so there are far fewer.
 const MAX_LOCKS: usize = 1000;
 
 /// This daemon's access to the file with the epoch locks. Every call can block on MDT 0.
@@ -89,7 +89,8 @@ fn is_linked(file: &OwnedFd) -> bool {
     rustix::fs::fstat(file).is_ok_and(|stat| stat.st_nlink > 0)
 }
 
-/// A query returns any one lock in a range, so it is repeated above each lock that it finds.
+/// Returns the highest epoch that another daemon has locked. A lock query returns an arbitrary lock in its
+/// range, so the query is repeated for the range above each lock that it finds.
 fn highest_foreign_epoch(file: BorrowedFd<'_>) -> io::Result<Option<Epoch>> {
     let mut highest: Option<Epoch> = None;
     for _ in 0..MAX_LOCKS {

@@ -8,7 +8,7 @@ use super::listing::{Contents, Reader, Summary};
 /// Maximum number of records that are passed to the coordinator in one event, so that a long listing does not
 /// hold up the daemon's event loop.
 const MAX_RECORDS_PER_STEP: usize = 256;
-/// Number of input bytes parsed at a time. They hold roughly one step's worth of records at most.
+/// Number of input bytes parsed at a time. They contain at most about [`MAX_RECORDS_PER_STEP`] records.
 const CHUNK_BYTES: usize = 64 << 10;
 
 /// Converts the bytes of a listing into steps incrementally.
@@ -78,8 +78,8 @@ impl Feed {
     }
 }
 
-/// After [`Reconcile::End`], the coordinator takes a request that is not in the listing for one that the MDT
-/// has lost. A listing that is cut off or unreadable must not have that effect.
+/// After [`Reconcile::End`], the coordinator assumes that the MDT has lost every request that is not in the
+/// listing. A listing that is cut off or unreadable must not have that effect.
 fn last_step(summary: &Summary, is_complete: bool) -> Reconcile {
     if !is_complete {
         let cause =

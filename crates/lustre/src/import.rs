@@ -15,11 +15,12 @@ use rustix::io::Errno;
 use super::sys;
 use super::transfer::{DELAY_LAYOUT, create_new};
 
-/// Holds the size of an imported file, in decimal. Lustre cannot tell that size from one that `truncate` has
-/// set.
+/// The xattr that holds the size of an imported file, in decimal. The file's own size is not enough, because
+/// Lustre does not record whether the import or a later `truncate` has set it.
 const SIZE_XATTR: &CStr = c"trusted.coordinatool.import-size";
 
-/// The sticky bit has no effect on a file or a private directory, so it can mark one that is not finished.
+/// The mode bit that marks a file or directory whose import has not finished. It is the sticky bit, which
+/// has no effect on a file or a private directory.
 pub const UNFINISHED: Mode = Mode::SVTX;
 /// The mode of a file until its import has finished.
 pub const UNFINISHED_FILE_MODE: Mode = UNFINISHED.union(Mode::RUSR).union(Mode::WUSR);
@@ -30,7 +31,8 @@ pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
     match String::from_utf8_lossy(&value).parse() {
         Ok(size) => Ok(Some(size)),
         Err(_) => {
-            let message = format!("{} is not a number; delete it", SIZE_XATTR.to_string_lossy());
+            let message =
+                format!("the xattr {} is not a number; delete the xattr", SIZE_XATTR.to_string_lossy());
             Err(io::Error::new(io::ErrorKind::InvalidData, message))
         }
     }
@@ -41,7 +43,8 @@ pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
 pub fn import_into(file: impl AsFd, attributes: hsm_user_import) -> io::Result<()> {
     let size = attributes.hui_size.to_string();
     match fsetxattr(&file, SIZE_XATTR, size.as_bytes(), XattrFlags::empty()) {
-        // Without the permission, the restore works as after an import by another tool.
+        // A caller that may not set trusted xattrs goes on without the recorded size. The file is then
+        // restored like one that another tool has imported.
         Ok(()) | Err(Errno::PERM) => {}
         Err(errno) => return Err(errno.into()),
     }
@@ -49,7 +52,8 @@ pub fn import_into(file: impl AsFd, attributes: hsm_user_import) -> io::Result<(
     import_without_recording_size(file, attributes)
 }
 
-/// Like [`import_into`], with one request less, for a file that has the size of its copy in another xattr.
+/// Like [`import_into`], but does not record the size, which saves one request to the MDT. Use it if another
+/// xattr already holds the size of the file's copy.
 pub fn import_without_recording_size(file: impl AsFd, mut attributes: hsm_user_import) -> io::Result<()> {
     sys::import(file.as_fd(), &mut attributes)
 }
@@ -61,8 +65,8 @@ pub fn import_with_layout(file: impl AsFd, mut attributes: hsm_user_import) -> i
 }
 
 /// Creates a released file with the attributes of `copy`. `attach_copy` must attach the copy to the new FID.
-/// It runs first, so that a crash cannot leave a released file without a copy. After an error, the file is
-/// deleted.
+/// It runs before the file becomes released, so that a crash cannot leave a released file without a copy.
+/// After an error, the file is deleted.
 pub fn import(
     directory: impl AsFd,
     name: &Path,
@@ -92,7 +96,7 @@ pub fn import(
     result
 }
 
-/// Creates an empty file. It replaces only the one that an interrupted import has left.
+/// Creates an empty file. An existing file is replaced only if an interrupted import has left it behind.
 fn create_unfinished(directory: BorrowedFd<'_>, name: &Path) -> io::Result<File> {
     match create_new(directory, name, DELAY_LAYOUT, UNFINISHED_FILE_MODE) {
         Err(error) if error.kind() == io::ErrorKind::AlreadyExists => {}

@@ -186,7 +186,8 @@ impl Copytool {
             event = "registration_inherited",
             "took over the Lustre copytool registration from the previous daemon process"
         );
-        // An administrator who restarts the daemon expects that to repair a lost registration.
+        // Renew the inherited registration, because an administrator who restarts the daemon expects the
+        // restart to repair a lost registration.
         mount.request_registration_renewal();
         Self::read(mount, archive_ids, notify, Startup::Resume(pipe))
     }
@@ -343,14 +344,14 @@ impl PipeReader {
 
     /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
     ///
-    /// On the way, it replaces the registration and its pipe when a renewal is requested, and registers again
-    /// if the pipe closes unexpectedly.
+    /// While reading, it replaces the registration and its pipe when a renewal is requested, and registers
+    /// again if the pipe closes unexpectedly.
     ///
     /// A handover passes the pipe to the next run of the daemon. After any other stop, the result is `None`.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
-            // The next process cannot get the start of a frame that this one has read, so finish the frame
-            // first.
+            // The bytes of a partly read frame cannot be passed to the next daemon process, so read the rest
+            // of the frame before a handover.
             let state = self.control.state();
             if state == HANDING_OVER && pipe.is_between_frames() {
                 return Some(pipe.into_fd());
@@ -506,7 +507,8 @@ impl PipeReader {
                 result
             })?;
 
-            // A thread that panics sets no flag and wakes nobody, so its end is checked too.
+            // Also check whether the thread has ended, because after a panic it neither sets the flag nor
+            // wakes this thread.
             while !has_returned.load(Ordering::Acquire) && !thread.is_finished() {
                 self.read_or_wait(&mut pipes);
             }

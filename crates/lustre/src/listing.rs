@@ -25,7 +25,7 @@ pub struct Reader {
     contents: Contents,
 }
 
-/// The parts of a listing that decide which requests may be adopted.
+/// The information in a listing that decides which requests the daemon may adopt.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Contents {
     pub copytools: Copytools,
@@ -37,7 +37,8 @@ impl Contents {
     /// Returns whether the listing shows which requests the MDTs have, if any.
     ///
     /// Up to Lustre 2.16, `lctl get_param` prints nothing for an empty list, not even its name
-    /// (utils/lustre_cfg.c `read_param`). Then only the copytools show that the MDTs were queried.
+    /// (utils/lustre_cfg.c `read_param`). In that case, only the list of copytools shows that the MDTs were
+    /// queried.
     #[doc(hidden)]
     pub fn shows_requests(&self) -> bool {
         self.has_request_list || !self.copytools.mdts().is_empty()

@@ -49,7 +49,8 @@ struct Shared {
 struct Queues {
     ends: VecDeque<Call>,
     keepalives: VecDeque<Call>,
-    /// The number of keepalives at the front that belong to a check. See [`Queues::prefer_keepalive`].
+    /// The number of keepalives that were moved to the front of the queue, because they are part of the
+    /// check of a recovered request. See [`Queues::prefer_keepalive`].
     preferred_keepalives: usize,
     /// Earliest time for the next keepalive.
     keepalive_at: Option<Instant>,
@@ -114,9 +115,10 @@ impl Drop for MdtQueue {
 impl Queues {
     /// Moves the latest keepalive ahead of the periodic ones if it is for this request.
     ///
-    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits for
-    /// both. At the same time, every recovered request gets a periodic keepalive. Behind those, the check's
-    /// reply could be too old each time, and no request would be dispatched until all of them were sent.
+    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits
+    /// for both. At the same time, every recovered request gets a periodic keepalive. If the check's
+    /// keepalive waited behind those, the result of the check could be outdated every time. No request would
+    /// then be dispatched until all periodic keepalives were sent.
     fn prefer_keepalive(&mut self, request: RequestKey) {
         let is_of_check = matches!(
             self.keepalives.back(),

@@ -42,7 +42,7 @@ pub enum MountError {
     #[error("cannot find a Lustre file system mounted at {path}: {source}")]
     NotLustre { path: PathBuf, source: io::Error },
     /// The mounted file system is not the configured one.
-    #[error("{path} is file system `{found}`, but the configured fsname is `{told}`")]
+    #[error("the file system at {path} is `{found}`, but the configured fsname is `{told}`")]
     OtherName {
         path: PathBuf,
         /// The name of the mounted file system.
@@ -91,7 +91,8 @@ impl Mount {
         let root = rustix::fs::open(path, flags, Mode::empty())
             .map_err(|errno| MountError::Open { path: path.to_owned(), source: errno.into() })?;
 
-        // The kernel's mount table has the name and the options. Only a mount that it lacks needs an ioctl.
+        // Take the file system's name and the mount options from the kernel's mount table. An ioctl is
+        // needed only for a mount that is not in the table.
         let listed = mountinfo::client_mount_of(path);
         let coherent_flock =
             is_flock_coherent(listed.as_ref(), || Some(rustix::fs::fstatfs(&root).ok()?.f_type));
@@ -116,8 +117,8 @@ impl Mount {
         Self { path: path.to_owned(), fsname: "lus".into(), root: root.into(), coherent_flock: true }
     }
 
-    /// Switches to the root descriptor inherited from the previous daemon process. Returns both unchanged if
-    /// that descriptor no longer refers to this mount.
+    /// Switches to the root descriptor inherited from the previous daemon process. Returns `self` and `root`
+    /// unchanged as the error if that descriptor no longer refers to this mount.
     pub fn adopt(self, root: OwnedFd) -> Result<Self, (Self, OwnedFd)> {
         let id = |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| (stat.st_dev, stat.st_ino)).ok();
         match (id(self.root()), id(root.as_fd())) {

@@ -66,10 +66,17 @@ pub enum ByFidError {
     #[error("several Lustre file systems are mounted ({}); select one with --fs NAME", .0.join(", "))]
     Ambiguous(Vec<String>),
     /// The user lacks the capability that `.lustre/fid` requires.
-    #[error("this user may not open files through {}; use paths, or run the command as root", .0.display())]
+    #[error(
+        "this user may not open files by FID through {}; use paths, or run the command as root",
+        .0.display()
+    )]
     Forbidden(PathBuf),
     /// The mount has no `.lustre/fid`.
-    #[error("{} is not available, as on a subdirectory mount; use paths", .0.display())]
+    #[error(
+        "cannot open files by FID, because {} is not available (for example on a subdirectory mount); \
+         use paths instead of FIDs",
+        .0.display()
+    )]
     Unavailable(PathBuf),
 }
 

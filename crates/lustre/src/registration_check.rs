@@ -73,7 +73,7 @@ impl Prober {
     /// Blocks while an MDT is down.
     fn new(mount: CurrentMount, control: Arc<Control>) -> Self {
         let started_at = Instant::now();
-        // The list is read before the lock is taken, because the call can block.
+        // Read the list of MDTs before taking the lock, because reading it can block.
         let mdts = active_mdts(&mount.get()).unwrap_or_default();
         mount.health().mdts = mdts;
         Self {
@@ -207,7 +207,8 @@ impl RenewalPolicy {
         {
             Reason::Requested
         } else if probe.idle >= MAX_IDLE {
-            // Silence may mean that the MDTs no longer know this copytool.
+            // If no request has arrived for a long time, the MDTs may have dropped this copytool's
+            // registration.
             Reason::Idle
         } else if probe.mdts.len() > 1 && age >= MAX_AGE {
             // Requests from one MDT can hide that another has dropped the registration.
@@ -237,7 +238,7 @@ impl Directories {
         {
             self.searched_at = Some(Instant::now());
             if let Err(error) = self.search(mount, mdts.len()) {
-                tracing::debug!("cannot find a directory on each MDT: {error}");
+                tracing::debug!("cannot find the directories through which the MDTs are probed: {error}");
             }
         }
         self.by_mdt.iter().filter(|(_, fid)| is_stopped(mount, **fid)).map(|(mdt, _)| *mdt).collect()

@@ -1,4 +1,4 @@
-//! Keeps the released names of methods working.
+//! Aliases for the method names of earlier releases.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
@@ -7,19 +7,19 @@ use crate::calls::Calls;
 use crate::mount::MountError;
 
 impl Calls {
-    /// The released name of [`Self::complete_request`].
+    /// The name that [`Self::complete_request`] had in earlier releases.
     pub fn end(&self, item: ActionItem, errno: i32) {
         self.complete_request(item, errno)
     }
 
-    /// The released name of [`Self::submit`].
+    /// The name that [`Self::submit`] had in earlier releases.
     pub fn ask(&self, call: LustreCall) {
         self.submit(call)
     }
 }
 
 impl MountError {
-    /// The released name of [`Self::is_transient`].
+    /// The name that [`Self::is_transient`] had in earlier releases.
     pub fn may_pass(&self) -> bool {
         self.is_transient()
     }

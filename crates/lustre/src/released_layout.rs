@@ -1,7 +1,7 @@
-//! The layout of a file without objects, as the default of a directory.
+//! Sets the layout of a released file, which has no OST objects, as the default layout of a directory.
 //!
-//! A file that is created in such a directory needs no further requests for its layout before an import.
-//! Without the import it cannot be read or written.
+//! A file that is created in such a directory inherits that layout, so its import needs no request to set
+//! one. Until it is imported, the file cannot be read or written.
 
 use std::io;
 use std::ops::Range;
@@ -24,13 +24,15 @@ pub fn is_released(layout: &[u8]) -> bool {
     is_plain && u32::from_ne_bytes(*pattern) & RELEASED != 0
 }
 
-/// This takes the ioctl, because the client drops the flag from a value of `lustre.lov` (`ll_adjust_lum`).
+/// Makes the released layout the directory's default. This needs an ioctl, because the client drops the
+/// "released" flag from a value that is written to the xattr `lustre.lov` (`ll_adjust_lum`).
 pub fn set_as_default(directory: impl AsFd) -> io::Result<()> {
     let stripe_count = 1;
     sys::set_plain_default_layout(directory.as_fd(), RAID0 | RELEASED, stripe_count)
 }
 
-/// Like `lfs setstripe -d`. A default that specifies no value is deleted (`lod_xattr_set_lov_on_dir`).
+/// Deletes the directory's default layout, like `lfs setstripe -d`. Lustre deletes it when it is set to a
+/// layout that specifies no value (`lod_xattr_set_lov_on_dir`).
 pub fn delete_default(directory: impl AsFd) -> io::Result<()> {
     sys::set_plain_default_layout(directory.as_fd(), 0, 0)
 }

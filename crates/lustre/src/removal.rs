@@ -1,4 +1,4 @@
-//! Removes files by FID, and protects the names in a directory from that.
+//! Removes files by FID, and protects the entries of a directory from such a removal.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -29,8 +29,8 @@ pub fn remove(mount: &Mount, fids: &[Fid]) -> io::Result<Vec<Result<(), Errno>>>
     Ok(results.collect())
 }
 
-/// Sets or clears the flag that lets a directory gain names but lose none. This clears all its other flags,
-/// including the one that passes on its project.
+/// Sets or clears a directory's append-only flag, with which entries can be added but not removed. This
+/// clears all other flags of the directory, including the one for project inheritance.
 pub fn set_append_only(directory: impl AsFd, is_append_only: bool) -> io::Result<()> {
     const FS_APPEND_FL: u32 = 0x20;
     sys::set_inode_flags(directory.as_fd(), if is_append_only { FS_APPEND_FL } else { 0 })

@@ -56,9 +56,9 @@ pub(super) fn client_uuid(root: BorrowedFd<'_>) -> io::Result<String> {
     Ok(String::from_utf8_lossy(&uuid[..len]).into_owned())
 }
 
-/// The id under which the kernel stores the daemon's pipe (`lk_uid`). Other copytools use their process id. A
-/// fixed id, above all process ids, lets a daemon remove the pipe of an earlier daemon too. The kernel would
-/// otherwise use that pipe to register the mount again after each MDT restart (mdc_request.c
+/// The id under which the kernel stores the daemon's pipe (`lk_uid`). Other copytools use their process id.
+/// A fixed id, above all process ids, lets a daemon remove the pipe of an earlier daemon too. If that old
+/// pipe remained, the kernel would use it to register the mount again after each MDT restart (mdc_request.c
 /// `mdc_kuc_reregister`).
 const DAEMON_PIPE_ID: u32 = 0x636f_6f72;
 /// An id that no pipe has.
@@ -163,7 +163,8 @@ pub(super) fn list_attributes_by_path(path: &CStr) -> io::Result<Vec<u8>> {
 
 fn read_growing(read: impl Fn(&mut [u8]) -> isize + Copy) -> io::Result<Option<Vec<u8>>> {
     const USUAL_BYTES: usize = 512;
-    // The kernel allocates and clears a buffer of the same size for each call.
+    // Try a small buffer first, because for each call the kernel allocates and clears a buffer of the same
+    // size.
     match read_attribute(&mut [0; USUAL_BYTES], read) {
         Err(error) if error.raw_os_error() == Some(libc::ERANGE) => {
             read_attribute(&mut vec![0; XATTR_SIZE_MAX], read)
@@ -290,8 +291,8 @@ fn set_released_layout(file: BorrowedFd<'_>) -> io::Result<()> {
     };
     let mut request = LayoutWithObject { layout, object: [0; 3] };
 
-    // The usual call takes one more request, because it reads the new layout back (`ll_lov_setstripe`,
-    // llite/file.c). The other one needs root.
+    // Try `LL_IOC_LOV_SETEA` first, which only root may use. `LOV_SETSTRIPE` needs one more request to the
+    // MDT, because it reads the new layout back (`ll_lov_setstripe`, llite/file.c).
     call(file, LL_IOC_LOV_SETEA, &raw mut request)
         .or_else(|_| call(file, ioctl::LOV_SETSTRIPE, &raw mut request.layout))
         .map(|_| ())

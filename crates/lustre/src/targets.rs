@@ -29,7 +29,8 @@ pub fn osts(mount: &Mount) -> io::Result<BTreeMap<u32, Option<Statfs>>> {
     for index in 0..u32::from(u16::MAX) {
         match sys::target_statfs(mount.root(), LL_STATFS_LOV | LL_STATFS_NODELAY, index) {
             Ok(statfs) => osts.insert(index, Some(statfs)),
-            // See `lov_iocontrol`. An OST whose query would have to wait looks like an unused index.
+            // `lov_iocontrol` returns ENODEV after the last index, and EAGAIN for an unused index. It also
+            // returns EAGAIN for an OST whose query would have to wait.
             Err(error) => match error.raw_os_error() {
                 Some(libc::ENODEV) => break,
                 Some(libc::EAGAIN) => continue,

@@ -79,8 +79,9 @@ impl Volatile {
     /// Creates the file with a layout from [`attributes::layout`], or with the default one.
     ///
     /// The MDT rejects restored data with a Data-on-MDT component, unless the released file has the same one
-    /// (`mdd_swap_layouts`). A file that was migrated or undeleted may not, and then gets a plain layout. So
-    /// does a file in a directory that a recovery is filling, whose default layout cannot hold data.
+    /// (`mdd_swap_layouts`). After a migration or an undelete, the components may differ, and the new file
+    /// then gets a plain layout. It also gets one in a directory that `ctool recover` is filling, because
+    /// the default layout of such a directory cannot hold data.
     pub fn create(
         mount: &Mount,
         released_fid: Fid,
@@ -112,7 +113,8 @@ impl Volatile {
     ) -> io::Result<Self> {
         let original = attributes::cached_stat(released)?;
 
-        // The file inherits its project id and default layout from the directory. A deleted file has none.
+        // The file inherits its project id and default layout from the directory. A deleted file has no
+        // directory.
         let directory = open_parent(mount, released_path).or_else(|_| mount.clone_root())?;
 
         // The name makes Lustre create a volatile file on the MDT of the released one, as the layout swap
@@ -126,8 +128,8 @@ impl Volatile {
         let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
         let file = create_new(&directory, Path::new(&name), flags, Mode::RUSR | Mode::WUSR)?;
 
-        // Remove the name even if the FID cannot be read, as liblustreapi does. It exists only on the
-        // embedded Lustre.
+        // Remove the file's name even if the FID cannot be read, as liblustreapi does. A volatile file has a
+        // name only on the embedded Lustre.
         let fid = sys::fid_of(file.as_fd());
         let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
         let fid = fid?;

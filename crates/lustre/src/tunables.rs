@@ -18,8 +18,8 @@ const PROCFS: &str = "/proc/fs/lustre/mdt";
 /// The directory that contains `hsm/agents` in Lustre 2.13 and later.
 const DEBUGFS: &str = "/sys/kernel/debug/lustre/mdt";
 
-/// A longer timeout was presumably set to stop queued requests from timing out. Keepalives make that
-/// unnecessary.
+/// An `active_request_timeout` longer than this was presumably set to stop queued requests from timing out.
+/// Keepalives make that unnecessary.
 const LONG_TIMEOUT: Duration = Duration::from_secs(86_400);
 /// Lustre's default `max_requests`, which is too low to keep movers busy.
 const DEFAULT_MAX_REQUESTS: u64 = 3;
@@ -138,7 +138,7 @@ impl fmt::Display for MdtWarning {
             ),
             Self::FewRequests(mdt, max) => write!(
                 f,
-                "{mdt} dispatches only {max} requests at a time, too few to schedule; raise \
+                "{mdt} dispatches only {max} requests at a time, too few to keep the movers busy; raise \
                  mdt.{mdt}.hsm.max_requests"
             ),
             Self::AllGiven(mdt, max) => write!(
@@ -204,8 +204,8 @@ impl Tunables {
         let Some(Parameter { mdt, name }) = parameter else { return self.count_agent(text) };
         self.agents_of = None;
 
-        // `lctl list_param` prints only names. That reveals the empty lists, which `lctl get_param` omits up
-        // to Lustre 2.16, but must not replace a list that was printed before.
+        // `lctl list_param` prints only names. Such a line reveals an empty list, which `lctl get_param`
+        // omits up to Lustre 2.16. The line must not replace a list that was printed earlier.
         let is_only_name = text.is_empty() && !line.contains('=');
         if is_only_name && self.mdts.get(mdt).is_some_and(|settings| settings.agents.is_some()) {
             return false;

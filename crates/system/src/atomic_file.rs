@@ -100,7 +100,7 @@ struct TemporaryName {
 impl Drop for TemporaryName {
     fn drop(&mut self) {
         if self.exists {
-            // A failure leaves only a file that nothing reads.
+            // Ignore a failure: it only leaves a temporary file, which no program reads.
             let _ = fs::remove_file(&self.path);
         }
     }

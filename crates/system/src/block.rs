@@ -35,7 +35,8 @@ pub fn entries(directory: &Path) -> Vec<String> {
 /// Makes the next read of a device come from the disk. While any process has a device open, Linux keeps its
 /// cached pages, even if another server has written to it.
 pub fn drop_cache(device: &File) -> io::Result<()> {
-    // This skips every page that is in use at the moment, even if only by the kernel's memory management.
+    // This drops only idle pages. It skips every page that is in use at the moment, even if only the
+    // kernel's memory management uses it.
     fadvise(device, 0, None, Advice::DontNeed)?;
     if !device.metadata()?.file_type().is_block_device() {
         return Ok(());
@@ -48,7 +49,8 @@ pub fn drop_cache(device: &File) -> io::Result<()> {
     let other_size = if block_size == sector_size { 2 * sector_size } else { sector_size };
     match set_block_size(device, other_size) {
         Ok(()) => Ok(set_block_size(device, block_size)?),
-        // The device is mounted on this host, or its sectors are as large as a page.
+        // The block size cannot be changed: the device is mounted on this host, or its sectors are as large
+        // as a page.
         Err(Errno::BUSY | Errno::INVAL) => Ok(()),
         Err(errno) => Err(errno.into()),
     }

@@ -19,7 +19,7 @@ const MARKER_VARIABLE: &str = "COORDINATOOL_FENCE_CALL";
 const DRAIN_TIMEOUT: Duration = Duration::from_millis(200);
 /// The paths of coreutils' `timeout`, which kills the program if the caller is killed first.
 const TIMEOUT_PROGRAMS: [&str; 2] = ["/usr/bin/timeout", "/bin/timeout"];
-/// These variables from systemd are meant for the caller only.
+/// The variables that systemd sets for the calling daemon. The program must not inherit them.
 const SYSTEMD_VARIABLES: [&str; 6] =
     ["NOTIFY_SOCKET", "WATCHDOG_PID", "WATCHDOG_USEC", "LISTEN_PID", "LISTEN_FDS", "LISTEN_FDNAMES"];
 
@@ -142,7 +142,8 @@ impl Drop for ProcessTree {
     fn drop(&mut self) {
         self.kill_group();
         if let Some(marker) = self.marker.take() {
-            // Use a thread, because scanning `/proc` is slow on a machine with many processes.
+            // Kill the marked processes on another thread, because scanning `/proc` is slow on a machine
+            // with many processes.
             let copy = marker.clone();
             if crate::threads::spawn_detached("fence-kill", move || kill_marked(&copy)).is_err() {
                 kill_marked(&marker);

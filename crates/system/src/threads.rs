@@ -24,7 +24,7 @@ pub fn spawn<T: Send + 'static>(
 /// obdclass/jobid.c). With their own names, our threads would appear in the servers' statistics as many
 /// unknown programs.
 pub fn use_process_name() {
-    // A failure, for example without /proc, affects only those statistics.
+    // Ignore a failure, for example without /proc. It affects only the job names in Lustre's statistics.
     if let Ok(name) = std::fs::read("/proc/self/comm") {
         let _ = std::fs::write("/proc/thread-self/comm", name.trim_ascii_end());
     }
@@ -33,8 +33,8 @@ pub fn use_process_name() {
 /// Starts a thread that may end at any time, and detaches it.
 ///
 /// Dropping the handle of a thread that is just ending can crash the process, because `pthread_detach` then
-/// reads the stack that the thread has freed (glibc bug 19951). So this thread outlives its handle. For the
-/// same reason, join a scoped thread instead of dropping its handle.
+/// reads the stack that the thread has freed (glibc bug 19951). The new thread therefore does not end before
+/// its handle has been dropped. For the same reason, join a scoped thread instead of dropping its handle.
 ///
 /// # Errors
 /// Fails if the thread cannot be created.

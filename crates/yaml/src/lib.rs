@@ -14,7 +14,8 @@ pub const MAX_TEXT_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 32;
 /// Maximum number of values after aliases are expanded.
 pub const MAX_NODES: usize = 2_000_000;
-/// A long text counts as one more value for each part of this length, because each alias copies it.
+/// Each part of this length in a long text counts as one more value towards [`MAX_NODES`], because each
+/// alias copies the text.
 const TEXT_BYTES_PER_NODE: usize = 256;
 /// Parsing stops after this many errors.
 const MAX_FAULTS: usize = 100;
@@ -304,7 +305,7 @@ impl Builder {
     fn expand_alias(&mut self, anchor: usize, place: Place) {
         // A value is stored under its anchor only when it is complete.
         let Some(node) = self.anchors.get(&anchor) else {
-            return self.give_up(place, "this alias refers to a value that contains it".to_owned(), None);
+            return self.give_up(place, "this alias is inside the value that it refers to".to_owned(), None);
         };
 
         // Check the limits before copying, because nested aliases grow exponentially.

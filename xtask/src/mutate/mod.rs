@@ -32,7 +32,7 @@ pub fn run(mut args: Args) -> Result {
     let search = args.flag("--search");
     let mutations = load(&args.positional()?)?;
     if check_only {
-        println!("{} mutations apply", mutations.len());
+        println!("{} mutations apply to the current sources", mutations.len());
         return Ok(());
     }
 
@@ -98,7 +98,8 @@ fn run_pass(mutations: Vec<&Mutation>, pass: Pass) -> Result<Vec<&Mutation>> {
     let mut missed = Vec::new();
     let mut shared_sources = switches.into_sources();
     if !switched.is_empty() {
-        // No fallback to separate builds: it would take one build for each mutation to report the same error.
+        // If this build fails, do not fall back to one build for each mutation: each would report the same
+        // error.
         let simulator = tree.build(&shared_sources)?;
         for mutation in switched {
             if !is_detected(mutation, &simulator, pass)? {
@@ -106,8 +107,9 @@ fn run_pass(mutations: Vec<&Mutation>, pass: Pass) -> Result<Vec<&Mutation>> {
             }
         }
     }
-    // A changed signature would break the switched copies of its callers. Keep only the switches in crates that no
-    // separate mutation touches: they are inactive, and removing them would compile those crates again.
+    // A mutation with its own build may change a function's signature, which would break the switchable
+    // copies of that function's callers. So keep the switches only in the crates that no such mutation
+    // touches. They are inactive there, and removing them would compile those crates again.
     shared_sources.retain(|path, _| {
         !separate.iter().flat_map(|mutation| mutation.sources.keys()).any(|other| in_same_crate(path, other))
     });

@@ -57,7 +57,7 @@ pub fn run(mut args: Args) -> Result {
     let time_limit = args.seconds("--time-limit")?.unwrap_or(DEFAULT_TIME_LIMIT);
     let build_only = args.flag("--no-run");
     let list_only = args.flag("--list");
-    // No test is ever retried. Scripts may still pass this option.
+    // Accept and ignore this option, because scripts may still pass it. No test is ever retried.
     args.flag("--no-retry");
     let filters = args.positional()?;
 

@@ -13,7 +13,7 @@ const COSTLIEST_TESTS_SHOWN: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Skips {
-    /// A developer's machine may lack root or a server.
+    /// A skipped test does not fail the run, because a developer's machine may lack root access or a server.
     Allowed,
     Forbidden,
 }

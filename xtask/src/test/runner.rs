@@ -93,8 +93,9 @@ fn verdict(exit: Exit, output: &str, skip_reason: Option<&str>) -> Verdict {
         Exit::TimedOut => return Verdict::TimedOut,
     }
 
-    // A test program also succeeds if it ran no test, or if the test ended the process early. On stable Rust,
-    // only its summary shows that. A test that executes itself again prints two, and the last one counts.
+    // A test program also succeeds if it ran no test, or if the test ended the process early. On stable
+    // Rust, only the summary line in its output shows that. A test that executes itself again prints two
+    // summaries, and the last one counts.
     let has_all_summaries =
         output.matches("running 1 test\n").count() == output.matches(SUMMARY_START).count();
     let summary = output.rsplit_once(SUMMARY_START).map_or("", |(_, summary)| summary);

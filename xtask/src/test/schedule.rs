@@ -18,7 +18,7 @@ const JOBS_VARIABLE: &str = "COORDINATOOL_TEST_JOBS";
 /// If no test finishes for this long, the running tests are printed.
 const PROGRESS_INTERVAL: Duration = Duration::from_secs(60);
 
-/// What a test asks of the processors.
+/// How much CPU time a test needs.
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Load {
     /// It only computes.
@@ -88,8 +88,9 @@ impl<'a> Queue<'a> {
         Ok(Self { load, jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
     }
 
-    /// `is_shared` means that both heavy and computing tests are waiting. Each kind then gets half of the processors.
-    /// Otherwise they would be finished long before the light tests, which cannot keep the processors busy.
+    /// `is_shared` means that both heavy and computing tests are waiting. Each kind then gets half of the
+    /// processors. Otherwise both kinds would finish long before the light tests, which cannot keep the
+    /// processors busy.
     fn start_next(&mut self, congestion: &Congestion, is_shared: bool) -> Option<&'a Test> {
         let jobs = if congestion.is_overloaded() {
             1

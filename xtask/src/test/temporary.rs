@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use rustix::fs::{StatVfsMountFlags, XattrFlags};
 
 const SHARED_MEMORY: &str = "/dev/shm";
-/// Containers often have only 64 MiB there.
+/// The free space that a directory in memory must have. In containers, `/dev/shm` often has only 64 MiB.
 const MIN_FREE_BYTES: u64 = 4 << 30;
 
 /// Returns the value of `TMPDIR` for the tests. The user's own value is kept.
@@ -28,7 +28,8 @@ fn is_suitable(directory: &Path) -> bool {
     has_room && runs_programs && stores_user_xattrs(directory)
 }
 
-/// Archives use these attributes, which tmpfs supports since Linux 6.6.
+/// Returns whether the directory supports `user.*` xattrs, which archives use. tmpfs supports them since
+/// Linux 6.6.
 fn stores_user_xattrs(directory: &Path) -> bool {
     let path = directory.join(format!("ct-probe-{}", std::process::id()));
     let Ok(file) = std::fs::File::create_new(&path) else { return false };

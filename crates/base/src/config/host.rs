@@ -1,8 +1,8 @@
 //! The address of the daemon when `host` is not configured.
 //!
 //! The C version listens on, and connects to, the name [`DEFAULT_HOST`]. That still works at sites where the
-//! name resolves. Where it does not, it stands for the local host only: the daemon, the client and the movers
-//! use [`THIS_HOST`] until `host` is set.
+//! name resolves. If the name does not resolve, the daemon, the client and the movers use [`THIS_HOST`]
+//! until `host` is set.
 
 /// The default host name on which the daemon listens and to which clients connect.
 pub const DEFAULT_HOST: &str = "coordinatool";

@@ -295,7 +295,8 @@ fn check_host_count(hosts: usize) -> Result<(), SyntaxError> {
 /// Formats the set with ranges: `oss[1-4],mds1`.
 impl fmt::Display for NodeSet {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
-        // A product has a set of numbers for each place in a pattern. At first, each host is its own product.
+        // A product describes several hosts: it has a set of numbers for each position in a name, and stands
+        // for all their combinations, like `rack[1-2]n[1-4]`. At first, each host is its own product.
         let mut products: BTreeMap<&Pattern, Vec<Vec<BTreeSet<Number>>>> = BTreeMap::new();
         for (pattern, numbers) in &self.0 {
             let one = numbers.iter().map(|number| BTreeSet::from([*number])).collect();

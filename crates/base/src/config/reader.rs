@@ -89,7 +89,7 @@ fn split(line: &str) -> (&str, &str) {
     }
     let rest = rest.trim_start_matches(SPACES);
     match rest.strip_prefix('=') {
-        // The C version reads `archive_on_hosts =n0` as a tag that begins with `=`.
+        // The C version reads `archive_on_hosts =n0` as the tag `=n0`, so this `=` is not a separator.
         Some(tag) if is_tagged(key) && !tag.is_empty() && !tag.starts_with(SPACES) => (key, rest),
         Some(value) => (key, value),
         None => (key.strip_suffix(':').unwrap_or(key), rest),

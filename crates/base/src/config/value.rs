@@ -115,7 +115,7 @@ pub fn parse_number(text: &str, min: u64, max: u64) -> Result<u64, NumberError> 
     u64::try_from(number).ok().filter(|number| (min..=max).contains(number)).ok_or_else(not_in_range)
 }
 
-/// [`parse_number`] with its released signature.
+/// Like [`parse_number`], but the error is a string, as in earlier releases.
 pub fn parse_int(text: &str, min: u64, max: u64) -> Result<u64, String> {
     parse_number(text, min, max).map_err(|error| error.to_string())
 }
@@ -175,7 +175,7 @@ pub fn parse_port(text: &str) -> Result<String, String> {
 pub fn parse_size(text: &str) -> Result<u32, String> {
     let bytes = match parse_scaled(text) {
         Some(bytes) => Some(bytes),
-        // `010K` is octal, so `010KiB` must not be decimal.
+        // The C notation reads `010K` as octal. Reject `010KiB`, which `size::parse` would read as decimal.
         None if has_octal_prefix(text) => None,
         None => size::parse(text).ok().map(i128::from),
     };

@@ -287,10 +287,10 @@ mod tests {
             (&["role mover0"], "`mover0` is not valid; expected NAME ROLE, for example `mover0 mover`"),
             (
                 &["role mover0 root"],
-                "`root` is not a role: viewer, mover or admin; use `none` to deny all access",
+                "`root` is not a role; use viewer, mover or admin; use `none` to deny all access",
             ),
             (&["role m mover", "role M admin"], "an earlier line gives `m` a different role"),
-            (&["plain_role adm"], "`adm` is not a role: viewer, mover or admin"),
+            (&["plain_role adm"], "`adm` is not a role; use viewer, mover or admin"),
             (&["local_socket run"], "`run` is neither an absolute path nor `off`"),
         ] {
             let error = read(lines).unwrap_err();

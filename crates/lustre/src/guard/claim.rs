@@ -23,7 +23,8 @@ pub struct Claim {
     archives: Vec<RangeInclusive<u32>>,
     /// Whether the daemon holds a lock on the claim file that other Lustre clients can see.
     pub(super) locked: bool,
-    /// Identifies one boot and one PID namespace of the host: the scope in which `pid` is meaningful.
+    /// An id for the host's current boot and the daemon's PID namespace. `pid` can be compared only between
+    /// claims with the same id.
     pub(super) machine: String,
     /// The UUID of the daemon's Lustre client mount. The claims of earlier versions do not have it.
     client: Option<String>,
@@ -112,7 +113,8 @@ impl Claim {
         self.archives.is_empty() || other.archives.is_empty() || self.archives.iter().any(meets)
     }
 
-    /// Returns whether the two daemons elect one of them through the same redis keys.
+    /// Returns whether the two daemons are failover peers: they use the same redis keys to elect the active
+    /// one.
     pub(super) fn is_peer_of(&self, other: &Self) -> bool {
         self.group.is_some() && self.group == other.group
     }

@@ -52,7 +52,8 @@ pub(super) struct Claims {
     own: Claim,
     /// The open claim file, which carries the lock.
     file: Option<OwnedFd>,
-    /// Once this daemon serves, a deleted claim belongs to a daemon that was refused, not to a predecessor.
+    /// Whether this daemon has started to serve. From then on, a claim that it deletes belongs to a refused
+    /// daemon, and not to a predecessor (a daemon that served earlier and did not stop cleanly).
     is_serving: bool,
 }
 
@@ -61,7 +62,8 @@ impl Claims {
         Self { mount, own, file: None, is_serving: false }
     }
 
-    /// Ends the period in which deleted claims count as predecessors.
+    /// Records that this daemon serves, so the claims that it deletes no longer count as those of
+    /// predecessors.
     pub(super) fn start_serving(&mut self) {
         self.is_serving = true;
     }
@@ -72,8 +74,8 @@ impl Claims {
             return;
         }
 
-        // The election reports a failover peer on this mount. Without a UUID, a claim of this mount would be
-        // taken for that of another one.
+        // Skip two kinds of claims from this daemon's own client mount. A failover peer is reported by the
+        // election instead. A claim without a UUID would be mistaken for the claim of another mount.
         let is_ignored_on_own_mount = claim.is_peer_of(&self.own) || claim.client().is_none();
         if claim.shares_mount_with(&self.own) && is_ignored_on_own_mount {
             return;
@@ -86,21 +88,22 @@ impl Claims {
         self.file = None;
         let mount = self.mount.get();
         let directory = open_directory(&mount)?;
-        // Create this now, because a takeover must not change the claims' directory.
+        // Create the predecessors' directory now, because a takeover must not change the claims' directory.
         predecessors::open_directory(&mount)?;
 
         let old_name = self.own.file_name();
         self.own.locked = mount.has_coherent_flock();
         self.own.set_client(mount.uuid().ok());
         if self.is_serving && old_name != self.own.file_name() {
-            // A remount has changed the name. The old claim would look like a rival.
+            // A remount has changed the name of this daemon's claim file. Delete the old file, which would
+            // look like the claim of a rival.
             unlink(&directory, &old_name)?;
         }
 
         let file =
             rustix::fs::openat(&directory, self.own.file_name(), OPEN_CLAIM | OFlags::CREATE, Mode::RUSR)?;
         if self.own.locked {
-            // Blocking, because another daemon may be probing the lock at this moment.
+            // Wait for the lock, because another daemon may hold it for a moment to test whether it is free.
             rustix::fs::flock(&file, FlockOperation::LockExclusive)?;
         }
         self.file = Some(file);
@@ -169,8 +172,8 @@ impl Claims {
         }
     }
 
-    /// Returns whether `name` is the file that this daemon has open. It is not after a remount, because the
-    /// open file belongs to the old mount.
+    /// Returns whether `name` is the file that this daemon has open. After a remount the result is false,
+    /// because the open file belongs to the old mount.
     fn is_own_file(&self, directory: &OwnedFd, name: &str) -> io::Result<bool> {
         let Some(Ok(open)) = self.file.as_ref().map(rustix::fs::fstat) else { return Ok(false) };
         match rustix::fs::statat(directory, name, AtFlags::SYMLINK_NOFOLLOW) {
@@ -193,7 +196,8 @@ impl Claims {
             };
         }
 
-        // Without locks, only the end of a process on this machine proves that its daemon is dead.
+        // Without visible locks, a daemon is known to be dead only if it ran on this machine and its process
+        // is gone.
         let is_gone = |pid| rustix::process::test_kill_process(pid) == Err(Errno::SRCH);
         let is_local = !claim.machine.is_empty() && claim.machine == self.own.machine;
         let is_dead = is_local && Pid::from_raw(claim.pid.max(0)).is_some_and(is_gone);

@@ -64,8 +64,8 @@ pub enum ClaimOutcome {
     Failed(io::Error),
 }
 
-/// Maintains this daemon's claim. It uses its own thread, because every call can block on an MDT. Dropping it
-/// withdraws the claim.
+/// Maintains this daemon's claim on a separate thread, because every call can block on an MDT. Dropping the
+/// guard withdraws the claim.
 #[derive(Debug)]
 pub struct Guard {
     stop: Sender<()>,
@@ -105,8 +105,9 @@ impl Guard {
         Ok(Self { stop, ended, leaves_claim })
     }
 
-    /// Makes the guard only unlock the claim when it is dropped, as a crash does. The next daemon learns from
-    /// that claim that the MDTs may have sent requests that no daemon has read.
+    /// Makes the guard leave the claim file in place, unlocked, when the guard is dropped. A crash does the
+    /// same. The next daemon learns from that file that the MDTs may have sent requests that no daemon has
+    /// read.
     pub fn leave_claim(&self) {
         self.leaves_claim.store(true, Ordering::Release);
     }
@@ -181,8 +182,8 @@ impl ClaimHolder {
     /// and does not respond. During that wait, the claim is repeatedly withdrawn for a moment. `report` gets
     /// only `ClaimOutcome::HolderNotResponding`; the final outcome is returned.
     fn acquire(&mut self, report: &dyn Fn(ClaimOutcome)) -> io::Result<Option<ClaimOutcome>> {
-        // The claim comes before the listing, so that two daemons that start together cannot both miss each
-        // other.
+        // Publish the claim before listing the directory. If two daemons start together, at least one then
+        // sees the other's claim.
         self.claims.publish()?;
         let mut published_at = Instant::now();
 
@@ -199,8 +200,8 @@ impl ClaimHolder {
                 // Give the other daemon time to reject our claim.
                 (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match scan.rivals.iter().find(|rival| rival.holds_lock) {
-                    // A daemon that holds its lock may still serve, so it is never replaced. It may also be
-                    // starting and waiting for this one, so let it go first.
+                    // A daemon that holds its lock may still be serving, so it is never replaced. It may
+                    // instead be starting and waiting for this daemon, so give it the chance to start first.
                     Some(holder) => {
                         report(ClaimOutcome::HolderNotResponding(holder.claim.clone()));
                         if self.withdraw_and_republish_claim()?.is_break() {
@@ -235,7 +236,7 @@ impl ClaimHolder {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Deletes the claims of daemons that have neither a visible lock nor rejected our claim in time.
+    /// Deletes the claims of daemons that hold no visible lock and have not rejected our claim in time.
     fn delete_claims_of(&self, rivals: &[Rival]) -> io::Result<()> {
         for rival in rivals {
             tracing::warn!(
@@ -298,7 +299,7 @@ impl ClaimHolder {
         let directory = self.mount.get().path().join(GUARD_DIRECTORY);
         let text = format!("cannot maintain this daemon's claim file in {}: {error}", directory.display());
         if self.mount.health().guard_error.replace(text.clone()).is_none() {
-            tracing::warn!("{text}; a second daemon for this file system would not be stopped");
+            tracing::warn!("{text}; a second daemon could now start for this file system unnoticed");
         }
     }
 }

@@ -4,9 +4,9 @@
 //! exists (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only
 //! the next one.
 //!
-//! Each entry is an empty file named like a claim. The files have their own directory, because a change waits
-//! for the eviction of a silent client that has listed it. In the claims' directory, that would block the
-//! failover's checks.
+//! Each entry is an empty file named like a claim. The files have their own directory, because a change to a
+//! directory blocks until Lustre has evicted any dead client that has listed the directory. In the claims'
+//! directory, such a change would block the checks that a failover needs.
 
 use std::io;
 use std::os::fd::OwnedFd;
@@ -89,7 +89,8 @@ mod tests {
         assert_eq!(stored.file_name(), name);
         assert_eq!(StoredPredecessor::new(stored.uuid(), "hsm1.site", &[1, 2]), Some(stored));
 
-        // A daemon for other archives must not take a healthy daemon on that mount for its predecessor.
+        // A daemon for other archive ids ignores the entry. Otherwise it could mistake a healthy daemon on
+        // that mount for its predecessor.
         assert_eq!(StoredPredecessor::parse(name, &[3]), None);
     }
 }

@@ -91,7 +91,8 @@ pub fn explain(error: &rustls::Error) -> String {
 
 fn explain_alert(alert: AlertDescription) -> String {
     match alert {
-        // The ALPN name selects the pre-shared key or certificates.
+        // The client selects its pre-shared key, or certificates, with the ALPN name. This alert means that
+        // the server does not accept that choice.
         AlertDescription::NoApplicationProtocol => {
             "the server does not have this client's pre-shared key, or does not accept certificates"
                 .to_owned()

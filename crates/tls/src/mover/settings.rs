@@ -118,7 +118,8 @@ impl ClientSettings {
             return Ok(Some(Credentials::Certificate { authority, certificate, key }));
         }
 
-        // Some but not all of the three keys are a mistake, which a pre-shared key must not hide.
+        // It is a mistake to set only one or two of `tls_ca`, `tls_cert` and `tls_key`. Report it, even if a
+        // pre-shared key could be used instead.
         let missing: Vec<&str> =
             certificate_keys.iter().filter(|(_, path)| path.is_none()).map(|(key, _)| *key).collect();
         if missing.len() < certificate_keys.len() {

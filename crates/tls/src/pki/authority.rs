@@ -127,8 +127,8 @@ impl Authority {
         }
         let issued = self.sign(request)?;
 
-        // Check both files first, so that a refusal leaves no half of a pair. For a renewal, one existing
-        // file is enough, so that an incomplete pair can be repaired.
+        // Check both files first, so that a refusal never leaves a new key without its certificate. For a
+        // renewal, one existing file is enough, so that an incomplete pair can be repaired.
         let paths = Paths::in_directory(&self.directory, &request.name);
         let existing = [&paths.certificate, &paths.key].into_iter().find(|path| path.exists());
         match existing {
@@ -153,7 +153,8 @@ impl Authority {
     }
 
     /// Like [`Self::sign`], for a program that knows no roles, such as redis. The role of `request` only
-    /// selects the sides of a connection, so the certificate gives no access to a coordinatool service.
+    /// decides whether the certificate is valid for a client, a server or both, so the certificate gives no
+    /// access to a coordinatool service.
     pub fn sign_without_role(&self, request: &Request) -> Result<Issued, Error> {
         self.sign_new_key(&certificate_parameters(request)?)
     }
@@ -195,7 +196,7 @@ fn certificate_parameters(request: &Request) -> Result<CertificateParams, Error>
     params.use_authority_key_identifier_extension = true;
     params.key_usages = vec![KeyUsagePurpose::DigitalSignature];
     params.extended_key_usages = match request.role {
-        // The manager connects to the agents.
+        // An agent is the TLS server, because the manager connects to it.
         Role::Agent => vec![ExtendedKeyUsagePurpose::ServerAuth],
         Role::Server => vec![ExtendedKeyUsagePurpose::ServerAuth, ExtendedKeyUsagePurpose::ClientAuth],
         Role::Manager | Role::Admin | Role::Mover | Role::ReadOnly | Role::Web => {

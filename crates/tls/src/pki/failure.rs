@@ -52,7 +52,8 @@ pub fn describe_failure(error: &io::Error) -> String {
     }
 }
 
-/// `trusted` names this side's authority.
+/// Describes a TLS error for an administrator. `trusted` names the certificate authority that this host
+/// trusts.
 fn describe(error: &rustls::Error, trusted: &str) -> String {
     match error {
         rustls::Error::InvalidCertificate(reason) if is_from_other_authority(reason) => format!(
@@ -62,7 +63,8 @@ fn describe(error: &rustls::Error, trusted: &str) -> String {
         // `Other` holds the reason from this crate's own checks. rustls would print it in its debug form.
         rustls::Error::InvalidCertificate(CertificateError::Other(reason)) => reason.0.to_string(),
         rustls::Error::InvalidMessage(_) => "the peer does not use TLS on this port".to_owned(),
-        // rustls sends `DecryptError` if its authority has the same name as the issuer, but another key.
+        // The peer's rustls sends `DecryptError` if the authority that it trusts has the same name as the
+        // issuer of our certificate, but another key.
         rustls::Error::AlertReceived(
             alert @ (AlertDescription::UnknownCA | AlertDescription::DecryptError),
         ) => format!(
