@@ -20,7 +20,8 @@ const MAX_PATH: usize = libc::PATH_MAX as usize;
 const MAX_ARGUMENT_BYTES: usize = 4 * 1024 + 64;
 /// The most bytes of an `HSM_REQUEST` that are forwarded. The server returns `E2BIG` at a much smaller size.
 const MAX_HSM_REQUEST: usize = 64 * 1024;
-/// `OBD_MAX_FIDS_IN_ARRAY`. One more is forwarded, so that the server returns `E2BIG`.
+/// `OBD_MAX_FIDS_IN_ARRAY`. Of a longer array, one FID more than this is forwarded, so that the server
+/// returns `E2BIG`.
 const MAX_REMOVED_FIDS: usize = 4096;
 
 /// The direction and size of an ioctl's argument.
@@ -118,7 +119,7 @@ pub unsafe extern "C" fn ioctl(fd: c_int, request: c_ulong, arg: *mut c_void) ->
     // many bytes.
     let body = unsafe { std::slice::from_raw_parts(arg.cast::<u8>(), send) };
     let pipe = if number == num::HSM_CT_START && !is_unregister(body) { word(body, 0) as c_int } else { -1 };
-    // Only this request allocates, because a signal handler may issue one of the others.
+    // Allocate memory only for `RMFID`. A signal handler may issue the other ioctls, and must not allocate.
     let mut usual = [0u8; MAX_ARGUMENT_BYTES];
     let mut large = if number == protocol::ioctl::RMFID { vec![0; receive] } else { Vec::new() };
     let out = if large.is_empty() { &mut usual[..] } else { &mut large[..] };

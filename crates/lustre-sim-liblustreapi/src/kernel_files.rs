@@ -14,9 +14,11 @@ use lustre_sim::protocol;
 
 use crate::bridge::{Root, size_or_errno};
 
-/// These paths contain no mount point, so they refer to the first file system whose name the program queried.
+/// The root of the first file system whose name the program has queried. The redirected paths contain no
+/// mount point, so they are taken to refer to this file system.
 static QUERIED_ROOT: OnceLock<PathBuf> = OnceLock::new();
-/// Spares all other programs a check in each `read` and `write`.
+/// Whether the program has opened a changelog device. Until it has, `read` and `write` skip the check for
+/// such a device.
 static HAS_OPENED_DEVICE: AtomicBool = AtomicBool::new(false);
 
 // glibc's other names for the replaced functions. Unlike plain system calls, they are cancellation points.

@@ -176,7 +176,7 @@ fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
     machine.values.clear();
     machine.pools.clear();
 
-    // A real kernel reads the partition tables when it boots, but a mock host has no boot.
+    // A real kernel reads the partition tables when it boots. A mock host never boots, so read them now.
     for serial in machine.devices.values().cloned().collect::<Vec<_>>() {
         site.read_partitions(host, &serial)?;
     }

@@ -186,7 +186,8 @@ impl Client {
     /// Creates a directory whose files are placed on MDT `mdt`.
     pub fn mkdir(&self, path: &Path, mdt: u32) -> Result<(), ClientError> {
         let io_error = |error| ClientError::Io { context: path.display().to_string(), error };
-        // The server ignores volatile names, so it cannot assign a FID on the parent's MDT in the meantime.
+        // Create the directory under a volatile name, which the server ignores. Otherwise the server could
+        // give it a FID on the parent's MDT before the requested MDT is set.
         let hidden = path.with_file_name(format!(
             "{LUSTRE_VOLATILE_HDR}{}-{:?}",
             std::process::id(),

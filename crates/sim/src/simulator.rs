@@ -34,7 +34,8 @@ pub struct Simulator<R> {
 
 pub const HSM: Simulator<hsm::Report> = Simulator {
     name: "hsm",
-    // Some checks apply only to the few seeds that have no faults and no operator commands.
+    // Many seeds are needed, because some checks apply only to the few that have no faults and no operator
+    // commands.
     long_run_seeds: 2000,
     lustre: Some(LustreVersion::V2_15),
     run: hsm::run_on,
@@ -43,7 +44,7 @@ pub const HSM: Simulator<hsm::Report> = Simulator {
 
 pub const FAILOVER: Simulator<failover::Report> = Simulator {
     name: "failover",
-    // Each seed is short and has few faults.
+    // Many seeds are needed, because each is short and has few faults.
     long_run_seeds: 5000,
     lustre: Some(LustreVersion::V2_15),
     run: failover::run,
@@ -60,7 +61,7 @@ pub const HA: Simulator<ha::Report> = Simulator {
 
 pub const JOBS: Simulator<ha::jobs::Report> = Simulator {
     name: "jobs",
-    // Each kind of fault must hit each window of a task.
+    // Many seeds are needed, because each kind of fault must hit each window of a task.
     long_run_seeds: 2000,
     lustre: None,
     run: |seed, _, trace| ha::jobs::run(seed, trace),

@@ -98,7 +98,8 @@ impl Lctl<'_> {
         self.mgs_for("")
     }
 
-    /// Like [`Self::mgs`], for a command that adds `own_line` to the error message.
+    /// Like [`Self::mgs`], but adds `own_line`, a line that is specific to the command, to the error
+    /// message.
     fn mgs_for(&self, own_line: &str) -> Result<String> {
         let mount = self.site.mounts(self.host).iter().find(|mount| mount.is_mgs);
         mount.map(|mount| mount.mgs.clone()).ok_or_else(|| {
@@ -295,7 +296,7 @@ impl Lctl<'_> {
     fn print_log(&self, options: &Options) -> Result {
         let [log] = options.operands.as_slice() else { return Err(usage("llog_print")) };
         let logs = self.site.disk(&self.mgs()?)?.mgs;
-        // The log `params` is also missing until the first `set_param -P`.
+        // The log may not exist. Even the log `params` is missing until the first `set_param -P`.
         if !logs.logs.contains_key(log) {
             return Err(Exit::errno(Errno::NOENT, format_args!("{log}: OBD_IOC_LLOG_PRINT failed")));
         }

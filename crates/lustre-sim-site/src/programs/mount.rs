@@ -54,7 +54,7 @@ pub fn umount(host: &Host, arguments: &[String]) -> Result {
         let mounts = &mut site.machine(&host.name).mounts;
         let at = mounts.iter().rposition(|mount| mount.point == path || mount.source == path);
         let mount = mounts.remove(at.ok_or_else(|| Exit::new(32, format!("umount: {typed}: not mounted.")))?);
-        // Applying no settings discards the parameter values of the removed devices.
+        // Apply an empty list of settings, which discards the parameter values of the removed devices.
         site.apply(&host.name, [])?;
         record_event(&site, host, "unmounted", &mount)?;
         site.save(&host.name)?;

@@ -128,8 +128,8 @@ fn parse_vdevs(host: &Host, site: &Site, words: &[String], is_forced: bool) -> R
     Ok(disks)
 }
 
-/// Describes the content for which `zpool create` needs `-f`. A partition table and the labels of a pool that was
-/// never committed are not such content.
+/// Describes the content of a disk if `zpool create` needs `-f` to overwrite it. `-f` is not needed for a
+/// partition table, or for the labels of a pool that was never committed.
 fn content_problem(site: &Site, serial: &str, path: &str) -> Result<Option<String>> {
     if let Some(name) = site.pool_on(serial)? {
         let is_exported = site.pool(&name)?.is_some_and(|pool| pool.owner.is_none());
@@ -151,7 +151,8 @@ fn import(host: &Host, options: &Options) -> Result {
         return Err(refused("a pool with that name already exists"));
     }
 
-    // The labels are in a partition, which the host's kernel must know.
+    // The pool's labels are in a partition, so the pool is found only if the host's kernel has read the
+    // partition table.
     let mut pool = site.pool(name)?.unwrap_or_default();
     let mut is_found = !pool.disks.is_empty();
     for disk in pool.disks.iter().filter(|disk| disk.is_needed()) {

@@ -30,7 +30,7 @@ impl User {
     }
 }
 
-/// All times are counted from 1970.
+/// The changelog of one MDT, with its users. All times are counted from 1970.
 #[derive(Debug, Default)]
 pub struct Changelog {
     records: VecDeque<Record>,
@@ -65,7 +65,8 @@ impl Changelog {
         Ok(user.id)
     }
 
-    /// Returns `changelog_mask`. It does not show the default, which belongs to the users (`mdd_changelog_init`).
+    /// Returns the parameter `changelog_mask`. While the mask is the default one, the parameter shows only
+    /// MARK, because Lustre applies the default to each user instead (`mdd_changelog_init`).
     pub fn server_mask(&self) -> Mask {
         if self.mask == Mask::default() { Mask::minimal() } else { self.mask }
     }
@@ -94,7 +95,8 @@ impl Changelog {
             return Err(Errno::INVAL);
         }
         let index = if index == 0 { self.last_index } else { index };
-        // Lustre 2.17 reports an index below the user's last one like an unknown user.
+        // If the index is below the one that the user has last cleared, Lustre 2.17 returns the same error
+        // as for an unknown user.
         let user = self.users.iter_mut().find(|user| user.id == id && user.cleared_index <= index);
         let user = user.ok_or(Errno::NOENT)?;
         user.cleared_index = index;

@@ -11,7 +11,8 @@ pub struct MdtConfig {
     pub index: u32,
     /// The parameters with which the MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate. The default is that of the recordings, [`Behaviour::NEXT`].
+    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], from which the tests' real
+    /// sessions were recorded.
     pub behaviour: Behaviour,
 }
 
@@ -30,7 +31,8 @@ pub struct FsConfig {
     pub mdts: u32,
     /// The parameters with which every MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate. The default is that of the recordings, [`Behaviour::NEXT`].
+    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], from which the tests' real
+    /// sessions were recorded.
     pub behaviour: Behaviour,
 }
 

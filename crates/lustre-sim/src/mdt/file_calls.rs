@@ -123,7 +123,8 @@ impl Mdt {
         }
         self.files.remove(&fid);
         effects.push(Effect::Destroyed { fid });
-        // A reader that did not open the file would otherwise block forever.
+        // Fail the reads that wait for this file. A reader that did not open the file would otherwise block
+        // forever.
         self.answer_blocked(fid, Err(Errno::NOENT), effects);
     }
 

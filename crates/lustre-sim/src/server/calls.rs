@@ -232,7 +232,8 @@ impl<'a> Server<'a> {
                 tree::keep_default_if_released(fd, &request.body, body.u32(4)?).map_err(errno)?;
                 Ok((0, Vec::new()))
             }
-            // Only an import uses this. The default layout already shows whether a file is released.
+            // Only an import uses this ioctl. It need not change anything here, because the file's default
+            // layout already shows whether the file is released.
             protocol::ioctl::LOV_SETEA if !self.cred.admin => Err(Errno::PERM),
             num::LOV_SETSTRIPE | protocol::ioctl::LOV_SETEA => self.file(fd).map(|_| (0, Vec::new())),
             protocol::ioctl::LMV_SETSTRIPE => self.create_directory(fd, &body),
@@ -362,7 +363,7 @@ impl<'a> Server<'a> {
         let name = name.map_err(|_| Errno::INVAL)?;
         let mdt = body.u32(name_end + FIRST_MDT)?;
 
-        // The lock keeps the directory from getting a FID before it has its MDT.
+        // Hold the lock, so that the new directory cannot get a FID before its MDT has been set.
         let mut state = self.shared.lock();
         if mdt as usize >= state.fs.mdts().len() {
             return Err(Errno::NODEV);

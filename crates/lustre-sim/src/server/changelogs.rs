@@ -112,7 +112,7 @@ impl State {
         }
     }
 
-    /// Volatile and deleted files leave no records.
+    /// Logs a change of a file, unless the file is volatile or deleted.
     pub fn log_change(&mut self, fid: Fid, kind: Kind, flags: u16) {
         if self.namespace.nodes.contains_key(&fid) {
             self.log(fid, Event { kind, flags, target: fid, link: None, source: None });

@@ -71,9 +71,10 @@ impl State {
         Ok([&fid_bytes(fid), bytes_of_statx(&statx), &valid.to_ne_bytes(), &layout_size, &layout].concat())
     }
 
-    /// An MDT learns of a read when the file is closed (`mdt_mfd_close`), and stores its time only if that is
-    /// `atime_diff` later than the stored one (`mdd_fix_attr`). A new ctime can mean that a user has set the
-    /// atime. Returns `None` unless the file is a regular one.
+    /// Returns the atime that the MDT has stored, or `None` unless the file is a regular one. An MDT learns
+    /// of a read when the file is closed (`mdt_mfd_close`). It stores the new atime only if that is
+    /// `atime_diff` later than the stored one (`mdd_fix_attr`). After a change of the ctime, the atime is
+    /// always stored, because a user may have set it.
     fn atime_on_mdt(&mut self, fid: Fid) -> Option<i64> {
         const ATIME_DIFF_SECONDS: i64 = 60;
         let statx = self.tree.statx(fid).ok()?;

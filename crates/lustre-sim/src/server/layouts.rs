@@ -31,7 +31,8 @@ impl State {
                 && !self.is_released(*fid)
                 && let Ok(statx) = self.tree.statx(*fid)
             {
-                // The size keeps the backing file system's own overhead out of the result.
+                // Count at most the file's size, so that the backing file system's own overhead is not
+                // included.
                 let bytes = statx.stx_size.min(statx.stx_blocks * STAT_BLOCK_BYTES);
                 used_bytes = used_bytes.saturating_add(bytes * copies as u64);
             }

@@ -248,7 +248,8 @@ fn listen(root: &Path) -> io::Result<UnixListener> {
 fn accept(listener: &UnixListener, shared: &Arc<Shared>, stopping: &Arc<AtomicBool>) {
     let mut threads: Vec<std::thread::JoinHandle<()>> = Vec::new();
     for stream in listener.incoming() {
-        // Dropping the handle of a thread that is just ending can crash the process (glibc bug 19951).
+        // Join the finished threads. Dropping the handle of a thread that is just ending can crash the
+        // process (glibc bug 19951).
         for thread in threads.extract_if(.., |thread| thread.is_finished()) {
             let _ = thread.join();
         }

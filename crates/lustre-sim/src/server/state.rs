@@ -276,7 +276,7 @@ impl State {
                     if let Err(error) = self.tree.swap(fid, volatile) {
                         tracing::error!(%fid, %volatile, %error, "cannot move the restored data from the volatile file to the file");
                     }
-                    // The copytool has written only one mirror.
+                    // The restore has written only one mirror, so the other mirrors become stale.
                     if let Some(layout) = self.namespace.layout_mut(fid) {
                         layout.write();
                     }
@@ -302,7 +302,8 @@ impl State {
             return self.report_later(delivery, Outcome::Failed(Errno::PIPE));
         };
         if receiving.is_silent {
-            // The MDT repeats its RPC until the client is evicted (ptlrpc/client.c, `ptlrpc_expire_one_request`).
+            // Report no outcome for a silent client. The MDT repeats its RPC until the client is evicted
+            // (ptlrpc/client.c, `ptlrpc_expire_one_request`).
             return;
         }
         let pipes: Vec<_> = receiving.pipes().cloned().collect();

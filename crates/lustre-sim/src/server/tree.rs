@@ -18,7 +18,7 @@ use crate::protocol;
 
 /// The maximum directory depth searched for the path of a FID.
 const MAX_DEPTH: usize = 64;
-/// Holds the default layout of a backing directory, but only if that is a released one.
+/// The xattr that holds the default layout of a backing directory. Only a released layout is stored there.
 const RELEASED_DEFAULT: &str = "trusted.lov";
 
 /// The size and modification time of a file, which are compared to detect writes.
@@ -73,7 +73,7 @@ pub struct Tree {
     directories: BTreeMap<(u64, u64), Fid>,
     directory_mdts: BTreeMap<(u64, u64), u32>,
     last_directory_oid: u32,
-    /// The MDT on which the last directory was placed in turn.
+    /// The MDT that got the last directory in the round-robin placement.
     last_spread_mdt: u32,
 }
 
@@ -198,9 +198,10 @@ impl Tree {
         Ok(())
     }
 
-    /// Places the new directories above `path` on the MDTs in turn, as far down as the root's default
-    /// striping asks for. A new file system of Lustre 2.15 has one for three levels (`mdd_prepare`,
-    /// mdd/mdd_device.c), but here the root has one only if a client has set `trusted.dmv`.
+    /// Places the new directories above `path` on the MDTs in turn, down to the depth that the root's
+    /// default striping specifies. A new file system of Lustre 2.15 has such a default for three levels
+    /// (`mdd_prepare`, mdd/mdd_device.c). Here, the root has a default striping only if a client has set
+    /// `trusted.dmv`.
     pub fn spread_new_directories(&mut self, path: &Path, mdt_count: u32) {
         /// The offset of `lum_max_inherit_rr` in `struct lmv_user_md`.
         const SPREAD_LEVELS: usize = 21;
@@ -321,7 +322,8 @@ impl Tree {
         // A write lease is granted only to the sole opener.
         let path = self.by_fid(fid);
         let Ok(file) = File::options().read(true).write(true).open(&path) else {
-            // The MDT rejects the release of a directory before it looks at its openers.
+            // A directory never counts as open: the MDT rejects its release without checking who has it
+            // open.
             return !path.is_dir() && File::open(&path).is_ok();
         };
         !super::lease::is_sole_opener(file.as_fd())
@@ -479,7 +481,7 @@ pub fn keep_default_if_released(directory: BorrowedFd<'_>, layout: &[u8], patter
         )?);
     }
 
-    // Usually there is none.
+    // Ignore the error, because the directory usually has no such xattr.
     let _ = rustix::fs::fremovexattr(directory, RELEASED_DEFAULT);
     Ok(())
 }

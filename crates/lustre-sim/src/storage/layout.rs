@@ -55,9 +55,10 @@ impl Mirror {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Layout {
-    /// Never empty.
+    /// The mirrors, of which there is at least one.
     mirrors: Vec<Mirror>,
-    /// Zero for a plain layout. A layout stays composite when only one of its mirrors is left.
+    /// The layout generation, or zero for a plain layout. A layout stays composite when only one of its
+    /// mirrors is left.
     generation: u32,
 }
 

@@ -252,7 +252,7 @@ fn print_layout(out: &mut dyn Write, layout: &Layout, fid: Fid, is_released: boo
 struct DirectoryOptions {
     #[arg(short = 'i', long)]
     mdt_index: u32,
-    /// There are no striped directories.
+    /// Only 1 is accepted, because the embedded Lustre has no striped directories.
     #[arg(short = 'c', long, value_parser = ["1"])]
     mdt_count: Option<String>,
     directory: PathBuf,

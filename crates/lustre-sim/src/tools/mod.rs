@@ -130,7 +130,7 @@ impl Tool {
                 }
                 return Ok(0);
             }
-            // The command that follows `--device NAME` parses it as one of its own options.
+            // Move `--device NAME` behind the command, which parses it as one of its own options.
             "--device" if rest.get(1).is_some_and(|name| self.find(&name.to_string_lossy()).is_some()) => {
                 let (option, command) = arguments.split_at(2);
                 return self.run(&[command, option].concat(), io);

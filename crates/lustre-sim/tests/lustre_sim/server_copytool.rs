@@ -323,7 +323,7 @@ fn files_are_placed_on_the_mdt_of_their_directory() {
     let b = sim.file("d1/sub/b", b"on 1");
     assert_eq!(sim.client.fid(&a).unwrap().to_string(), "[0x200000402:0x1:0x0]");
     assert_eq!(sim.client.fid(&b).unwrap().to_string(), "[0x240000402:0x1:0x0]");
-    // One request for both is split; both MDTs start with the same cookie.
+    // One request for both files is split between the two MDTs, which start with the same cookie.
     sim.client.request(HUA_ARCHIVE, 0, 0, &[&a, &b], b"").unwrap();
     sim.wait_ended(2);
     let ledger = sim.client.ledger().unwrap();

@@ -77,7 +77,7 @@ proptest! {
         let sim = start();
         for (operation, first, second) in steps {
             let [first, second] = [first, second].map(|name| sim.path(&name));
-            // Many of the generated operations are impossible.
+            // Ignore errors, because many of the generated operations are impossible.
             let _ = match operation {
                 0 => fs::write(first, "data"),
                 1 | 2 => fs::create_dir(first),

@@ -91,7 +91,8 @@ fn comparable_records(transcript: &str) -> Vec<String> {
             };
             let target = number_fid(target);
             let names: Vec<_> = rest.iter().copied().skip_while(|word| !word.starts_with("p=")).collect();
-            // Without a name, Lustre prints the parent of some earlier record.
+            // In a record without a name, Lustre prints the parent FID of some earlier record, so do not
+            // compare that FID.
             let names: Vec<_> =
                 names.iter().filter(|_| names.len() > 1).map(|word| number_fid(word)).collect();
             if !IMPRECISE_KINDS.contains(kind) {

@@ -45,7 +45,7 @@ impl Site {
 
         for index in 0..destinations {
             self.world().storages[index].owner.take_if(|owner| *owner != id);
-            // The callers have stopped the faults.
+            // Ignore the result, because the callers have stopped the faults before an adoption.
             let _ = self.on_mover(Task::Administer, |mover| {
                 mover.archive.adopt_destination(index, Adopt::EvenIfEmpty)
             });
@@ -62,7 +62,8 @@ impl Site {
         let is_released = self.world().lustre.files[&new].is_released;
         let is_accepted = self.rebind(old, new);
 
-        // The checker notices by itself if a released file has lost its copy.
+        // A rebind to a released file needs no check here: the checker notices if a released file has lost
+        // its copy.
         let mut world = self.world();
         world.report.refused_rebinds += u64::from(!is_accepted);
         if !is_released {
@@ -145,7 +146,8 @@ impl World {
         let mut intact = Vec::new();
         for (index, storage) in self.storages.iter().enumerate() {
             for (_, copy) in storage.copies_outside_trash(fid) {
-                // A rebind trusts the records, so it could prefer a damaged copy to an intact one.
+                // Avoid a file with a damaged copy. A rebind trusts the copies' records, so it could prefer
+                // the damaged copy to an intact one.
                 let is_intact = copy.bytes == bytes;
                 if copy.has_damaged_record
                     || (!is_intact && copy.record.is_some_and(|own| own.checksum == checksum))
@@ -187,7 +189,8 @@ impl World {
         let fid = self.pick_file()?;
         let file = &self.lustre.files[&fid];
 
-        // A released file without a reference and without a copy in its place looks like a placeholder.
+        // A released file that our mover has not archived may have no reference, and then cannot be told
+        // from a placeholder. So do not choose such a file.
         let is_known_to_have_data = !file.is_released || file.archiver == Tool::Mover;
         let has_own_data = is_known_to_have_data && !file.holds_only_zeros() && file.bytes != bytes;
         if has_own_data && self.rng.one_in(3) { Some(fid) } else { None }

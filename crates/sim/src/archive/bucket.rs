@@ -80,7 +80,7 @@ pub fn duplicate(port: &Port, copy: &CopyInfo, new: Fid) -> Result<()> {
     put(port, StoredCopy { fid: new, ..source }, &format!("-{nonce}"))
 }
 
-/// `nonce` ends the key.
+/// Stores an object. `nonce` is the last part of its key.
 fn put(port: &Port, copy: StoredCopy, nonce: &str) -> Result<()> {
     let key = key(copy.fid, copy.record.ok_or(Error::Changed)?) + nonce;
     port.change("put an object", move |storage| drop(storage.contents.copies.insert(key, copy)))

@@ -38,7 +38,7 @@ pub struct Caller {
     pub clock_lead: Duration,
 }
 
-/// A call that has failed for its caller, and is still on its way.
+/// A call that has returned an error to its caller, but can still take effect later.
 pub struct LateCall {
     name: &'static str,
     effect: Box<dyn FnOnce(&mut World) + Send>,
@@ -53,7 +53,7 @@ enum Delivery {
 }
 
 impl Site {
-    /// Makes a call that changes nothing, or whose change cannot be late.
+    /// Makes a call that changes nothing, or whose change cannot take effect after the call has returned.
     pub fn call<T>(&self, name: &'static str, effect: impl FnOnce(&mut World) -> T) -> Result<T> {
         match self.begin_call(name) {
             Delivery::Normal => return Ok(effect(&mut self.world())),

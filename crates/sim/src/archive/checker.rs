@@ -17,7 +17,8 @@ pub struct Checker {
     pub violation: Option<String>,
     /// The index of a destination, and the file and the bytes that it no longer has to hold.
     destroyed: BTreeSet<(usize, Fid, Vec<u8>)>,
-    /// The files for which a fault may have removed all that identifies another tool's copy.
+    /// The files for which a fault may have removed all evidence that identifies a copy written by another
+    /// tool.
     pub tampered: BTreeSet<Fid>,
     pub without_records: BTreeSet<Fid>,
     pub archived_by_other_tools: BTreeSet<Fid>,
@@ -38,7 +39,8 @@ impl World {
             Check::RestoreSucceeds.reached();
         }
 
-        // Another tool stores no reference, so nothing may be left that identifies its copy.
+        // Another tool stores no reference in the file. After a fault has changed its copies, the right copy
+        // may be impossible to identify, so wrong bytes are tolerated.
         if file.archiver != Tool::Mover && self.checker.tampered.contains(&fid) {
             if bytes != file.bytes {
                 self.report.unchecked_restores += 1;
@@ -99,7 +101,8 @@ impl World {
             return self.responsible_destinations(fid, file).next().is_some();
         }
 
-        // Only the mtime, or a copy that is in its place, tells the versions of such a file apart.
+        // Without a reference, the right version can be identified only by its mtime, or by being the newest
+        // copy in every destination.
         let mut copies = self.storages.iter().map(|storage| storage.newest_visible_copy(fid));
         let is_in_place = copies.all(|copy| copy.is_some_and(|copy| copy.bytes == file.bytes));
         let is_intact = self.responsible_destinations(fid, file).count() == self.storages.len();
@@ -185,7 +188,8 @@ impl World {
     pub fn note_destroyed_copy(&mut self, index: usize, fid: Fid, bytes: Vec<u8>) {
         self.checker.tampered.insert(fid);
 
-        // A mover that is working may already have decided to delete the other copy.
+        // While a mover is working, the loss is excused even if there is a spare copy, because the mover may
+        // already have decided to delete that copy.
         let file = self.lustre.files.get(&fid);
         let is_needed = file.is_some_and(|file| file.is_or_can_be_released() && file.bytes == bytes);
         if !(is_needed && self.is_idle() && self.has_spare_copy(index, fid, &bytes)) {
@@ -201,7 +205,8 @@ impl World {
             .any(|name| storage.kind == Kind::Directory || storage.is_in_trash(name))
     }
 
-    /// The copies of the versions in the backup may have left the trash since then.
+    /// Records that the MDT was restored from a backup. The copies of the file versions in that backup may
+    /// have been deleted from the trash since the backup was made.
     pub fn note_restored_mdt(&mut self) {
         // Another tool's later copy looks the same whether or not the MDT has lost that archive.
         for (fid, file) in &mut self.lustre.files {
@@ -223,7 +228,8 @@ impl World {
     pub fn note_reformat(&mut self) {
         let mut foreign = Vec::new();
         for (index, storage) in self.storages.iter().enumerate() {
-            // Without an owner, only the copies outside the trash show that a destination is in use.
+            // If a destination has no recorded owner, only the copies outside the trash show that it is in
+            // use.
             let is_in_use = storage.contents.copies.keys().any(|name| storage.is_visible(name));
             if storage.owner.is_some() || is_in_use {
                 foreign.push((index, storage.contents.clone()));

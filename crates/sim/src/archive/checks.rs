@@ -3,15 +3,16 @@
 crate::coverage::checks! {
     /// A restore of a file that our mover has archived returns the file's bytes, whatever has happened.
     RestoredBytesAreRight: Common,
-    /// The same holds for another tool's file, unless the simulator has tampered with its copies.
+    /// A restore of a file that another tool has archived returns the file's bytes, unless the simulator has
+    /// tampered with its copies.
     OtherToolsBytesAreRight: Common,
     /// A restore without faults succeeds, unless the simulator has destroyed all copies or removed the
     /// evidence.
     RestoreSucceeds: Common,
     /// A restore without faults asks for no recall while a destination has only warm copies of the file.
     WarmCopyIsPreferred: Rare,
-    /// Each destination has an intact copy of a file that is released or can be, unless the simulator has
-    /// destroyed it.
+    /// Each destination has an intact copy of every file that is released or can be released, unless the
+    /// simulator has destroyed that copy.
     NeededCopyExists: Common,
     /// A rebind to a file whose data is in Lustre fails, because the next archive would replace the copy.
     RebindNeedsPlaceholder: Common,

@@ -1,5 +1,5 @@
-//! Buckets whose objects are cold. It follows `cold.rs` in `crates/archive-s3/src`, but a recall takes no
-//! time.
+//! Buckets whose objects are cold. The model follows `cold.rs` in `crates/archive-s3/src`, but a recall
+//! takes no time.
 
 use std::sync::Arc;
 
@@ -8,8 +8,8 @@ use coordinatool_archive::{ColdCopy, ColdStorage, CopyInfo, Error, Result};
 use super::destination::Port;
 use super::storage::Storage;
 
-/// Returns whether the buckets of a seed have cold objects. Those of the short run have none, so that its
-/// fingerprint does not depend on this module.
+/// Returns whether the buckets of a seed have cold objects. The seeds of the short run in `tests/seeds` have
+/// none, so that the fingerprint of that run does not depend on this module.
 pub fn has_cold_objects(seed: u64) -> bool {
     seed > 300 && seed % 10 == 8
 }

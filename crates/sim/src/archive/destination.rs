@@ -1,4 +1,4 @@
-//! The port to a destination, as far as it is the same for directories and buckets.
+//! The simulated interface to a destination: the part that is the same for directories and buckets.
 
 use std::collections::BTreeSet;
 use std::fs::File;
@@ -60,8 +60,8 @@ impl Port {
         Ok(StoredCopy { is_first_archive, ..StoredCopy::new(new.fid, bytes, record) })
     }
 
-    /// Only the restored data is in a real file. An archive reads the model, so that users can change it
-    /// meanwhile.
+    /// Only a restore uses a real file. An archive request reads the data from the Lustre model, so that
+    /// users can change it during the copy.
     fn read_source(&self, new: &NewCopy<'_>) -> Result<Vec<u8>> {
         let is_repair = self.site.world().callers.last().is_some_and(|caller| caller.task == Task::Restore);
         if is_repair {
@@ -88,7 +88,7 @@ impl Destination for Port {
         self.call("record the owner", |storage| storage.owner = storage.owner.or(Some(owner)))
     }
 
-    /// The simulated administrator hands no archive over.
+    /// Always false, because the simulated administrator never hands an archive over to another file system.
     fn is_handed_over(&self) -> Result<bool> {
         Ok(false)
     }

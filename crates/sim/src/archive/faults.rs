@@ -10,7 +10,8 @@ use super::world::{NANOS_PER_SECOND, World};
 
 impl World {
     pub fn inject_fault(&mut self) {
-        // The checker expects that nothing changes these copies.
+        // Inject no fault during a rebind, or while the destinations hold the copies of the old file system.
+        // The checker expects those copies to stay unchanged.
         if self.checker.foreign_contents.is_some() || !self.rebinding.is_empty() {
             return;
         }
@@ -122,8 +123,8 @@ impl World {
         self.log_storage(index);
     }
 
-    /// All other changes are synced before their calls return, and `calls.rs` interrupts the calls
-    /// themselves.
+    /// Simulates a power loss, which loses only staged copies and the last deletion. All other changes are
+    /// synced before their calls return, and `calls.rs` interrupts the calls themselves.
     fn lose_power(&mut self, index: usize) {
         let storage = &mut self.storages[index];
         storage.staged.clear();
@@ -152,13 +153,14 @@ impl World {
             self.log("back up the MDT", format_args!(""));
             return;
         }
-        // All clients must mount the file system again.
+        // Skip this fault while a mover is working, because all clients must mount the file system again.
         if !self.callers.is_empty() {
             return;
         }
         let Some(mut backup) = self.mdt_backup.take() else { return };
 
-        // The OSTs have moved on, so only the files that were released still match their copies.
+        // The data on the OSTs is newer than the MDT's backup, so only the files that were released still
+        // match their copies.
         for file in backup.files.values_mut().filter(|file| !file.is_released) {
             file.data_version += 1;
         }

@@ -18,7 +18,7 @@ const SEQUENCE: u64 = 0x2_0000_0401;
 pub enum Tool {
     #[default]
     Mover,
-    /// A version of the mover that stores stamps instead of references.
+    /// An earlier version of the mover, which stores no reference in the Lustre file.
     PreviousMover,
     LhsmtoolPosix,
 }
@@ -47,7 +47,7 @@ pub struct LustreFile {
 
     /// The tool whose archive Lustre has accepted last. Lustre does not know this and the following fields.
     pub archiver: Tool,
-    /// The last write has set the mtime, so no copy of other content has it.
+    /// The last write has set a new mtime, so no copy with other content has the same mtime.
     pub has_telling_mtime: bool,
     /// The bytes and mtimes that the file has had.
     pub history: Vec<(Vec<u8>, i64)>,

@@ -53,7 +53,8 @@ impl Site {
             world.movers.resize(position + 1, None);
         }
 
-        // Requests also go to movers that have just started, and whose clocks differ.
+        // Sometimes replace the mover, so that requests also go to movers that have just started and whose
+        // clocks differ.
         if let Some(mover) = world.movers[position].clone()
             && !world.rng.one_in(10)
         {
@@ -107,14 +108,15 @@ impl Site {
             && let Some(file) = world.lustre.files.get_mut(&fid)
         {
             let has_ended = file.request.take_if(|current| *current == request).is_some();
-            // The HSM simulator checks that no error reaches the MDT for a released file.
+            // Skip released files: the HSM simulator checks that no archive error reaches the MDT for them.
             if has_ended && dirties && file.archived_version.is_some() && !file.is_released {
                 file.is_dirty = true;
             }
         }
     }
 
-    /// Stands for a remove that has been frozen for any length of time, and for that of a deleted file.
+    /// Removes a copy without a request on the MDT. This models a remove that has been frozen for any length
+    /// of time, and the remove of a deleted file.
     pub fn remove_without_request(&self) {
         let fid = {
             let mut world = self.world();
@@ -207,7 +209,8 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Stands for all dispatches of a restore, which the daemon repeats until no recall is left to wait for.
+    /// Models all dispatches of one restore. The daemon repeats a restore until no recall is left to wait
+    /// for.
     fn restore_after_recalls(&self) -> Result<()> {
         loop {
             match self.restore() {

@@ -1,4 +1,5 @@
-//! Archives by `lhsmtool_posix` and by the mover of 6455f6e7. Each is one step, without faults.
+//! Archive requests that are run by `lhsmtool_posix` or by an earlier version of the mover (commit
+//! 6455f6e7). Each is one step, without faults.
 
 use coordinatool_archive::reference;
 use coordinatool_archive::{Checksum, Fid, Generation, Stamp, Version};
@@ -10,10 +11,10 @@ use super::world::World;
 use super::{bucket, directory};
 
 impl World {
-    /// Returns `false` if it is our mover's turn.
+    /// Returns `false` if our mover should archive the file instead.
     pub fn archive_with_other_tool(&mut self, fid: Fid) -> bool {
-        // The manual requires that one kind of copytool has stopped before another one starts.
-        // Only its removes may still be on their way.
+        // The manual requires that one kind of copytool has stopped before another kind starts. Only removes
+        // of the first kind may still be running.
         let is_writing = self.callers.iter().any(|caller| caller.task != Task::Remove);
         let is_full = self.storages.iter().any(|storage| storage.is_full);
         if is_writing || is_full || !self.late_calls.is_empty() || self.checker.foreign_contents.is_some() {
@@ -67,7 +68,8 @@ impl World {
         }
     }
 
-    /// This mover knows no trash. It takes the marked objects of a bucket for ordinary ones.
+    /// The earlier mover has no trash. In a bucket, it treats objects that are marked as trash like ordinary
+    /// ones.
     fn archive_with_previous_mover(&mut self, fid: Fid, file: &mut LustreFile) {
         let mut earlier = Vec::new();
         for storage in &self.storages {

@@ -14,14 +14,15 @@ const SLOW_CALLS: [&str; 6] = [
     "put an object",
     "delete a copy",
 ];
-/// Likewise for calls that take effect late.
+/// The calls that are most dangerous if they take effect after they have failed.
 const LATE_CALLS: [&str; 4] =
     ["delete a copy", "delete a copy", "create an xattr", "put a copy into the trash"];
 
 /// What users do to mtimes.
 ///
-/// The mtime is the only evidence for another tool's copy without a record, so the last two would deceive a
-/// restore in a seed with such copies. See "Limits" in `docs/internals/archive-format.md`.
+/// If another tool has written a copy without a record, only the mtime identifies that copy. In a seed with
+/// such copies, `OfAllFiles` and `Reused` would make a restore choose the wrong one. See "Limits" in
+/// `docs/internals/archive-format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mtimes {
     /// A write sets a new mtime or keeps the old one. A released file can get a new one.
@@ -40,9 +41,9 @@ pub struct Scenario {
     pub steps: u64,
     pub grace_seconds: u64,
     pub mtimes: Mtimes,
-    /// One call in this many freezes.
+    /// On average, one in this many calls freezes its caller.
     pub freeze_interval: u64,
-    /// One call in this many fails.
+    /// On average, one in this many calls fails.
     pub error_interval: u64,
     pub slow_call: &'static str,
     pub late_call: &'static str,
@@ -100,8 +101,8 @@ impl Scenario {
             Mtimes::Reused
         };
 
-        // Only the clocks order the previous mover's copies against a reference. The manual requires that
-        // they agree.
+        // Only timestamps show whether a copy of the earlier mover is newer than a reference. The manual
+        // therefore requires correct clocks at a site with that mover.
         Self {
             has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover,
             mtimes,

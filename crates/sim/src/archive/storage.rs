@@ -20,7 +20,7 @@ pub struct StoredCopy {
     pub has_mover_mtime_mark: bool,
     pub record: Option<Version>,
     pub copied_reference: Option<Version>,
-    /// Only a bucket stores this.
+    /// Whether the file's first archive request wrote the copy. Only a bucket stores this flag.
     pub is_first_archive: bool,
     pub has_damaged_record: bool,
 }
@@ -57,13 +57,13 @@ pub struct Storage {
     pub contents: Contents,
     pub owner: Option<FileSystemId>,
     pub backup: Option<Contents>,
-    /// Lasts until a copy is deleted.
+    /// The destination is full until a copy is deleted.
     pub is_full: bool,
     /// The staged copies of a directory, each with the number of its attempt.
     pub staged: Vec<(Fid, u64)>,
     /// A directory does not sync deletions, so a power loss can undo the last one.
     pub last_deleted: Contents,
-    /// Present in a bucket with cold objects, and selects them.
+    /// Set for a bucket with cold objects. The value determines which objects are cold.
     pub cold_salt: Option<usize>,
     pub recalled: BTreeSet<String>,
 }

@@ -8,7 +8,7 @@ use super::scenario::Mtimes;
 use super::world::{Site, World};
 
 impl Site {
-    /// Takes a file one step further in its life.
+    /// Performs the next user action on a random file, such as a write, an archive, a release or a read.
     pub fn use_file(&self) {
         let requested = self.world().act_as_user();
         if let Some(fid) = requested {
@@ -43,7 +43,7 @@ impl World {
             4..7 => return Some(self.submit(fid, Task::Remove)),
             30..34 => self.write(fid),
             34..40 if is_clean => self.write(fid),
-            // An archive of an unchanged file happens after a lost completion.
+            // Also archive unchanged files, which happens on Lustre after a completion was lost.
             7..13 if is_clean => return self.archive(fid),
             _ if is_clean => drop(self.release(fid)),
             _ if has_request => return Some(fid),

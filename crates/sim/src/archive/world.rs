@@ -37,7 +37,7 @@ pub struct World {
     pub lustre: Lustre,
     pub mdt_backup: Option<Lustre>,
     pub storages: Vec<Storage>,
-    /// The last one is running, and the others are frozen.
+    /// The active mover threads. The last one is running, and the others are frozen.
     pub callers: Vec<Caller>,
     /// Each position in `callers` has its own mover, which lives until it crashes.
     pub movers: Vec<Option<Arc<Mover>>>,
@@ -139,7 +139,7 @@ impl Site {
             self.finish();
         }
 
-        // The movers hold handles to the world.
+        // Drop the movers, because they hold handles to the world and would keep it alive.
         let mut world = self.world();
         world.movers.clear();
         world.checker.violation.take().map_or_else(|| Ok(world.report.clone()), Err)
@@ -170,7 +170,8 @@ impl Site {
         true
     }
 
-    /// Stops the faults, lets the trash do its worst, and restores every file that can be released.
+    /// Stops the faults, deletes everything that is due from the trash, and restores every file that can be
+    /// released.
     fn finish(&self) {
         self.world().calm_down();
         self.adopt();

@@ -26,9 +26,10 @@ pub struct TermFacts {
     pub ended: Option<u64>,
     /// When the last renewal that redis confirmed was sent.
     renewed: u64,
-    /// When the last successful witness check was sent, moved forward by the pauses since.
+    /// When the last successful witness check (the test for other daemons' epoch locks in Lustre) was sent,
+    /// plus the time for which the daemon has been paused since.
     tested: Option<u64>,
-    /// A witness check has found an epoch that is not lower.
+    /// A witness check has found another daemon's epoch that is not lower than this term's.
     is_superseded: bool,
     /// The movers whose `ehlo` the term has received, and the time of the latest one.
     pub introduced: BTreeMap<usize, u64>,
@@ -49,7 +50,7 @@ pub struct Checker {
     pub dispatches: Vec<Dispatch>,
     /// The first attempt at each request that a copytool has finished.
     pub completed: BTreeMap<RequestKey, Dispatch>,
-    /// The requests that have run twice with an excuse.
+    /// The requests that have run twice in one of the cases that the manual allows.
     pub excused: BTreeSet<RequestKey>,
     pub takeovers: Vec<Takeover>,
     /// The node, the start and the end of each partition between a daemon and Lustre.

@@ -1,4 +1,4 @@
-//! The daemons' nodes and processes, and the shell of the election.
+//! The daemons' nodes and processes, and the I/O around the election's state machine.
 //!
 //! It follows `failover/elector.rs` and `daemon/failover.rs` in `hsm-daemon/src`, and
 //! `lustre/src/witness.rs`.
@@ -25,7 +25,8 @@ pub struct Node {
     /// The error of the wall clock, in nanoseconds.
     pub wall_error: i64,
     pub spill: Option<Spill>,
-    /// The epoch that this node has locked on the witness. The lock of a silent node outlasts its process.
+    /// The epoch that this node has locked in the witness file in Lustre. The lock of a silent node outlasts
+    /// its process.
     pub lock: Option<Epoch>,
     /// The node has failed and sends no packets.
     pub is_silent: bool,
@@ -113,8 +114,8 @@ impl World {
             self.release_host(node);
         }
 
-        // The last three digits of `run` go into the epoch. Making them equal lets two daemons choose the
-        // same one.
+        // The last three digits of `run` become part of the epoch. If they are equal on all daemons, two
+        // daemons can choose the same epoch.
         let random = self.fault_rng.next_u64() / 2;
         let run = if self.scenario.has_equal_spread { random / 1000 * 1000 } else { random };
         let config = Config {
@@ -235,7 +236,7 @@ impl World {
                 self.end_tenure(node);
             }
 
-            // These need a term, which may have ended since.
+            // These effects apply only during a term, which may have ended since they were produced.
             (Effect::AllowRemoves(allowed), Some(_)) => {
                 return self.feed(node, coordinatool_hsm_core::Event::AllowRemoves(allowed));
             }

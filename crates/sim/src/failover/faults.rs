@@ -185,8 +185,8 @@ impl World {
         ));
     }
 
-    /// Cuts the busiest mover off from the daemons that could take over, so that it cannot claim its
-    /// requests.
+    /// Cuts the busiest mover off from the daemons that could take over, so that the mover cannot claim its
+    /// requests there.
     fn hide_mover_from_standbys(&mut self) {
         let Some(mover) = (0..self.movers.len()).max_by_key(|mover| self.movers[*mover].shim.in_flight())
         else {
@@ -202,7 +202,8 @@ impl World {
         }
     }
 
-    /// Sometimes ends a term that has just begun, so that its successor must continue its holds.
+    /// Sometimes ends a term that has just begun, so that the next term must continue the waiting periods
+    /// that this one has started.
     pub fn aim_at_new_term(&mut self, node: usize) {
         let is_in_period =
             (self.scenario.faults_begin..self.scenario.faults_end + TIMEOUT).contains(&self.now);
@@ -228,7 +229,8 @@ impl World {
         self.after(0, Task::Term(term.id, TermTask::HandOver(successor)));
     }
 
-    /// Fixes the data of the next master. The writes from now until the failover are lost.
+    /// Takes the copy of the data with which the next redis master will start. The writes from now until the
+    /// failover are lost.
     fn stall_replication(&mut self) {
         let Some(data) = self.redis.current.and_then(|master| self.redis.data(master)) else { return };
         let replica = if self.fault_rng.one_in(6) { Data::default() } else { data.clone() };

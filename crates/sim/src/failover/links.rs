@@ -135,7 +135,8 @@ impl World {
         }
         self.deliver_to_mover(id)?;
 
-        // The other direction. A closed connection is removed once no term has to learn of that.
+        // Deliver from the mover to the daemon. A closed connection is removed once no term still has to be
+        // told that it is closed.
         let Some(link) = self.links.get(&id) else { return Ok(()) };
         let target = &self.nodes[link.target];
         let is_closed = link.closed_by_daemon || link.closed_by_mover;
@@ -195,7 +196,8 @@ impl World {
         };
         let target = (0..self.nodes.len()).find(|other| name_of(*other) == active.name);
 
-        // A mover that knows other hosts is sent away. For any other, the standby forwards the connection.
+        // A mover that knows other hosts gets an error, so that it tries one of them. For any other mover,
+        // the standby forwards the connection.
         if ehlo.features.other_hosts {
             self.report.redirected += 1;
             let mut reply = Vec::new();

@@ -138,7 +138,8 @@ impl World {
             return self.unregister(node);
         }
 
-        // The one MDT of this simulator also stands for an MDT that is not the first to find the pipe closed.
+        // With several MDTs, only the first that finds the pipe closed gets an error, and the lists of the
+        // others are discarded. This simulator has one MDT, so it chooses one of the two cases at random.
         let pipe = if self.lustre.rng.one_in(2) { StalePipe::Closed } else { StalePipe::Discarding };
         self.lustre.stale_pipes.entry(node).or_insert(pipe);
     }
@@ -209,7 +210,8 @@ impl World {
         steps.extend(feed.push(text.as_bytes()));
         steps.extend(feed.finish().0);
 
-        // The coordinator adopts a request without an agent, and leaves one of another agent alone.
+        // The coordinator adopts only requests whose agent is empty, so clear the agent of each request that
+        // may be adopted now.
         let is_settled = self.now >= since + self.scenario.settle;
         for step in &mut steps {
             let Reconcile::Part(records) = step else { continue };

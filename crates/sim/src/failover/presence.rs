@@ -1,7 +1,7 @@
 //! Tracks the movers that a term must list in its store, so that a successor waits for their claims.
 //!
-//! A request may run twice if redis has lost the listing of its mover. The checker must not read the listing
-//! from the daemon's records, because a daemon that lists no mover would then excuse every duplicate.
+//! A request may run twice if redis has lost its mover's entry in that list. The checker must not read the
+//! list from the daemon's records, because a daemon that lists no mover would then excuse every duplicate.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,7 +40,7 @@ impl WorkingMovers {
     }
 
     pub fn disconnected(&mut self, now: u64, mover: usize, link: LinkId, scenario: &Scenario) {
-        // The mover may have a newer connection.
+        // Change nothing if the mover already has a newer connection.
         if self.0.get(&mover) == Some(&Presence::Connected(link)) {
             self.0.insert(mover, Presence::Absent { until: now + at_least(scenario.grace) });
         }

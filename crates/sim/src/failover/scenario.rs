@@ -40,10 +40,10 @@ pub struct Scenario {
     /// The longest time that a standby's read of the lease takes. Slow reads also make a run cheaper.
     pub poll_latency: u64,
     pub has_wrong_clocks: bool,
-    /// The daemons add the same random part to their epochs, so that two of them can choose the same one.
+    /// The daemons add the same random part to their epochs, so that two daemons can choose the same epoch.
     pub has_equal_spread: bool,
-    /// While redis has two masters, the daemons ignore the epoch that a mover reports. This tests the mover's
-    /// own check, which a daemon otherwise makes unnecessary.
+    /// While redis has two masters, the daemons ignore the epoch that a mover reports. This tests the
+    /// mover's own check of epochs, which the daemon's check otherwise makes unnecessary.
     pub ignores_reports: bool,
     pub faults_begin: u64,
     pub faults_end: u64,

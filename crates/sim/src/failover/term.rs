@@ -1,4 +1,5 @@
-//! The shell of one term: its coordinator, its tenure, and its start and end.
+//! The I/O around one term of the active daemon: its coordinator, its tenure (the time for which it may
+//! act), and its start and end.
 //!
 //! It follows `daemon/{failover,term,stop}.rs` and `shell` in `hsm-daemon/src`, and
 //! `hsm-store/src/tenure.rs`.
@@ -23,7 +24,8 @@ use super::store::Spill;
 use super::world::{Step, Task, TermId, World};
 use crate::network::LinkId;
 
-/// The interval at which a term checks the stamp in redis and reads the MDT's listing.
+/// The interval at which a term checks that redis still has its last transaction, and reads the MDT's
+/// listing.
 const REVIEW_INTERVAL: u64 = 2 * SECOND;
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -264,7 +266,8 @@ impl World {
 
     pub fn tick_coordinator(&mut self, node: usize) -> Step {
         self.feed(node, Event::Tick)?;
-        // A timer that is still due continues a longer job, which takes time.
+        // If the timer is still due, the coordinator is in the middle of a longer job. Advance the clock
+        // slightly, because that work takes time.
         self.now += 1000;
         Ok(())
     }

@@ -253,7 +253,8 @@ impl World {
             Task::Election(_, event) => node.map_or(Ok(()), |node| self.elect(node, *event)),
             Task::Term(_, task) => node.map_or(Ok(()), |node| self.perform_in_term(node, task)),
 
-            // Calls that have left their daemon take effect whatever has happened to it since.
+            // A call that a daemon has already sent takes effect, even if the daemon has since been paused
+            // or killed.
             Task::Exchange(id, sent, exchange) => {
                 self.exchange(id, sent, *exchange);
                 Ok(())

@@ -64,7 +64,7 @@ crate::coverage::checks! {
     /// After a disk has refused a start, the resource is started on no host until it is cleared or found
     /// running.
     RefusedStartIsNotRepeated: Rare,
-    /// Such a resource has an alert.
+    /// A resource whose start was refused by its disk has an alert.
     RefusedStartHasAlert: Rare,
     /// After the faults have stopped, exactly the unprotected shared targets have an alert.
     UnprotectedDiskHasAlert: Common,

@@ -302,8 +302,8 @@ impl World {
         if self.managers[1].process.is_some() {
             return self.kill_manager(1);
         }
-        // As in `state_fault`: only the state records a host that was removed from the configuration while it
-        // had active resources.
+        // If a host with active resources was removed from the configuration, only the first manager's state
+        // records it. The second manager then needs a copy of that state, as in `state_fault`.
         let configured = &self.managers[0].config.hosts;
         let hidden =
             self.hosts.iter().any(|host| !configured.contains_key(&host.id) && !host.active.is_empty());

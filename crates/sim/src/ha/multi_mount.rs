@@ -63,7 +63,7 @@ pub(super) fn protect_volumes(config: &mut Config, seed: u64) -> BTreeSet<Volume
     protected
 }
 
-/// The disk and the kernel.
+/// The model of the MMP block on a disk, and of the kernel's check of it.
 impl World {
     /// Returns the machine that is updating a volume's MMP block. A host that hangs does not update it.
     fn live_user(&self, volume: &str) -> Option<String> {
@@ -120,7 +120,7 @@ impl World {
     }
 }
 
-/// The agent.
+/// The model of the agent's reads of the MMP block.
 impl World {
     pub(super) fn read_disk_before_start(&mut self, order: OperationId, volume: &str) {
         if let Some(block) = self.update_mmp_block(volume) {
@@ -159,9 +159,10 @@ impl World {
     }
 }
 
-/// Faults that defeat the manager's proofs.
+/// Faults that make the manager wrongly conclude that a resource is inactive on a host.
 impl World {
-    /// Injects such a fault in half of the calls, if the run has protected disks. Returns true if it has.
+    /// If the run has protected disks, injects in half of the calls a fault that makes the manager wrongly
+    /// conclude that a resource is inactive. Returns whether it injected a fault.
     pub(super) fn defeat_proofs(&mut self) -> bool {
         let rng = &mut self.protected_disks.rng;
         if self.scenario.protected_volumes.is_empty() || rng.one_in(2) {

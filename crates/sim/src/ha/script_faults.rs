@@ -164,7 +164,8 @@ impl World {
                     vec![(rng.between(1, 60) * SECOND, ScriptStep::Unstick { acts: false, exit: 1 })];
             }
         }
-        // Exit code 190 means "running". It must be true, because the manager could not detect otherwise.
+        // Exit code 190 means "running". Use it only if the resource really is active, because the manager
+        // could not detect that lie.
         if matches!(plan.steps.first(), Some((_, ScriptStep::Exit(Some(190)))))
             && !self.hosts[host].active.contains_key(volume)
         {

@@ -384,7 +384,8 @@ impl World {
         let volume = cgroup.volume.clone();
         let start = cgroup.action == Action::Start;
         if start && others {
-            // The killed child processes were the resource itself.
+            // The killed child processes were the resource's own processes, so the resource is no longer
+            // active.
             self.deactivate(host, &volume);
         }
         if main {

@@ -34,8 +34,8 @@ pub(super) struct ColdStorage {
     recalled_bytes: u64,
 }
 
-/// Returns whether a seed has cold copies. Those of the short run have none, so that its fingerprint does not
-/// depend on this module.
+/// Returns whether a seed has cold copies. The seeds of the short run in `tests/seeds` have none, so that
+/// the fingerprint of that run does not depend on this module.
 pub fn has_cold_copies(seed: u64) -> bool {
     seed > 30 && seed % 20 == 8
 }
@@ -116,7 +116,7 @@ impl World {
 
     /// Starts a recall, and checks that all recalls so far fit into the limits of the days that have begun.
     fn start_recall(&mut self, restore: &DeferredRestore) -> Result {
-        // The daemon can keep the limit only with a store that loses nothing, and a clock that counts days.
+        // The daemon can keep the daily limit only if its store loses nothing and its clock does not jump.
         let has_memory = self.boots == 1 || (self.scenario.store && !self.scenario.redis);
         let must_keep_limit = has_memory && self.report.clock_jumps == 0 && !self.is_recall_limit_lifted();
         let (Some(cold), Some(&content)) = (&mut self.cold_storage, self.backend.get(&restore.fid)) else {

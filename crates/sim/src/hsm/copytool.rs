@@ -146,8 +146,8 @@ impl World {
         let now = self.clock().mono;
         let Some(shim) = &mut self.movers[mover].shim else { return Ok(None) };
 
-        // Lustre's binary format has no room for the permit of a recall, so `coordinatool-mover` does not use
-        // it.
+        // Lustre's binary format for action lists has no room for the permission to start a recall, so
+        // `coordinatool-mover` takes its requests without that format.
         if self.cold_storage.is_some() {
             let Some(list) = shim.take_work(now) else { return Ok(None) };
             let items = list.items.into_iter().map(|item| ActionItem { archive_id: list.archive_id, ..item });

@@ -114,9 +114,9 @@ impl World {
             );
         }
 
-        // A frozen mover can report a removal after a newer copy was written. A daemon that has started since
-        // cannot tell which came first, and only this completion prevents the release of a file without a
-        // copy.
+        // A frozen mover can report a removal after a newer copy was written. A daemon that has started
+        // after both cannot tell which came first. It must then report success, because only that completion
+        // prevents the release of a file without a copy.
         let is_reported =
             self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
         let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);

@@ -142,7 +142,8 @@ impl World {
             self.after(60 * SECOND, Task::User { file });
         }
 
-        // Create a late event, because movers without leases send nothing once all work is done.
+        // Schedule a late event so that the clock reaches the end of the run. Movers without leases send
+        // nothing once all work is done.
         self.after(91 * SECOND, Task::Operator(ClientCommand::Status));
 
         // TCP keepalive detects the half-open connections of dead movers.

@@ -107,7 +107,7 @@ impl World {
             }
         };
 
-        // A filter by state is rejected for failed requests.
+        // Commands for failed requests reject a filter by state, so leave that filter out for them.
         let failed = Select { running: None, ..select.clone() };
         let order = match self.order_rng.below(10) {
             0..=2 => OperatorCommand::Drain { mover, on: true },

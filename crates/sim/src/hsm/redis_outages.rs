@@ -18,7 +18,7 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     let mut rng = Rng::stream(seed, "outages");
     scenario.redis = scenario.store && rng.one_in(3);
     if scenario.redis {
-        // Longer than movers need to reconnect.
+        // `settle` must be longer than the time that movers need to reconnect.
         scenario.config.settle = Duration::from_secs(12);
     }
 }

@@ -139,7 +139,8 @@ impl Scenario {
             sync_delay: *rng.pick(&[MILLI, 20 * MILLI, 500 * MILLI]).unwrap_or(&MILLI),
         };
 
-        // Each of these has its own random stream, so that it does not change the draws above.
+        // Each of these generators has its own random stream, so that it does not change the random numbers
+        // used above.
         super::orders::generate(seed, &mut scenario);
         super::timeouts::generate(seed, &mut scenario);
         super::scheduling::generate(seed, &mut scenario);

@@ -271,7 +271,8 @@ fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     let released = world.create_archived_file();
     world.user_call(Call::Release { fid: released }, Continuation::Ignore);
 
-    // This request waits for a paused mover. It stays in the MDT's log, so a restarted MDT counts on from it.
+    // This request waits for a paused mover. It stays in the MDT's log, so a restarted MDT continues to
+    // number its cookies from this request's cookie.
     let waiting = world.create_file();
     world.stop_mover(1, 300 * SECOND);
     world.request(UserRequest { archive_id: 2, ..UserRequest::new(Action::Archive, [waiting], b"") });

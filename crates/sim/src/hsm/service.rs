@@ -1,5 +1,5 @@
-//! Drives the incarnation cycle of the simulated daemon (start, registration, stop and crash) and executes
-//! its outputs.
+//! Drives the life cycle of the simulated daemon (start, registration, stop and crash) and executes its
+//! outputs.
 
 use coordinatool_base::error::Result;
 use coordinatool_base::time::Now;

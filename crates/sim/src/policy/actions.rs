@@ -1,4 +1,4 @@
-//! The calls that change files. They enforce only the rules that Lustre and `lfs` enforce.
+//! The calls that change files. They reject only what Lustre and `lfs` would reject.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::{Actions, Error, Operation, Outcome, Request, Result};
@@ -36,7 +36,8 @@ impl Actions for Thread<'_> {
                 site.check_operation(watch, *fid, operation);
                 site.file_error(*fid)?;
 
-                // Random events would seldom hit the short time between an inspection and the release.
+                // Sometimes let a user protect the file right now. Random events would seldom hit the short
+                // time between the inspection of a file and its release.
                 if *operation == Operation::Release && site.strikes(8) {
                     site.user_protects(*fid);
                 }

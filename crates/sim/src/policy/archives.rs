@@ -9,7 +9,8 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 use super::site::Site;
 use super::thread::Thread;
 
-/// Turns the number of a content into that of another version, which only a backup of the archive has.
+/// A flag in a content number. It marks another version of that content, which only a backup of the archive
+/// has.
 const FROM_BACKUP: u32 = 1 << 31;
 
 #[derive(Debug, Clone, Copy)]
@@ -25,7 +26,7 @@ impl ArchiveCopy {
     }
 }
 
-/// Each content stands for its own checksum and generation.
+/// Returns the record of a copy. The content number serves as both its checksum and its generation.
 fn record_of(content: u32) -> CopyRecord {
     CopyRecord::Present { generation: content.into(), checksum: content.into() }
 }
@@ -38,7 +39,8 @@ impl Site {
         let copy = ArchiveCopy { stored, content: inode.content };
         self.copies.insert(fid, copy);
 
-        // The mover stores a reference in an xattr. That changes the ctime, and must make no rule act again.
+        // The mover stores a reference in an xattr, which changes the ctime. That change must not make a
+        // rule act on the file again.
         let now = self.time();
         self.update(fid, |inode| {
             inode.attributes.ctime = now;

@@ -1,4 +1,4 @@
-//! The changelog of an MDT, after `mdd_device.c` and `mdc_changelog.c`.
+//! The changelog of an MDT. The model follows Lustre's `mdd_device.c` and `mdc_changelog.c`.
 
 use std::num::NonZeroU64;
 
@@ -146,7 +146,8 @@ impl Changelog for Device<'_> {
     fn clear(&mut self, user: &str, index: NonZeroU64) -> Result<Clearing> {
         self.thread.call("clear", Error::Lustre, |site, _| {
             let log = &site.logs[self.mdt];
-            // Later versions ignore an index below the user's position (`mdd_changelog_clear_cb`).
+            // Versions after Lustre 2.17 ignore an index below the user's position
+            // (`mdd_changelog_clear_cb`).
             let is_repeated = user == log.user() && log.cleared.is_some_and(|cleared| index.get() < cleared);
             if is_repeated && site.scenario.lustre > LustreVersion::V2_17 {
                 return Ok(Clearing::Done);

@@ -37,7 +37,7 @@ crate::coverage::checks! {
     ReleaseHasOpenArchive: Common,
     /// With a watermark, only files on full OSTs are released.
     ReleaseFreesFullOst: Common,
-    /// A run reports that it is below the watermark only after the OSTs have shown that.
+    /// A run reports that the usage is below the watermark only after a query of the OSTs has shown that.
     ReliefIsMeasured: Common,
     /// A file that a user has protected between its last check and its release is restored.
     ProtectedFileIsRestored: Rare,
@@ -97,7 +97,7 @@ crate::coverage::checks! {
     PublishedFileHasData: Common,
     /// No file of a catalog is overwritten.
     CatalogFileIsNew: Common,
-    /// The catalogs of another file system are left alone.
+    /// The catalogs of another file system are neither changed nor deleted.
     OtherCatalogsAreKept: Common,
     /// A catalog is complete when it becomes visible.
     CatalogIsReadable: Common,

@@ -12,7 +12,7 @@ use super::world::World;
 impl World {
     pub fn inject_fault(&self) {
         match self.below(24) {
-            // The previous engine keeps running.
+            // Start a new engine while the previous one keeps running.
             0 => self.start_engine(false),
             1 if self.site().database.documents.contains_key(IndexerState::KEY) => {
                 self.site().stop_engine();
@@ -44,8 +44,8 @@ impl World {
 
     pub fn stop_faults(&self) {
         self.site().stop_faults();
-        // Without faults, each rule runs only once a day. Files that are always skipped would fill a small
-        // cap.
+        // Lift small caps on a run. Without faults, each rule runs only once a day, and files that are
+        // always skipped would use up a small cap.
         if self.site().rules.limits.max_bytes != u64::MAX {
             self.site().rules.limits.max_files = 1000;
             self.site().rules.limits.max_bytes = u64::MAX;
@@ -107,7 +107,7 @@ impl Site {
             4 | 5 => self.daemon.has_restores ^= true,
             6 => self.daemon.has_broken_movers ^= true,
             7 => {
-                // The history is lost in a restart, or displaced by other requests.
+                // The daemon's history of requests is lost in a restart, or displaced by other requests.
                 self.daemon.history.clear();
                 if self.rng.one_in(2) {
                     self.daemon.started_ms = self.now_ms;
@@ -128,7 +128,8 @@ impl Site {
         }
     }
 
-    /// Leaves the index as an older engine does that has applied the latest changes.
+    /// Changes the index as if an older engine, which does not write catalogs, had applied the latest
+    /// changes.
     fn run_engine_without_catalogs(&mut self) {
         let Some(text) = self.database.documents.get_mut(IndexerState::KEY) else { return };
         let Ok(state) = serde_json::from_str(text) else { return };
@@ -173,8 +174,8 @@ impl Site {
     }
 
     fn crash_mdt(&mut self, mdt: usize, lost_records: u64) {
-        // A real crash also loses the records' changes, so it matters only if the engine has read the
-        // records.
+        // A real crash also loses the changes that the records describe, so it matters only if the engine
+        // has already read those records.
         if self.logs[mdt].records.last().is_some_and(|last| last.is_committed) {
             self.note(format_args!("MDT {mdt} loses {lost_records} records"));
             self.report.rollbacks += 1;
@@ -228,7 +229,8 @@ impl Site {
         for fid in self.namespace.inodes.keys().copied().collect::<Vec<_>>() {
             self.close(fid);
         }
-        // A reader that has never seen a record needs one to notice a gap, and two before it can clear.
+        // Log two records on each MDT. A reader that has never seen a record needs one record to notice a
+        // gap, and two before it can clear the log.
         for mdt in [0, 0, 1, 1] {
             self.log(mdt, Change::ReadAgain(ROOT));
         }

@@ -1,5 +1,5 @@
-//! The policy simulator: the shipped readers, indexer, runners, catalog writer and undelete, on ports that
-//! are in memory.
+//! The policy simulator: the shipped readers, indexer, runners, catalog writer and undelete, on in-memory
+//! implementations of their interfaces (ports).
 //!
 //! The workers are blocking code, so the simulator interrupts them from inside their ports. Any call can
 //! first let users, movers, faults and other workers act, and can fail or crash before or after it takes

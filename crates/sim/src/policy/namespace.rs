@@ -15,11 +15,12 @@ pub const EXCLUDED: Fid = Fid::new(1, 2, 0);
 
 #[derive(Debug, Clone, Default)]
 pub struct Inode {
-    /// Without the layout and the number of links, which [`Self::visible_attributes`] adds.
+    /// The file's attributes, without the layout and the number of links. [`Self::visible_attributes`] adds
+    /// those.
     pub attributes: Attributes,
     pub links: Vec<Link>,
     pub mirrors: Vec<Mirror>,
-    /// Counts the writes.
+    /// Stands for the file's data. It increases with each write.
     pub content: u32,
     /// The data version differs from the archived one.
     pub has_new_version: bool,

@@ -34,11 +34,11 @@ pub struct Scenario {
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,
-    /// One call in this many is interrupted by other events.
+    /// On average, one in this many calls is interrupted by other events.
     pub interrupt_odds: u64,
-    /// One call in this many fails.
+    /// On average, one in this many calls fails.
     pub error_odds: u64,
-    /// One result for a single file in this many is an error.
+    /// In calls that handle several files, one in this many files gets an error on average.
     pub file_error_odds: u64,
     /// The reader of the second MDT alternately works and hangs for this long.
     pub reader_lag_ms: Option<u64>,
@@ -100,9 +100,10 @@ pub struct Rules {
     pub watermark: Option<Watermark>,
     pub grace: u64,
     pub placement: Placement,
-    /// Otherwise the policy tests no path, so that it can also remove copies whose last paths are not proven.
+    /// Whether the policy excludes a directory. If not, it tests no path, and can therefore also remove
+    /// copies whose last paths are not proven.
     pub excludes_directory: bool,
-    /// Also the setting of the MDTs.
+    /// The policy's setting of this name. The MDTs have the same setting.
     pub migrate_hsm_allowed: bool,
     pub limits: Limits,
 }

@@ -53,7 +53,7 @@ impl Site {
             self.create_random(file_type);
             return;
         }
-        // Races need an operation on the very file that a worker is handling.
+        // Often choose the file that a worker has just handled, because races happen only on that file.
         let recent = Some(self.ledger.last_handled).filter(|fid| self.namespace.inodes.contains_key(fid));
         let fid = recent.filter(|_| self.rng.one_in(3)).unwrap_or_else(|| self.pick_inode(|_| true));
         let operation = match self.rng.below(30) {
@@ -247,7 +247,7 @@ impl Site {
         self.log_with_names(mdt_of(link.parent), [Some(change), None], vec![lost]);
     }
 
-    /// The caller must log the result next.
+    /// Removes a name, and returns the change. The caller must log that change before any other.
     fn unlink(&mut self, fid: Fid, link: &Link) -> (Change, LostName) {
         let lost = |cause| LostName { fid, link: link.clone(), cause };
         let before = self.namespace.inodes[&fid].clone();

@@ -49,7 +49,7 @@ enum Instance {
 pub struct Worker {
     engine: Rc<Engine>,
     pub role: Role,
-    /// Borrowed during a step.
+    /// The worker itself. It is borrowed during a step.
     instance: RefCell<Option<Instance>>,
     watch: RefCell<Watch>,
 }
@@ -137,7 +137,8 @@ impl Worker {
                 site.report.superseded += 1;
                 site.processes.remove(&process);
             }
-            // A reader can notice its eviction after the faults have stopped.
+            // This error is expected even after the faults have stopped, because a reader can notice its
+            // eviction late.
             Err(Error::Lustre(_)) if matches!(self.role, Role::Reader { .. }) => {}
             Err(error) => {
                 let has_faults = site.has_faults;

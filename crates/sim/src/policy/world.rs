@@ -12,7 +12,7 @@ use super::site::Site;
 use super::workers::{Role, Worker};
 use crate::lustre_version::LustreVersion;
 
-/// The number of calls that can be interrupted at the same time.
+/// The maximum number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;
 /// After the faults, the engine gets this many days to finish, with one run per rule and day. A day ends
 /// every deferral. A large site whose runs stop at the first error releases only about ten files per run.

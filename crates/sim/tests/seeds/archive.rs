@@ -3,7 +3,8 @@
 use coordinatool_sim::seeds::Seeds;
 use coordinatool_sim::simulator::{ARCHIVE, Repeat};
 
-/// Both destinations describe their copies alike. The second copy is damaged, and the first one is recalled.
+/// Both destinations have the same record for their copies. The second copy is damaged, and the first one is
+/// recalled.
 #[test]
 fn a_recalled_copy_is_not_taken_for_the_damaged_one() {
     let seeds = Seeds { first: 14_378, count: 1, jobs: 1, all: false };

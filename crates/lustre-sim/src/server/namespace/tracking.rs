@@ -170,9 +170,10 @@ impl State {
         } else if file_type.is_dir()
             && let Some(watcher) = &mut self.namespace.watcher
         {
-            // The root's default applies to the whole file system, and is not copied.
+            // The root's default placement applies to the whole file system, so new directories do not
+            // inherit it.
             node.default_placement = inherited.filter(|_| parent != ROOT_FID);
-            // A directory cannot have a hard link.
+            // Use a symbolic link in `.lustre/fid`, because a directory cannot have a hard link.
             std::os::unix::fs::symlink(watcher.add(fid, fd)?, self.tree.by_fid(fid))?;
         }
         self.namespace.nodes.insert(fid, node);
@@ -225,7 +226,8 @@ impl State {
         node.links.push(link.clone());
         let logged_at = if kind == Kind::HardLink { link.parent } else { fid };
         self.log(logged_at, Event { kind, flags: 0, target: fid, link: Some(link.clone()), source: None });
-        // Entries that are older than the directory's watch have no events.
+        // Read the new directory, because inotify reports no events for entries that were created before the
+        // watch.
         if kind == Kind::Mkdir {
             self.check_directory(fid);
         }

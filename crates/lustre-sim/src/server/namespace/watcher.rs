@@ -27,7 +27,8 @@ pub enum Notice {
 }
 
 struct Directory {
-    /// Also keeps the inode number from being reused before the directory's removal is processed.
+    /// The open directory. The descriptor also keeps its inode number from being reused before the
+    /// directory's removal is processed.
     fd: OwnedFd,
     watch: i32,
 }
@@ -40,7 +41,7 @@ pub struct Watcher {
 
 impl Watcher {
     pub fn new() -> io::Result<Self> {
-        // Each directory needs a descriptor.
+        // Raise the limit on open files, because each watched directory needs a descriptor.
         let limit = getrlimit(Resource::Nofile);
         setrlimit(Resource::Nofile, Rlimit { current: limit.maximum, ..limit })?;
         let inotify = inotify::init(CreateFlags::CLOEXEC | CreateFlags::NONBLOCK)?;

@@ -159,8 +159,9 @@ impl World {
             }
         }
 
-        // Only the lost records showed that a resource may be active elsewhere, or that a host is on again.
-        // See docs/internals/ha-safety.md.
+        // If the rollback has lost records, they may have been the only evidence that a resource is active
+        // elsewhere, or that a host is on again. The safety checks then cannot hold; see
+        // docs/internals/ha-safety.md.
         let faults = &self.scenario.faults;
         if facts.went_back()
             && lacks_records

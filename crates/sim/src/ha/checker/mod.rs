@@ -121,8 +121,9 @@ fn act(effect: &Effect, feeds: &BTreeSet<LinkId>) -> Option<Act> {
     }
 }
 
-/// Returns whether an operation can change the state of a host. The manager has a method for this, which
-/// decides what it holds back, so the checker must not use it.
+/// Returns whether an operation can change the state of a host. The manager has a similar method, with which
+/// it decides which effects must wait. The checker does not use that method, so that it does not share its
+/// bugs.
 pub(super) fn is_change(action: Action) -> bool {
     matches!(action, Action::Start | Action::Stop | Action::Change)
 }
@@ -513,7 +514,8 @@ impl World {
 
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
-                // A correct manager rarely switches this host's power again, so count the wait itself too.
+                // A correct manager rarely switches this host's power again, so the check also counts as
+                // reached when the manager merely has to wait for the attempt to expire.
                 if attempt.until > self.now + SECOND {
                     Check::EarlierAttemptHasExpired.reached();
                 }

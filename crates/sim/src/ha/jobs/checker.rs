@@ -52,7 +52,8 @@ impl World {
             }
         }
 
-        // `check_wipe` protects the data from a format, at the moment when the old label is wiped.
+        // A format only has to be requested. `check_wipe` checks that it destroys no data, at the moment
+        // when the old label is wiped.
         let found = &self.jobs.disks[disk];
         if matches!(change, Change::Format(_)) {
             Check::FormatWasRequested.reached();

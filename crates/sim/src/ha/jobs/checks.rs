@@ -5,7 +5,7 @@ crate::coverage::checks! {
     WrittenDiskIsUnused: Common,
     /// Only a disk that an operator has named is formatted.
     FormatWasRequested: Common,
-    /// No other step writes to a disk with foreign data.
+    /// No step other than a format writes to a disk with foreign data.
     ForeignDataIsUntouched: Common,
     /// A first mount finds the disk formatted with the arguments of its draft.
     FirstMountMatchesFormat: Common,

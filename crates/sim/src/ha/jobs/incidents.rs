@@ -171,8 +171,9 @@ impl World {
         false
     }
 
-    /// Counts the situations in which [`Self::missed_incident`] forbids a step, or a site shutdown must not
-    /// end. A correct manager does neither, so they cannot be counted where the check fails.
+    /// Counts the situations in which [`Self::missed_incident`] forbids a step, or in which a site shutdown
+    /// must not end. They are counted here because a correct manager never reaches the code that reports
+    /// these violations.
     fn count_forbidden_steps(&self, incident: Incident, phase: IncidentPhase) {
         match (incident, phase) {
             (Incident::NotCabled, _) if self.running_command().is_some() => {
@@ -205,8 +206,9 @@ impl World {
         self.end_faults();
     }
 
-    /// Makes a host use the disk once no task is running. The pause then lasts until the manager's evidence
-    /// has expired, which is either that the host does not use the disk or that it does not see the disk.
+    /// Makes a host use the disk once no task is running. The command then stays paused until the result of
+    /// the manager's last survey has expired. That result is either that the host does not use the disk, or
+    /// that it does not see the disk.
     fn take_disk(&mut self, since: u64) -> bool {
         if self.now < since + 3 * SECOND || self.tasks().next().is_some() {
             return true;

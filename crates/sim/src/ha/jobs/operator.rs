@@ -166,7 +166,8 @@ impl World {
             }
             _ if self.is_needless(&planned_job) => self.finish_planned_job(),
             _ if matches!(planned_job.order, JobOrder::Check { .. }) && self.interferes(2) => {
-                // The check is then submitted while a start may still be running.
+                // Start a target, so that the job that checks it is submitted while the start may still be
+                // running.
                 self.start_some_target();
                 self.after(450 * MILLI, Task::TargetedFault { host: 0, fault: TargetedFault::Stop });
             }
@@ -441,7 +442,8 @@ impl World {
             return;
         }
 
-        // A job imports neither an existing pool, nor one that another host has not exported.
+        // The administrator must import a pool that already existed, or that another host has not exported.
+        // A job imports neither.
         let last_jobs = self.commands().next().map(|last| last.jobs).unwrap_or_default();
         for job in last_jobs.iter().filter(|job| job.state == JobState::Failed) {
             let Some(pool) = pool_in_key(&job.object).and_then(|name| self.pool_named(name)) else {
@@ -467,8 +469,8 @@ impl World {
             }
         }
 
-        // The job cannot know that the MGS has the index from its own failed mount, so the operator deletes
-        // it there.
+        // The job cannot know that its own failed mount has registered the index with the MGS, so the
+        // operator deletes that registration.
         let Some(mgt) = self.mgt() else { return };
         for disk in 0..self.jobs.disks.len() {
             let Disk { zfs: ZfsRole::Dataset { has_lost_intent, .. }, serial, has_data, .. } =

@@ -169,7 +169,8 @@ fn site_restart() -> Vec<PlannedJob> {
     orders.map(|order| PlannedJob { order, system: None }).into()
 }
 
-/// Generates hosts without resources, and their faults. A run with an incident has no other faults.
+/// Generates hosts that have no resources yet, and the faults of the run. A run with an incident has no
+/// other faults.
 fn site(hosts: usize, incident: Option<Incident>, rng: &mut Rng) -> Scenario {
     let is_quiet = incident.is_some();
     let with_etcd = !is_quiet && rng.one_in(10);
@@ -198,7 +199,8 @@ fn site(hosts: usize, incident: Option<Incident>, rng: &mut Rng) -> Scenario {
     let mut wiring: Vec<Wiring> = (0..hosts).map(|number| Wiring::generate(number, hosts, rng)).collect();
     for (number, wiring) in wiring.iter_mut().enumerate() {
         if incident == Some(Incident::WatchdogReset) {
-            // With a long timeout, the manager loses the hung host while its targets are still mounted.
+            // With the long watchdog timeout, the manager declares the hung host lost while its targets are
+            // still mounted.
             let timeout = if rng.one_in(2) { 2 } else { 16 };
             wiring.watchdog = Some(timeout * SECOND);
         }
@@ -375,7 +377,8 @@ impl TargetGenerator {
                 let alias = self.disks.remove(new);
                 self.disks[live].paths.extend(alias.paths);
                 self.disks[live].seen_by.extend(alias.seen_by);
-                // A configuration with a duplicate serial would not load.
+                // Move the serial instead of copying it, because a configuration with a duplicate serial
+                // would not load.
                 self.targets[new].serial = self.targets[live].serial.take();
                 Obstacle::LiveTarget
             }

@@ -36,7 +36,7 @@ pub(super) struct Pool {
     pub(super) abandoned_by: Option<usize>,
 }
 
-/// What a [`Disk`] is to ZFS.
+/// The role that a [`Disk`] has in ZFS.
 #[derive(Debug, Clone, Default)]
 pub(super) enum ZfsRole {
     #[default]
@@ -78,7 +78,7 @@ impl Disk {
     }
 }
 
-/// The disks and the kernel.
+/// The model of the pools' disks, and of what each host's kernel knows about them.
 impl World {
     pub(super) fn pool_named(&self, name: &str) -> Option<usize> {
         self.jobs.pools.iter().position(|pool| pool.config.name == name)
@@ -162,7 +162,7 @@ impl World {
     }
 }
 
-/// The agent.
+/// The model of the agent's tasks on pools and datasets.
 impl World {
     pub(super) fn pool_imports(&self, host: usize) -> Imports {
         let mut imports = Imports { hostid: Some(host as u32 + 1), ..Imports::default() };

@@ -81,7 +81,7 @@ impl World {
         }
         let Some(volume) = self.volume_to_stop(command, job) else { return };
 
-        // Nor can it know of a manual mount, or of a host whose fence device has lied.
+        // The manager cannot know of a manual mount either, or of a host whose fence device has lied.
         let has_volume = |host: &usize| {
             !self.checker.exempt_hosts.contains(host)
                 && matches!(self.hosts[*host].active.get(&volume), Some((Cause::Operation(_), _)))

@@ -343,8 +343,8 @@ impl World {
         fails: bool,
     ) -> Result<Option<Window>, i32> {
         let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
-        // Data written by an unobserved mount must survive a failure of the next mount and a draft with
-        // different arguments.
+        // Sometimes fail the mount of a disk that already has data from a mount that the manager did not
+        // observe. That data must survive the failure, and a later draft with different arguments.
         let fails =
             fails || (window == Window::Mounting && self.jobs.disks[disk].has_data && self.interferes(2));
         if fails && self.jobs.disks[disk].has_data && self.interferes(2) {

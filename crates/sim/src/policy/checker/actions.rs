@@ -162,7 +162,8 @@ impl Site {
             format_args!("the copy of {fid} is removed during its undelete"),
         );
 
-        // The engine must respect its own record too, even where the true path would allow the removal.
+        // The removal must also agree with the engine's own record of the file, even if the file's true path
+        // would allow it.
         let record = self.database.deleted.get(&fid);
         let size = record.map_or(0, |record| self.knowable_size(record));
         self.require(
@@ -255,8 +256,8 @@ impl Site {
             return;
         }
 
-        // The successor of a stalled engine may have made the second check already. If the stalled engine
-        // then also crashes, nobody knows of the release.
+        // If another engine has replaced this one, the new engine may already have made the second check of
+        // the file. If this engine then also crashes, no engine knows of the release.
         if engine == self.claimant {
             self.report.raced_releases += 1;
             self.ledger.protected_releases.insert(fid);

@@ -52,7 +52,8 @@ impl Site {
             format_args!("{id} is published: {entries:?}"),
         );
 
-        // The index and its queue have moved on since this engine was replaced.
+        // Skip the comparison if this engine has been replaced, because the index and its queue have changed
+        // since.
         if process != self.claimant {
             return;
         }
@@ -171,7 +172,7 @@ impl Site {
         for (fid, inode) in self.namespace.named() {
             let entry = entries.remove(&fid).ok_or_else(|| format!("the catalog lacks {fid}"))?;
             let paths: BTreeSet<_> = inode.links.iter().map(|link| self.namespace.path(link)).collect();
-            // Reads leave no record.
+            // Ignore the atime, because reads leave no changelog record.
             let attributes =
                 Attributes { atime: entry.attributes.atime, restored: None, ..inode.visible_attributes() };
             if entry.is_partial

@@ -125,7 +125,7 @@ impl Site {
             }
         }
 
-        // Count only now, because the check is repeated until it passes.
+        // Set the counters only now, because the check is repeated until it passes.
         self.report.orphans = orphans;
         self.report.unproven_deletions = unproven;
         Ok(())

@@ -78,7 +78,8 @@ impl Site {
         self.rules.excludes_directory && self.namespace.is_below(link, EXCLUDED)
     }
 
-    /// Returns whether the engine must keep a copy according to its own record. This never excuses anything.
+    /// Returns whether the engine's own record of a deleted file requires it to keep the copy. The checker
+    /// uses this only to forbid a removal, never to excuse a copy that remains.
     pub(super) fn record_forbids_removal(&self, record: &Deleted) -> bool {
         let top = record.path.as_deref().and_then(|path| path.split(|byte| *byte == b'/').next());
         self.rules.excludes_directory

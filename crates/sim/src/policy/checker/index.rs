@@ -20,8 +20,8 @@ pub struct Purge {
 }
 
 impl Site {
-    /// A file whose deletion the MDT has lost counts as a new one: its copy is unknown until it has a row
-    /// again.
+    /// Handles the drop of a deleted file's record. If the file exists again because the MDT has lost its
+    /// deletion, it counts as a new file: its copy is unknown until the index has a row for it again.
     pub fn observe_dropped_record(&mut self, fid: Fid) {
         if self.namespace.inodes.get(&fid).is_some_and(|inode| !inode.links.is_empty()) {
             self.ledger.known_copies.remove(&fid);

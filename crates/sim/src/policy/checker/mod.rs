@@ -35,7 +35,7 @@ use super::workers::Role;
 /// The history of a run.
 #[derive(Debug, Default)]
 pub struct Ledger {
-    /// Counts the changes of the file system.
+    /// The number of changes to the file system so far.
     pub changes: u64,
     pub last_handled: Fid,
     pub history: History,
@@ -77,10 +77,10 @@ pub struct Intent {
 #[derive(Debug, Default)]
 pub struct Watch {
     intent: Option<Rc<Intent>>,
-    /// The error of the clock when the worker was created or last stepped.
+    /// The error of the system clock when the worker was created or took its last step.
     pub clock_error_seconds: Option<i64>,
     pub opened_at_call: u64,
-    /// The worker reads all rows too, but that is no scan.
+    /// Whether this is the catalog writer. It reads all rows too, but that does not count as a scan.
     pub is_catalog_writer: bool,
     read_catalog_queue_at_call: u64,
     /// The OSTs' usage at the last query, less the files released since.
@@ -88,7 +88,7 @@ pub struct Watch {
     /// The usage at the last query, unless a file has been released since.
     measured_bytes: Option<[u64; 4]>,
     run: RunWatch,
-    /// Those of the current run.
+    /// The mirrors that the current run has tried to drop.
     dropped_mirrors: Vec<DroppedMirror>,
     pub step: StepWatch,
 }
@@ -101,7 +101,7 @@ pub struct StepWatch {
     engine_time: Timestamp,
     has_clock_jumped: bool,
     new_hold: Option<ClockHold>,
-    /// Why the rule must not act in this step.
+    /// The reason why the rule must not act in this step, if there is one.
     prohibition: Option<Prohibition>,
     has_read_controls: bool,
     used_bytes_before_batch: Option<[u64; 4]>,
@@ -142,7 +142,7 @@ impl Site {
             ..StepWatch::default()
         };
 
-        // A correct rule removes nothing in such a step, so the check cannot be counted at a removal.
+        // Count the check here, because a correct rule removes nothing while a changelog gap is open.
         let is_remove_rule =
             watch.intent.as_ref().is_some_and(|intent| matches!(intent.action, Action::Remove { .. }));
         if is_remove_rule && self.has_open_gap(watch) {

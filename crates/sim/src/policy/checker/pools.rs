@@ -18,7 +18,7 @@ use crate::policy::site::Site;
 pub struct DroppedMirror {
     ost: usize,
     bytes: u64,
-    /// The first call of the step.
+    /// The number of the first call in the step that tried to drop the mirror.
     step: u64,
 }
 

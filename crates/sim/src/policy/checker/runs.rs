@@ -18,7 +18,8 @@ const CLOCK_HOLD_MS: u64 = 3_600_000;
 const DELIVERY_TIMEOUT_MS: u64 = 600_000;
 /// The same limit, if the daemon has restarted during the run.
 const DELIVERY_TIMEOUT_AFTER_RESTART_MS: u64 = 30_000;
-/// The cap on a run's share, for sites with fewer than 1000 files.
+/// The number of files that the cap on a run's share of all files allows, at a site with fewer than 1000
+/// files.
 const SHARE_FILES: usize = 100;
 const MAX_REQUESTS_DURING_RESTORES: usize = 10;
 
@@ -192,7 +193,7 @@ impl Site {
             None
         };
 
-        // A correct rule does nothing more in this step, so the check cannot be counted at an action.
+        // Count the check here, because a correct rule takes no action in a step in which it is prohibited.
         if let Some(prohibition) = step.prohibition {
             prohibition.check().reached();
         }

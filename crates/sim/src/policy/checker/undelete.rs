@@ -82,7 +82,8 @@ impl Site {
         );
         self.ledger.rebound_contents.insert(old, content);
         if self.ledger.rebound.get(&new) == Some(&old) {
-            // The copy returns from an unfinished file that was deleted.
+            // The copy only returns to the file that had it before, from an unfinished file that was
+            // deleted.
             return;
         }
         let is_removing = self.ledger.removed.contains(&old);

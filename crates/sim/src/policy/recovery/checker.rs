@@ -18,12 +18,13 @@ pub(super) struct Outcome {
     pub entries: Vec<CatalogEntry>,
     pub options: Options,
     pub copies: OldArchive,
-    /// These were lost between two runs, so their files may or may not have come back.
+    /// The files whose copies were lost between two runs of the recovery. These files may or may not have
+    /// been recovered.
     pub lost_copies: BTreeSet<Fid>,
     pub disk: Disk,
-    /// Those of the last run.
+    /// The findings of the last run of the recovery.
     pub findings: Vec<Finding>,
-    /// Earlier runs have had errors and an intruder, and not only kills.
+    /// Earlier runs of the recovery were not only killed, but also had errors and an intruder.
     pub is_disturbed: bool,
 }
 
@@ -124,7 +125,8 @@ impl Site {
 
     fn check_recovered_attributes(&mut self, outcome: &Outcome, entry: &CatalogEntry, node: &Node) {
         let (wanted, found) = (&entry.attributes, &node.attributes);
-        // An intruder can keep the root from being empty, and it then keeps its own attributes.
+        // Skip the root of a disturbed recovery. If an intruder has put something into it, it keeps its own
+        // attributes.
         if entry.names.is_empty() && outcome.is_disturbed {
             return;
         }

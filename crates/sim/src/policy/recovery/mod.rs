@@ -71,7 +71,8 @@ impl Driver for Process<'_> {
 }
 
 impl Site {
-    /// Does nothing if the engine has written no catalog.
+    /// Simulates the loss of the file system and its recovery. Does nothing if the engine has written no
+    /// catalog.
     pub fn lose_and_recover(&mut self) -> std::result::Result<(), String> {
         let mut rng = Rng::stream(self.report.fingerprint, "policy recovery");
         let read = self.read_some_catalog(&mut rng).map_err(|error| format!("cannot recover: {error}"))?;
@@ -108,7 +109,8 @@ impl Site {
             let kill_odds = 2 + rng.below(8 * entries.len() as u64);
             self.report.killed_recoveries += u64::from(run(&options, &copies, Some(kill_odds)).is_err());
 
-            // The placeholder that the run has left can then belong to a file without a copy.
+            // Lose a copy between two runs. A placeholder that the last run has left can then belong to a
+            // file without a copy.
             let with_data = copies.0.iter().filter(|(_, copy)| copy.stored.size > 0);
             let fids: Vec<Fid> = with_data.map(|(fid, _)| *fid).collect();
             if let Some(fid) = rng.pick(&fids) {
@@ -146,7 +148,8 @@ impl Site {
         let catalog = Catalog::open(store, id)?;
         let mut entries: Vec<_> = catalog.entries(store).collect::<std::result::Result<_, _>>()?;
 
-        // The site has no owners, but a directory's owner decides whether a repeated run accepts it.
+        // The simulated site has no owners. Give the directories some, because a repeated recovery accepts
+        // an existing directory only if it has the right owner.
         for entry in entries.iter_mut().filter(|entry| entry.is_directory()) {
             entry.attributes.uid = entry.fid.oid % 3;
         }

@@ -52,7 +52,7 @@ pub struct Disk {
     pub has_served_intruder: bool,
 }
 
-/// The new file system numbers its files like the lost one.
+/// Returns the FID of a node. The new file system uses the same FID numbers as the lost one.
 fn fid_of(node: usize) -> Fid {
     Fid::new(1, node as u32 + 1, 0)
 }
