@@ -75,7 +75,7 @@ impl Intents {
         // work.
         if let Err(error) = intents.rewrite_once_and_get_file() {
             tracing::error!(
-                "cannot write {}: {error}; no operation can start until that is fixed",
+                "cannot write {}: {error}; no start, stop or job step can run until the file can be written",
                 intents.path.display()
             );
         }

@@ -318,7 +318,8 @@ impl Process<'_> {
             Some(text) => {
                 tracing::info!(
                     target: NOTICE,
-                    "using the configuration stored with the state; run `ctool ha reload` to apply {}",
+                    "using the configuration that is stored in the manager state; run `ctool ha reload` to \
+                     apply {}",
                     self.file.display()
                 );
                 let loaded = config::load(text, "the stored configuration");

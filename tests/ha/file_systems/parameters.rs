@@ -124,7 +124,7 @@ fn diff_finds_changes_made_by_hand() {
         (
             "h1",
             "set_param at_min=9",
-            "at_min is 9 on h1; it is not set on the MGS, and the value elsewhere is 5",
+            "at_min is 9 on h1; it is not set on the MGS, and other servers or targets have the value 5",
             "set at_min=5",
         ),
     ] {

@@ -86,7 +86,10 @@ fn from_empty_disks_to_a_client_an_extension_and_a_failover() {
     let output = discover.output().unwrap();
     assert!(output.status.success(), "{output:?}");
     let draft = String::from_utf8(output.stdout).unwrap();
-    assert!(draft.contains(&format!("{} on h0, h1: too few like it", disks[5].path)), "{draft}");
+    assert!(
+        draft.contains(&format!("{} on h0, h1: too few devices with the same size and hosts", disks[5].path)),
+        "{draft}"
+    );
 
     let plan = cluster.run_client("fs create fs --dry-run");
     assert!(plan.contains(&format!("fs-mdt0000-pool mirror {} {}", disks[0].path, disks[1].path)), "{plan}");

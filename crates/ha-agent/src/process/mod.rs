@@ -111,7 +111,10 @@ async fn run_with_captured_output(line: &str) -> io::Result<program::Run> {
 }
 
 fn usage_error() -> io::Error {
-    io::Error::other("this resource agent is only for the `processes` and `test` keys of a resource group")
+    io::Error::other(
+        "this built-in resource agent can be used only for the `processes` and `test` keys of a resource \
+         group",
+    )
 }
 
 struct Process<'a> {

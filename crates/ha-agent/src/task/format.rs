@@ -183,7 +183,10 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
     // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
     if was_tried_before && is_index_in_use(&mounted) {
-        step.note("the MGS already has this index from an earlier attempt; retrying with writeconf");
+        step.note(
+            "an earlier attempt has registered this target's index with the MGS; retrying the mount with \
+             writeconf",
+        );
         mounted = mount(step, wanted, &["writeconf"]).await;
     }
 

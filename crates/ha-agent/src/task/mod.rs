@@ -46,7 +46,7 @@ use super::root::{NotInstalled, Root};
 
 /// The first command-line argument, which selects this helper.
 pub(super) const SUBCOMMAND: &str = "task";
-const USAGE: &str = "this resource agent is only for the manager's jobs and queries";
+const USAGE: &str = "this built-in resource agent can be used only for the manager's jobs and queries";
 
 /// The directories that tasks use. All paths are absolute.
 #[derive(Debug, Clone)]

@@ -29,8 +29,9 @@ struct PlanReply {
 /// # Errors
 /// Fails if the reply contains no plan, as with a plugin that can only list components.
 pub fn parse_plan(reply: &str) -> Result<Vec<String>, String> {
-    let PlanReply { plan } = serde_json::from_str(reply.trim_start_matches('\u{feff}'))
-        .map_err(|error| format!("the plugin returned no plan, so it cannot make changes ({error})"))?;
+    let PlanReply { plan } = serde_json::from_str(reply.trim_start_matches('\u{feff}')).map_err(|error| {
+        format!("the plugin returned no plan, so it cannot be used for actions ({error})")
+    })?;
     Ok(plan.iter().map(|sentence| sentence.replace(char::is_control, " ")).collect())
 }
 

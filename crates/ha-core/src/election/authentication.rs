@@ -62,7 +62,9 @@ pub fn with_advice(message: &str, prefix: &str) -> String {
     } else if message.contains("invalid user ID or password") {
         "check `cluster.etcd_user` and `cluster.etcd_password_file`".to_owned()
     } else if message.contains("CommonName of client") {
-        "with users, start etcd with `--trusted-ca-file` but without `--client-cert-auth`".to_owned()
+        "if etcd has user authentication enabled, start it with `--trusted-ca-file` but without \
+         `--client-cert-auth`"
+            .to_owned()
     } else if message.contains("404 page not found") {
         "etcd's JSON gateway is off; add `enable-grpc-gateway: true` to etcd's configuration file".to_owned()
     } else {

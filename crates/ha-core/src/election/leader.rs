@@ -68,7 +68,7 @@ impl From<LeadershipLoss> for Output {
                 "etcd is unreachable, and another manager has registered with the agents"
             }
             LeadershipLoss::RecordsLost => "etcd has lost records that it had stored",
-            LeadershipLoss::KeysModified => "another client has modified this cluster's keys in etcd",
+            LeadershipLoss::KeysModified => "another etcd client has modified this cluster's keys in etcd",
         })
     }
 }

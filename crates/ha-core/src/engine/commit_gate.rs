@@ -128,7 +128,7 @@ impl CommitGate {
     /// Marks all commits up to and including `upto` as durable.
     pub fn stored(&mut self, now: Now, upto: u64) {
         if self.failing.take().is_some() {
-            tracing::warn!("storing the manager state works again");
+            tracing::warn!("the manager state can be stored again");
         }
         self.gate.stored(upto);
         self.waiting_since = self.unstored().map(|_| now);

@@ -170,8 +170,8 @@ impl View<'_> {
             let mut text = format!("{member} is the same resource as {previous}, which is running on {host}");
             if may_stay {
                 text.push_str(&format!(
-                    "; it keeps running if its resource agent detects it with the new definition, otherwise \
-                     you must stop and start {id}"
+                    "; it keeps running if its resource agent detects it with the new definition; \
+                     otherwise you must stop and start {id}"
                 ));
             }
             consequences.push(text);

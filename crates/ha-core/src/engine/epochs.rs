@@ -59,7 +59,11 @@ impl Engine {
         // The other hosts are registered with the old epoch, so their reports are no longer proofs.
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
-            self.close_and_reconnect(now, &other, "reconnecting to register a higher epoch");
+            self.close_and_reconnect(
+                now,
+                &other,
+                "reconnecting to register this manager's new, higher epoch with the agent",
+            );
         }
         EpochConflict::TryToRegister
     }

@@ -228,7 +228,10 @@ impl View<'_> {
         }
         // An instance of a shared resource runs only while one of its parents needs it.
         if matches!(self.need_of_shared_resource(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
-            return failed(format!("{id} starts only when a managed parent runs on {}", group.home));
+            return failed(format!(
+                "{id} starts only when a managed resource that it depends on runs on {}",
+                group.home
+            ));
         }
 
         Progress::Running { doing: self.describe_group(id) }

@@ -53,7 +53,7 @@ impl DrainEnd {
 
         let why = match self {
             Self::Complete => return format!("the HSM work of {system} was drained in {seconds} s"),
-            Self::ByClient => format!("the client had already stopped waiting{left}"),
+            Self::ByClient => format!("`ctool` or the web UI had already stopped waiting{left}"),
             Self::Skipped => format!("an operator skipped the drain{left}"),
             Self::TimedOut => format!("the time ran out after {seconds} s{left}"),
             Self::Failed(why) => why.clone(),
@@ -182,7 +182,7 @@ impl Engine {
             } else {
                 self.hsm.set_overdue(&system, now.mono);
                 let comment = format!(
-                    "ending the hold on HSM work, although the MDTs have not stopped or moved within {} s",
+                    "resuming HSM work, although the MDTs have not stopped or moved within {} s",
                     MAX_HOLD_AFTER_DRAIN.as_secs()
                 );
                 self.record_event(now, EventKind::HsmHoldOverdue, &system, None, Some(comment));
@@ -273,7 +273,10 @@ impl Engine {
                 let seconds = HOLD_TIME.as_secs();
                 (
                     EventKind::HsmNotResumed,
-                    format!("cannot end the hold: {message}; it expires within {seconds} s"),
+                    format!(
+                        "cannot end the hold on HSM work: {message}; the hold expires by itself within \
+                         {seconds} s"
+                    ),
                 )
             }
         };

@@ -51,7 +51,7 @@ const MAX_MAINTENANCE_SECONDS: u64 = 366 * 24 * 3600;
 /// Rejects a reason that is too long to store.
 pub(super) fn check_reason(reason: Option<&str>) -> Result<(), Problem> {
     if reason.is_some_and(|reason| reason.len() > MAX_REASON_BYTES) {
-        let error = format!("the body: reason: more than {MAX_REASON_BYTES} bytes");
+        let error = format!("the body: `reason` is longer than {MAX_REASON_BYTES} bytes");
         return Err(Problem::new(ErrorKind::InvalidBody, error));
     }
     Ok(())
@@ -64,7 +64,7 @@ impl Body {
         if body.seconds.is_some_and(|seconds| seconds > MAX_MAINTENANCE_SECONDS) {
             return Err(Problem::new(
                 ErrorKind::InvalidBody,
-                format!("the body: seconds: more than {MAX_MAINTENANCE_SECONDS}"),
+                format!("the body: `seconds` must be at most {MAX_MAINTENANCE_SECONDS}"),
             ));
         }
         Ok(body)

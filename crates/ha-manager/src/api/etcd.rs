@@ -19,7 +19,8 @@ use crate::restart::EtcdSwitch;
 const DETACH_CONSEQUENCES: &[&str] = &[
     "this manager continues alone with its local copy of the state, and the agents reject all \
          other managers",
-    "that copy lacks any decisions that a leader made since this manager last reached etcd",
+    "this manager's local copy of the state lacks any decisions that a leader made since this manager last \
+     reached etcd",
     "if any host uses self_protection, make sure that no other manager is running",
 ];
 const ATTACH_CONSEQUENCES: &[&str] =

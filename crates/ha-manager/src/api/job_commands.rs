@@ -135,7 +135,7 @@ impl<'a> PendingCommand<'a> {
 
         if !lines.is_empty() && !self.body.force {
             lines.push(
-                "Unmount the clients first, or use --force; their I/O then blocks until the file \
+                "Unmount the clients first, or use --force. With --force, their I/O blocks until the file \
                  system is started again."
                     .to_owned(),
             );
@@ -195,7 +195,7 @@ impl<'a> PendingCommand<'a> {
                 format!("lctl replace_nids fails on {host} while it has other Lustre mounts: {others}");
             let will_run_the_step = position == 0;
             if will_run_the_step {
-                let fix = "Move or unmount them first, or use --writeconf.".to_owned();
+                let fix = "Move or unmount the other Lustre mounts first, or use --writeconf.".to_owned();
                 return Err(Problem { kind: ErrorKind::Conflict, errors: vec![problem, fix] });
             }
             self.notes.before.push(format!("warning: {problem}"));
@@ -215,7 +215,10 @@ impl<'a> PendingCommand<'a> {
             let (command, ending_for_old_lustre) = migration(name);
             self.notes.after.extend([
                 format!("to migrate its files, run this on a client: {command}"),
-                format!("with Lustre older than 2.17, end that command with: {ending_for_old_lustre}"),
+                format!(
+                    "with Lustre older than 2.17, replace the last stage of that pipeline with: \
+                     {ending_for_old_lustre}"
+                ),
                 format!("then run: ctool fs retire-ost {name} --remove --mount MOUNT"),
             ]);
             return Retirement::NoNewObjects;

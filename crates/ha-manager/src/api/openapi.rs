@@ -143,7 +143,7 @@ const OPERATIONS: &[Operation] = &[
     command("/api/v1/ha/hosts/{id}/activate", "Allow a host to run groups again"),
     command("/api/v1/ha/hosts/{id}/deactivate", "Move all groups off a host and place no groups on it"),
     command("/api/v1/ha/hosts/{id}/leave", "Stop all resources on a host so that other hosts take them over"),
-    command("/api/v1/ha/hosts/{id}/failback", "Move the groups that have this home host back to it"),
+    command("/api/v1/ha/hosts/{id}/failback", "Move all groups whose home is this host back to it"),
     command("/api/v1/ha/hosts/{id}/fence", "Power a host off and start its groups elsewhere"),
     command("/api/v1/ha/hosts/{id}/reset", "Allow automatic fencing of a host again"),
     command(
@@ -178,7 +178,8 @@ const OPERATIONS: &[Operation] = &[
     command("/api/v1/ha/clear_events", "Clear the list of events"),
     command(
         "/api/v1/ha/reload",
-        "Reload the configuration; with `force`, even from files that are not based on the one in force",
+        "Reload the configuration; with `force`, even if the files would undo newer changes to the \
+         configuration",
     )
     .returns::<Reloaded>(),
     read("/api/v1/ha/config", "Get the configuration in force, without secrets", &[]).returns::<InForce>(),

@@ -96,7 +96,7 @@ async fn attach_files(
     match response.headers_mut().remove(FILES_VERSION).as_ref().and_then(number) {
         None if is_body_rejected => {
             let why = "cannot use the configuration files on this host: the leader runs an earlier release, \
-                       which reads only its own files; run the command on the leader's host";
+                 which can read only the files on its own host; run the command on the leader's host";
             return Err(Problem::new(ErrorKind::Conflict, why));
         }
         None | Some(NOT_LOADED) => {}
@@ -140,7 +140,7 @@ async fn receive(request: Request, next: Next) -> Result<Response, Problem> {
     let mut body = read(body).await?;
     let files = match number(&length).and_then(|length| usize::try_from(length).ok()) {
         Some(length) if length <= body.len() => body.split_to(length),
-        _ => return Err(unreadable_files("their length is invalid")),
+        _ => return Err(unreadable_files("the header with their length is invalid")),
     };
     let sent: Arc<SentFiles> =
         blocking(move || serde_json::from_slice(&files).map_err(unreadable_files)).await?;

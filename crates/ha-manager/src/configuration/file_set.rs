@@ -119,7 +119,7 @@ impl FileSet {
 
         // Check as late as possible that no edit would be overwritten.
         if modification_times(&self.path) != self.modification_times {
-            return Err(io::Error::other("a file was edited during the update"));
+            return Err(io::Error::other("a configuration file was edited during the update"));
         }
 
         for prepared in &prepared_writes {

@@ -44,11 +44,20 @@ pub(crate) enum ChoiceError {
     RepeatedDisk { serial: String },
     #[error("the disk {serial:?} cannot be used: {source}")]
     UnusableDisk { serial: String, source: DiskError },
-    #[error("the MGT's hosts already run the MGS of {owner}, and a server can run only one; choose no MGT")]
+    #[error(
+        "the MGT's hosts already run the MGS of {owner}, and a server can run only one; choose no MGT, so \
+         that the new file system shares that MGS"
+    )]
     SecondMgt { owner: String },
-    #[error("it must share the MGS of {owner}, which is not running; create or start {owner} first")]
+    #[error(
+        "the new file system must share the MGS of {owner}, which is not running; create or start {owner} \
+         first"
+    )]
     MgsNotRunning { owner: String },
-    #[error("{host} already runs an MGS, and a server can run only one; import its file system first")]
+    #[error(
+        "{host} already runs an MGS, and a server can run only one; first import the file system of that \
+         MGS with `ctool fs import`"
+    )]
     UnconfiguredMgs { host: HostId },
     #[error("{host} reports no NIDs; start LNet on it")]
     NoNids { host: HostId },

@@ -161,8 +161,8 @@ impl ConfigVersions {
         }
 
         let mut errors = vec![format!(
-            "cannot load the configuration files on {host}: they are not based on the configuration in force \
-             (version {version}), and these changes would undo newer ones:"
+            "cannot load the configuration files on {host}: they are not based on the configuration in \
+             force (version {version}), and the following differences would undo newer changes:"
         )];
         errors.extend(undone.iter().take(MAX_LISTED_CHANGES).map(|line| format!("  {line}")));
         if undone.len() > MAX_LISTED_CHANGES {

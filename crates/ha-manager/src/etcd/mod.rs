@@ -46,7 +46,9 @@ impl CopyFile {
         let written = tokio::task::spawn_blocking(move || match (output, file) {
             (Output::ReplaceCopy(lines), _) => RecordsFile::create(&path, &lines),
             (Output::ExtendCopy(lines), Some(mut file)) => file.append(&lines).map(|()| file),
-            _ => Err(io::Error::other("cannot append to the local state copy before a snapshot is written")),
+            _ => Err(io::Error::other(
+                "cannot append to the local copy of the state, because it has no snapshot yet",
+            )),
         });
         self.file = Some(written.await?.map_err(|error| journal::with_path(&self.path, error))?);
         Ok(())

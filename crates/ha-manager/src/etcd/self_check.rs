@@ -145,7 +145,10 @@ impl SelfCheck {
 
     fn configuration_problem(&self) -> Option<String> {
         let key = self.files.rejected_key()?;
-        Some(format!("its release cannot load `{key}` in the configuration; upgrade it, or undo that change"))
+        Some(format!(
+            "its release cannot load `{key}` in the configuration; upgrade the standby, or undo the change \
+             of that key"
+        ))
     }
 
     /// Returns the hosts whose agents do not complete a handshake, each with the error.
@@ -239,7 +242,10 @@ async fn check_files(checklist: &Checklist, running: &mut Option<JoinHandle<Vec<
         })
     });
     let Ok(result) = timeout(FILES_TIMEOUT, check).await else {
-        return vec!["access to the fence agents or the secret files hangs".to_owned()];
+        return vec![
+            "the check of the fence agents and secret files timed out; a file system may be hanging"
+                .to_owned(),
+        ];
     };
     *running = None;
     result.unwrap_or_else(|error| vec![error.to_string()])

@@ -83,7 +83,7 @@ pub(crate) enum Store {
 /// The reason why the event loop has ended.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum StopReason {
-    #[error("cannot store the state, and too many decisions are waiting to be stored")]
+    #[error("cannot store the manager state, and too many decisions are waiting to be stored")]
     StoreStalled,
     #[error("it cannot reach any host, so a standby takes over")]
     HandedOver,

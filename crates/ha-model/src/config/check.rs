@@ -242,7 +242,9 @@ fn warn_about_reused_names(reader: &mut Reader, reused_names: &[(Location, Strin
         0 => String::new(),
         count => format!(" ({count} more resources have a repeated name)"),
     };
-    let message = format!("{first}; they have no host in common, so they count as different devices{more}");
+    let message = format!(
+        "{first}; the two resources have no host in common, so they count as different devices{more}"
+    );
     let hint = "if their hosts see the same disks, keep only one of the resources".to_owned();
     reader.warn_with_hint(at, message, hint);
 }

@@ -31,9 +31,9 @@ pub(super) fn read(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd> {
         reader.error(&etcd.at, "at least one etcd member is required");
     } else if certificate.is_none() {
         let risk = if cluster.has("etcd_user") {
-            "its password crosses the network in plain text"
+            "the password of `etcd_user` crosses the network in plain text"
         } else {
-            "anyone who can reach it can run commands as root on the servers"
+            "anyone who can reach etcd can run commands as root on the servers"
         };
         let message = format!("etcd is used without certificates, so {risk}");
         reader.warn_with_hint(&etcd.at, message, "set `etcd_certificate`".to_owned());

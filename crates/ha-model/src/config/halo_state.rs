@@ -166,7 +166,11 @@ fn parse_lines(text: &str, now: i64) -> (Vec<Line<'_>>, Vec<String>) {
                 (Ok(line), _) => lines.push(line),
                 // HALO does not escape comments, so a comment can span several lines.
                 (Err(DamagedRecord::NoTimestamp), Some(previous)) => {
-                    warnings.add(number, "treated as a continuation of the previous comment");
+                    warnings.add(
+                        number,
+                        "the line has no timestamp, and is treated as a continuation of the previous \
+                         comment",
+                    );
                     if previous.comment.len() + record_text.len() < MAX_FIELD {
                         previous.comment.extend([" ", record_text.trim()]);
                     }

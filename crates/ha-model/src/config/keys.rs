@@ -69,8 +69,8 @@ pub const CLUSTER: Section = Section {
         ("detection_time", "Time without heartbeats after which a host is considered lost. Default: 8s."),
         (
             "fresh_time",
-            "An agent rejects a start if the manager's last known heartbeat from it is older than this. \
-             Default: 4s.",
+            "An agent rejects a start if the last heartbeat that the manager had received from the agent \
+             is older than this. Default: 4s.",
         ),
         (
             "agent_grace",
@@ -80,8 +80,8 @@ pub const CLUSTER: Section = Section {
         ("startup_fencing", "Fence lost hosts that this manager has never seen alive. Default: false."),
         (
             "fence_attempts",
-            "Limit on automatic fencing per host: a mapping, or `once` until `ctool ha reset` (HALO's rule \
-             and the default).",
+            "Limit on automatic fencing per host: a mapping with `count` and `window`, or `once`, which \
+             allows no further fencing until `ctool ha reset` (HALO's rule and the default).",
         ),
         ("power_on_after_fence", "Power a fenced host on again. Default: false."),
         ("fence_monitor_interval", "How often fence devices are checked; 0 disables the check. Default: 5m."),
@@ -298,7 +298,7 @@ pub const GROUP: Section = Section {
         ("home_host", "As in HALO: The host on which the group normally runs."),
         (
             "failover_hosts",
-            "HALO (which allows at most one). Other hosts on which the group may run, in order of \
+            "As in HALO, which allows at most one: Other hosts on which the group may run, in order of \
              preference.",
         ),
         ("after", "Names of groups that must be running, on any host, before this one is started."),
@@ -384,8 +384,8 @@ pub const TARGET: Section = Section {
         ("mgs", "Whether this MDT is also the MGS. Default: false."),
         (
             "hosts",
-            "Hosts on which the target may run, starting with its home host. A dataset has those of its \
-             pool.",
+            "Hosts on which the target may run, starting with its home host. A ZFS dataset runs on the \
+             hosts of its pool.",
         ),
         (
             "device",
@@ -414,7 +414,10 @@ pub const ZPOOL: Section = Section {
     keys: &[
         ("name", "Name of the pool, and of its resource and group."),
         ("hosts", "Hosts that may import the pool, starting with its home host."),
-        ("vdevs", "List of vdevs from which the pool is created. Without it, the pool must exist."),
+        (
+            "vdevs",
+            "List of vdevs from which the pool is created. Without this key, the pool must already exist.",
+        ),
         ("properties", "Properties for `zpool create -o`."),
         ("import_directory", "Directory in which `zpool import` looks for the disks."),
         ("operations", "Same as `operations` of a resource."),
@@ -466,13 +469,13 @@ pub const NOTIFY: Section = Section {
         ),
         (
             "about",
-            "List of topics: `alerts`, `failovers`, `fencing`. These topics then include planned work. \
-             Default: all topics, without planned work.",
+            "List of topics: `alerts`, `failovers`, `fencing`. If this key is set, the receiver is also \
+             notified of planned work. Default: all topics, without planned work.",
         ),
         (
             "severity",
-            "Minimum severity of alerts: `critical` or `warning`. Alerts then include those of planned \
-             work. Default: warning, without planned work.",
+            "Minimum severity of alerts: `critical` or `warning`. If this key is set, the receiver also \
+             gets the alerts that planned work causes. Default: warning, without planned work.",
         ),
         (
             "per_hour",

@@ -96,7 +96,13 @@ fn read_level<'a>(
     let level = if fields.has("level") { reader.required_name(&fields.get("level"))? } else { "start" };
     let at = fields.at.key("level");
     if matches!(level, "plan" | "test") {
-        reader.error(&at, format!("a group cannot stay in the level {level}, which runs only as a check"));
+        reader.error(
+            &at,
+            format!(
+                "a group cannot stay in the level {level}, whose processes only check whether a host can run \
+             the group"
+            ),
+        );
     } else if level != "stop" && in_level(all, level).next().is_none() {
         let hint = reader.suggest(level, all.iter().flat_map(|process| &process.levels).map(String::as_str));
         reader.warn_with_hint(&at, format!("no process of {group} has the level {level}"), hint);

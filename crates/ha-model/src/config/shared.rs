@@ -128,12 +128,14 @@ impl Unshareable {
                 raw[*member].spec.id
             ),
             Self::ParentWithoutGroup(parent) => format!(
-                "each of several parents must belong to exactly one group with a `home_host`, and {} does \
-                 not",
+                "if a resource has several parents, each of them must belong to exactly one group with a \
+                 `home_host`, and {} does not",
                 raw[*parent].spec.id
             ),
             Self::ParentsInOneGroup => {
-                "a resource can have only one parent in a group; use `after` to wait for the other".to_owned()
+                "a resource can have only one parent in a group; use `after` to make it wait for the other \
+                 resource"
+                    .to_owned()
             }
         }
     }

@@ -250,8 +250,8 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
     // This may be a target that has lost its first superblock, which `e2fsck` can restore.
     if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
         return Condition::Refused(format!(
-            "{path} was a target and may now be a damaged one; to format it again, overwrite its first MiB \
-             with zeros"
+            "{path} was a target and may now be a damaged one that e2fsck can repair; to discard its data \
+             and format it again, overwrite its first MiB with zeros"
         ));
     }
 

@@ -79,7 +79,7 @@ pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandI
         return Some(Mismatch::new(
             name,
             source,
-            &format!("command {command} has not rewritten all targets"),
+            &format!("command {command} has not rewritten the NIDs on all targets"),
         ));
     }
     None

@@ -153,7 +153,7 @@ impl From<ProtectionError> for JobFailure {
 
 /// Why a failover host may see other data than the home host.
 const DIFFERENT_DISK: &str =
-    "that host sees a different disk with the same serial, or reads stale data from a cache";
+    "either that host sees a different disk with the same serial, or it reads stale data from a cache";
 
 impl fmt::Display for JobFailure {
     /// Writes the `detail` of a failed job. The reader sees the job's object beside it.
@@ -175,7 +175,7 @@ impl fmt::Display for JobFailure {
                 write!(f, "the target's device is in use on {host} as {path}: {how}")
             }
             Self::DeviceUnchanged => {
-                f.write_str("the job's steps report success, but the device does not change")
+                f.write_str("the job's steps report success, but they have had no effect on the device")
             }
             Self::StillBlank { host, device } => {
                 write!(f, "{device} is still blank on {host} after formatting: {DIFFERENT_DISK}")
@@ -219,7 +219,7 @@ impl fmt::Display for JobFailure {
                 write!(f, "{path} does not show the new pool on {host}: {DIFFERENT_DISK}")
             }
             Self::PoolDisksUnchanged => {
-                f.write_str("the job's steps report success, but the disks do not change")
+                f.write_str("the job's steps report success, but they have had no effect on the disks")
             }
 
             Self::ZfsNotLoaded { host } => ProtectionError::ZfsNotLoaded(host.clone()).fmt(f),

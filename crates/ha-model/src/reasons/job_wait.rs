@@ -254,7 +254,9 @@ impl fmt::Display for JobWait {
                 "the host is not yet proven to be off; if you have verified that it is powered off, run \
                  `ctool ha confirm-off {host}`"
             ),
-            Self::OtherHostsPoweringOff => f.write_str("confirmed off; waiting for the other hosts"),
+            Self::OtherHostsPoweringOff => {
+                f.write_str("confirmed off; waiting for the other hosts to power off")
+            }
             Self::ManualPowerOn => f.write_str("the host has no fence device; power it on manually"),
             Self::OtherPowerOperation => {
                 f.write_str("waiting for another power operation on the host to finish")

@@ -24,7 +24,7 @@ pub use wait::{DrainProgress, WaitReason};
 use crate::suggestion::SuggestedCommand;
 
 /// The text of each variant `Unknown`.
-const UNKNOWN_REASON: &str = "a reason that this version cannot show";
+const UNKNOWN_REASON: &str = "a reason from a newer manager, which this version cannot show";
 
 /// Renders each item, and joins the texts with `separator`.
 pub fn join(items: &[impl fmt::Display], separator: &str) -> String {

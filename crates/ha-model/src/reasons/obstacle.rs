@@ -196,7 +196,7 @@ pub enum Exhaustion {
 impl fmt::Display for Exhaustion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {
-            Self::BlockedByDisk => "is blocked by its disk",
+            Self::BlockedByDisk => "is blocked by the multi-mount protection of its disk",
             Self::ConfigurationError => "has a configuration error that prevents it from running",
             Self::CannotRun | Self::Unknown => "cannot run",
             Self::TooManyFailures => "has failed too often",

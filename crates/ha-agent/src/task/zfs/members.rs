@@ -97,7 +97,7 @@ async fn content(root: &Root, path: &str, partitions: &[String], pool: &str) -> 
     let Some(signature) = signature else {
         if !partitions.is_empty() {
             return Err(format!(
-                "the kernel still has partitions of {path}, which has no partition table; run `blockdev \
+                "{path} has no partition table, but the kernel still lists partitions of it; run `blockdev \
                  --rereadpt {path}`"
             )
             .into());

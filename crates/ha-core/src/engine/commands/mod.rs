@@ -277,8 +277,8 @@ impl View<'_> {
             what: "take over".to_owned(),
             consequences: vec![
                 "all agents will accept operations only from this manager".to_owned(),
-                "targets will be probed on their configured hosts; make sure that none is active on any \
-                 other host"
+                "targets will be probed on their configured hosts; make sure that no target is active on \
+                 any other host"
                     .to_owned(),
             ],
             records,

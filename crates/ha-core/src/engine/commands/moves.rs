@@ -89,7 +89,7 @@ impl View<'_> {
                 && let Err(obstacles) = self.best_host_except(now, group, Some(host))
             {
                 return Err(deactivate.because(format!(
-                    "{} is about to start there, and no other host can run it: {}",
+                    "{} is about to start on this host, and no other host can run it: {}",
                     group.id,
                     describe_obstacles(&obstacles)
                 )));

@@ -130,8 +130,9 @@ impl View<'_> {
                  command that it has already received"
             )),
             Some(PowerKind::AwaitEarlierAttempt) => consequences.push(format!(
-                "a fence call from a previous manager may still power off {host}; power it on only with \
-                 `ctool ha power on {host}`, which is refused until that call has expired"
+                "a fence agent that a previous manager started may still power off {host}; to power the \
+                 host on, use only `ctool ha power on {host}`, which is refused until that fence agent has \
+                 timed out"
             )),
             _ => {}
         }

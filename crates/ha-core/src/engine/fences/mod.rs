@@ -390,7 +390,7 @@ impl Engine {
         if self.view().needs_no_fencing(host)
             && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry)
         {
-            self.abort_power_run(now, host, "the host reconnected before the next attempt");
+            self.abort_power_run(now, host, "the host reconnected before the next attempt to fence it");
         }
     }
 

@@ -36,8 +36,8 @@ impl Engine {
 
         let comment = match &run.attempt().procedure {
             AttemptProcedure::Change(change) if success && change.has_unconfirmed_level() => {
-                "on according to a later fence level, but an earlier level does not confirm that; if the \
-                 later level switches only outlets, the host may still be off"
+                "a fallback fence level reports the power as on, but an earlier level does not confirm \
+                 that; if the fallback switches only power outlets, the host may still be off"
             }
             _ => &text,
         };

@@ -92,7 +92,9 @@ impl Engine {
         }
 
         let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
-        let comment = format!("an attempt by a previous manager process has expired; power state: {outcome}");
+        let comment = format!(
+            "a power change that a previous manager process began has timed out; power state: {outcome}"
+        );
         self.record_host_event(now, kind, host, comment);
 
         // Do not replace a proof that never expires by one that must be renewed.

@@ -227,7 +227,7 @@ fn an_operator_or_the_clients_own_drain_ends_the_wait() {
     assert!(seconds == 0 && result.contains("an operator skipped the drain"), "{result}");
     let id = begin(&mut harness, jobs(JobOrder::Stop("fs".into())));
     let (result, seconds) = finish(&mut harness, id);
-    assert!(seconds < 5 && result.contains("the client had already stopped waiting"), "{result}");
+    assert!(seconds < 5 && result.contains("`ctool` or the web UI had already stopped waiting"), "{result}");
 }
 
 /// Each fault is measured without HSM work, with a busy daemon, and during the drain for a move.

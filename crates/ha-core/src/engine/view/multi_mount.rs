@@ -107,7 +107,7 @@ impl<'a> View<'a> {
             } else if owner != host {
                 let text = format!(
                     "the host has the same hostid as {owner}, so ZFS lets both import a pool at the same \
-                     time; give it another one with `zgenhostid -f`"
+                     time; give this host a new hostid with `zgenhostid -f`"
                 );
                 let alert = DetailedAlert::new(AlertKind::DiskUnprotected, host.as_str(), text, since);
                 alerts.push(alert.with_detail(owner.as_str()));

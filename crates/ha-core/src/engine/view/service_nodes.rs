@@ -76,7 +76,7 @@ fn describe_at_risk(targets: &[&str]) -> String {
     }
 
     format!(
-        "the host is not a service node of {names}, so clients would not find these targets after a failover \
-         to it; remove the host from their `hosts`, or register its NIDs"
+        "the host is not a service node of {names}, so clients would not find these targets after a \
+         failover to it; remove the host from the `hosts` of these targets, or register its NIDs"
     )
 }

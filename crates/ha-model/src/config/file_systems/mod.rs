@@ -290,7 +290,7 @@ impl Systems {
                 } else {
                     reader.warn_with_hint(
                         at,
-                        format!("{conflict}: a failover that brings both to {host} fails"),
+                        format!("{conflict}: a failover that brings both to {host} would fail"),
                         hint,
                     );
                 }

@@ -150,7 +150,8 @@ fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, Strin
             reader
                 .error(&at, format!("\"{}={}\" is not a pool property", sanitized(&name), sanitized(&value)));
         } else if RESERVED_PROPERTIES.contains(&name.as_str()) {
-            let hint = "every new pool gets multihost=on, cachefile=none and a comment".to_owned();
+            let hint =
+                "the manager sets multihost=on, cachefile=none and a comment on every new pool".to_owned();
             reader.error_with_hint(&at, format!("the property {name} cannot be set here"), hint);
         } else {
             properties.insert(name, value);

@@ -14,7 +14,7 @@ const MAX_VALUE_CHARS: usize = 100;
 pub fn changes(old: &Document, new: &Document) -> Vec<String> {
     let mut lines = compare(None, old, new);
     if lines.is_empty() && old != new {
-        lines.push("~ the order of a list, or an empty key".to_owned());
+        lines.push("~ only the order of a list has changed, or an empty key was added or removed".to_owned());
     }
     lines
 }

@@ -79,8 +79,10 @@ fn draft(
         };
         free = pools.iter().map(|pool| pool.disks[0].clone()).collect();
     } else if existing.is_some_and(|system| system.targets.iter().any(|target| target.zpool().is_some())) {
-        warnings
-            .push(format!("{name} has targets on ZFS, but these are ldiskfs; for ZFS, pass --zfs LAYOUT"));
+        warnings.push(format!(
+            "{name} has targets on ZFS, but the new targets in this draft use ldiskfs; for ZFS, pass \
+                 --zfs LAYOUT"
+        ));
     }
 
     // A server can run only one MGS, so a new file system shares one that may run on the hosts of its MDT.

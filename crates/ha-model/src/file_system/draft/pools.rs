@@ -35,9 +35,12 @@ pub enum InvalidLayout {
 /// The free devices do not fill the pools that a draft needs.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TooFewDevices {
-    #[error("MDT0000 needs a mirror, but the smallest free device has no twin of the same size and hosts")]
+    #[error(
+        "MDT0000 needs a mirror, but no other free device has the same size and the same hosts as the \
+         smallest one"
+    )]
     ForMdt,
-    #[error("too few devices of the same size and hosts are free for {0}")]
+    #[error("the layout {0} needs more free devices that have the same size and the same hosts")]
     ForOst(PoolLayout),
 }
 
@@ -94,9 +97,10 @@ pub(super) fn arrange<'a>(
     while !free.is_empty() {
         match take_pool_of_first_device(&mut free, layout) {
             Some(pool) => pools.push(pool),
-            None => {
-                skipped.push(skipped_line(&free.remove(0), &format!("too few like it are left for {layout}")))
-            }
+            None => skipped.push(skipped_line(
+                &free.remove(0),
+                &format!("too few devices with the same size and hosts are left for {layout}"),
+            )),
         }
     }
     if pools.is_empty() {

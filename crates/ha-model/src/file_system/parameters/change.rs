@@ -97,8 +97,8 @@ impl Parameters {
         if logs.method() == Method::SetParam {
             notes.extend(note_about_neighbours(name, neighbours));
             if name::is_squash_of_mdts(name) {
-                let note = "clients older than Lustre 2.15.2 ignore this name; use the short name to reach \
-                            them too";
+                let note = "clients older than Lustre 2.15.2 ignore this name; to reach them too, use only the \
+                     last part of the name";
                 notes.push(note.to_owned());
             }
         }

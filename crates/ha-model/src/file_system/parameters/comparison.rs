@@ -150,7 +150,7 @@ fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Differenc
             // The default is unknown but the same on similar targets, so compare the values with each other.
             DefaultValue::Uniform => {
                 let Some(usual) = more_usual_value(&counts, &live.value) else { continue };
-                format!("it is not set on the MGS, and the value elsewhere is {usual}")
+                format!("it is not set on the MGS, and other servers or targets have the value {usual}")
             }
         };
         differences.push(on_server(DifferenceKind::ChangedByHand, live, &expected));

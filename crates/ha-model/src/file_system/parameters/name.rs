@@ -70,7 +70,10 @@ fn is_valid_part(part: &str) -> bool {
 /// Returns the error message for an unknown parameter, with a suggestion.
 pub(super) fn unknown(name: &str) -> String {
     let suggestion = did_you_mean(last_part(name), CATALOG.iter().map(|entry| last_part(entry.name)));
-    format!("the catalog and the servers have no parameter `{name}`{suggestion}")
+    format!(
+        "unknown parameter `{name}`: it is not in the built-in catalog, and no server reports \
+         it{suggestion}"
+    )
 }
 
 fn last_part(name: &str) -> &str {

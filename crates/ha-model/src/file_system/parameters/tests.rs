@@ -123,12 +123,12 @@ fn exactly_the_manual_changes_are_reported() {
         (&["on a at_max=500"], "at_max is 500 on a; it is not set on the MGS, and its default is 600"),
         (
             &["on a at_min=5", "on b at_min=9", "on c at_min=5"],
-            "at_min is 9 on b; it is not set on the MGS, and the value elsewhere is 5",
+            "at_min is 9 on b; it is not set on the MGS, and other servers or targets have the value 5",
         ),
         (
             &["on a at_min=5", "on b at_min=9"],
-            "at_min is 5 on a; it is not set on the MGS, and the value elsewhere is 9 | at_min is \
-                 9 on b; it is not set on the MGS, and the value elsewhere is 5",
+            "at_min is 5 on a; it is not set on the MGS, and other servers or targets have the value 9 | \
+             at_min is 9 on b; it is not set on the MGS, and other servers or targets have the value 5",
         ),
         (&["on a ldlm_timeout=6", "on b ldlm_timeout=20", "on a mdt.fs-MDT0000.hsm_control=stopped"], ""),
         (&["P osc.fs2-*.max_dirty_mb=1", "set osc.fs2-*.checksums=0"], ""),
@@ -170,8 +170,8 @@ fn settings_are_checked_and_reach_all_servers() {
         (
             &[],
             "osc.max_drity_mb=1",
-            "the catalog and the servers have no parameter `osc.fs-*.max_drity_mb`, did you mean \
-                 `max_dirty_mb`? (use --force to set it anyway)",
+            "unknown parameter `osc.fs-*.max_drity_mb`: it is not in the built-in catalog, and no server \
+             reports it, did you mean `max_dirty_mb`? (use --force to set it anyway)",
         ),
         (&[], "at_max=", "the value is empty; to remove a setting, use `ctool fs param unset`"),
         (&[], "jobid_name=a'b", "a value cannot contain single quotes or control characters"),
@@ -350,9 +350,9 @@ fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
         (
             &["fs-MDT0000 fs-MDT0000 mdt.root_squash=9:9"],
             "mdt.fs-*.root_squash=7:7",
-            "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the MGS \
-                 logs, but the new setting overrides it where both apply | note: clients older than \
-                 Lustre 2.15.2 ignore this name; use the short name to reach them too",
+            "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the MGS logs, \
+             but the new setting overrides it where both apply | note: clients older than Lustre 2.15.2 \
+             ignore this name; to reach them too, use only the last part of the name",
         ),
     ] {
         assert_eq!(outcome(&site((2, 17), facts), entered), expected);

@@ -80,7 +80,7 @@ impl fmt::Display for PowerReason {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Fence(reason) => reason.fmt(f),
-            Self::ProofNeeded => f.write_str("a fresh proof that the host is off is needed"),
+            Self::ProofNeeded => f.write_str("the manager needs a new proof that the host is off"),
             Self::EarlierAttempt => f.write_str("a previous manager process began a power change"),
             Self::NoLongerNeededOff => f.write_str("no group needs the fenced host to stay off"),
             Self::SiteStart => f.write_str("site startup"),
