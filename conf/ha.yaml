@@ -15,9 +15,9 @@ cluster:
   heartbeat_interval: 1s
   detection_time: 8s            # a host without a heartbeat for this long is lost
   fresh_time: 4s                # a start requires a heartbeat at most this old
-  agent_grace: 30s              # grace period if the agent is down but the kernel responds
+  agent_grace: 30s              # time until a running host without an agent is lost
   startup_fencing: false        # fence hosts that this manager has never seen
-  fence_attempts:               # default: one attempt, as in HALO
+  fence_attempts:               # automatic fencings per host; default: once, as in HALO
     count: 3
     window: 1h
   power_on_after_fence: false
@@ -29,9 +29,9 @@ cluster:
   shutdown_wait: 0s             # how long groups wait for their rebooting server
   failback_after: 10m           # auto_failback waits until the host is healthy this long
   leave_after: 30s              # groups move once a preferred clone is down this long
-  unfinished_limit: 1m          # fence a host whose operation overruns its timeout this long
-  proof_age: 5s
-  blast_radius: 25              # no fencing if a larger percentage of hosts is lost together
+  unfinished_limit: 1m          # fence if an operation still runs this long after its timeout
+  proof_age: 5s                 # maximum age of the proofs that a start needs
+  blast_radius: 25              # no fencing if more than this % of hosts are lost at once
   web: read                     # highest role of the web UI: viewer, operator or admin
                                 # (aliases: read, operate, administer)
   barred: []                    # certificate names that the API rejects
@@ -104,7 +104,7 @@ resources:
     monitor: {timeout: 1m, interval: 20s, depth: 0, failures: 3}
   failures:
     retries: 3                  # restarts on the same host before a failover
-    threshold: 20               # failures until it stays stopped (default: no limit);
+    threshold: 20               # failures until the resource stays stopped (default: no limit);
                                 # `ctool ha clear` starts it again
     window: 1h
 - name: ost1
