@@ -14,7 +14,7 @@ use std::process::ExitCode;
 use coordinatool_base::error::{Context, Result};
 use rustix::fs::Mode;
 
-/// The argument that stands in for the path of the pid file if none is to be written.
+/// The value of the argument PIDFILE that means "write no pid file".
 pub(crate) const NO_PID_FILE: &str = "-";
 /// Exit code when the program could not be executed. The cause is on standard error, after [`ERROR_PREFIX`].
 pub(crate) const FAILED_CODE: u8 = 125;

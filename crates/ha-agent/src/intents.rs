@@ -3,7 +3,8 @@
 //!
 //! A separate thread appends and syncs, so that a hung disk delays neither heartbeats nor results.
 //!
-//! In the records, `Over` has the result of an operation, and the field `order` has its id.
+//! The record `Over` holds the result of an operation. In all records, the field `order` is the operation's
+//! id.
 
 use std::collections::BTreeMap;
 use std::fs::File;
@@ -71,8 +72,8 @@ impl Intents {
             _lock: lock,
         };
 
-        // An agent that exits gets its healthy host fenced. One that cannot store records only refuses new
-        // work.
+        // Only log a write error. If the agent exited, its healthy host would be fenced. An agent that runs
+        // but cannot store records only refuses the operations that change something.
         if let Err(error) = intents.rewrite_once_and_get_file() {
             tracing::error!(
                 "cannot write {}: {error}; no start, stop or job step can run until the file can be written",

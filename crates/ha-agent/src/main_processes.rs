@@ -72,7 +72,8 @@ impl MainProcesses {
         records: &[IntentRecord],
         alive: Vec<OperationId>,
     ) -> Vec<OperationId> {
-        // Every operation follows an epoch registration. Without one, the intent file was lost.
+        // A manager registers its epoch before it sends any operation. So if processes exist but no record of
+        // a registration does, the intent file was lost.
         let has_registration = records.iter().any(|record| matches!(record, IntentRecord::Sealed { .. }));
 
         let mut reported = Vec::new();

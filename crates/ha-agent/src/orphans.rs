@@ -72,8 +72,9 @@ impl Orphans {
     }
 
     /// Checks an operation's processes once. If none is left, removes its cgroup and pid file, sends
-    /// `Event::Emptied`, and stops tracking the operation. Otherwise `Kill` kills them, and a later call
-    /// reports their end. `Watch` reports a lost outcome and stops tracking once the main process has exited.
+    /// `Event::Emptied`, and stops tracking the operation. Otherwise, with `OrphanAction::Kill`, this kills
+    /// the processes, and a later call reports their end. With `OrphanAction::Watch`, once the main process
+    /// has exited, this reports the outcome as lost and stops tracking the operation.
     async fn poll(&mut self, operation_id: OperationId, action: OrphanAction) {
         // Removing the cgroup fails if a process has joined it since the check.
         if !self.isolation.has_processes(operation_id).await && self.isolation.try_remove_cgroup(operation_id)
@@ -89,9 +90,9 @@ impl Orphans {
             return;
         }
 
-        // Only the operations of an earlier agent process are watched. This process is not the parent of
-        // their main process, and cannot get its exit status. Check the processes again, because the main
-        // process may have been the last one.
+        // Only the operations of an earlier agent process are watched. The current agent process is not the
+        // parent of the operation's main process, so it cannot get the exit status. Check the processes
+        // again, because the main process may have been the last one.
         if self.main_processes.has_exited(operation_id) && self.isolation.has_processes(operation_id).await {
             self.tracked.remove(&operation_id);
             let _ = self.events.send(Event::Exited {

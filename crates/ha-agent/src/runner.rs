@@ -143,7 +143,8 @@ impl OperationRunner {
         // This is the last point at which a cancellation prevents the start.
         let is_cancelled = self.pending.borrow_mut().remove(&operation_id) == Some(Pending::Cancelled);
 
-        // The event also passes two facts from the resource agent's metadata on to the manager.
+        // The event also passes the unique parameters and the recommended monitor interval from the resource
+        // agent's metadata on to the manager.
         let mut unique_parameters = Vec::new();
         let mut advised_interval_ms = None;
         let (outcome, reason) = match prepared {
@@ -181,8 +182,8 @@ impl OperationRunner {
         }
     }
 
-    /// Runs the resource agent, and does not take its word that the resource is stopped: if the storage is in
-    /// use on this host, "not running" becomes a failure.
+    /// Runs the resource agent, and verifies a report that the resource is stopped: if the storage is in use
+    /// on this host, "not running" becomes a failure.
     async fn execute_and_verify(
         &self,
         operation_id: OperationId,
@@ -204,7 +205,8 @@ impl OperationRunner {
     ) -> bool {
         let mut has_processes = self.isolation.has_processes(operation_id).await;
 
-        // The processes of a successful start are the resource, and those of a timeout have had their time.
+        // Do not wait for the processes to exit in two cases: after a successful start they are the running
+        // resource, and after a timeout they have already had time to exit.
         if (action == Action::Start && outcome.succeeded()) || *outcome == Outcome::TimedOut {
             return has_processes;
         }
@@ -305,7 +307,7 @@ impl OperationRunner {
             child.wait().await
         };
 
-        // If both happen at once, the exit counts.
+        // If the process exits at the same moment as the timeout expires, prefer the exit.
         let status_in_time = tokio::select! {
             biased;
             status = exit => Some(status),

@@ -136,7 +136,7 @@ async fn run_connection(
         return;
     }
 
-    // The second branch never ends. It only runs alongside the first.
+    // `follow_renewal` never returns. It only runs for as long as the messages are transferred.
     let error = tokio::select! {
         error = transfer_messages(connection.stream, link, outgoing, events, close_requested) => error,
         never = follow_renewal(request, endpoint, certificate_expiry) => match never {},

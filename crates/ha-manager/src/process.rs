@@ -99,7 +99,7 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         Exit::Signal(signal) => {
             tracing::info!("got {signal}, exiting; resources keep running on the servers")
         }
-        // The call returns only if it fails.
+        // `replace_this_process` returns only if it fails.
         Exit::Restart(summary) => return Err(start_failure(restart::replace_this_process(summary.as_ref()))),
     }
     supervisor::stopping();

@@ -39,7 +39,7 @@ impl StandbySummary {
         let (process, summary): (u32, _) =
             serde_json::from_str(&std::env::var(SUMMARY_VARIABLE).ok()?).ok()?;
 
-        // Child processes inherit the variable too.
+        // Child processes inherit the variable too, so check that it was set for this process.
         if process == std::process::id() { summary } else { None }
     }
 }

@@ -66,7 +66,8 @@ impl DetailedAlert {
         alerts
     }
 
-    /// Numbers the alerts that have the id of an earlier one, so that none hides another.
+    /// Adds a number to the id of each alert that has the same id as an earlier alert, so that no alert hides
+    /// another.
     pub fn make_ids_unique(alerts: &mut [Self]) {
         let mut counts: BTreeMap<AlertId, usize> = BTreeMap::new();
         for alert in alerts {

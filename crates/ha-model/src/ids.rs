@@ -182,7 +182,7 @@ impl OperationId {
 }
 
 impl std::str::FromStr for OperationId {
-    /// This type is part of a release.
+    /// The error is a string because this type is part of a release and cannot change.
     type Err = String;
 
     fn from_str(text: &str) -> Result<Self, String> {

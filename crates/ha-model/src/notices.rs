@@ -27,7 +27,7 @@ use super::status::{Alert, GroupStatus, Phase, Status};
 const BATCH_DELAY: Duration = Duration::from_secs(5);
 /// Number of messages that can be sent in a row before the hourly rate applies.
 const MAX_BURST_MESSAGES: u32 = 5;
-/// Maximum number of happenings in one message. Further ones are only counted.
+/// Maximum number of events in one message. Further ones are only counted.
 const MAX_HAPPENINGS: usize = 100;
 /// Bounds of the exponential backoff after a failed delivery.
 const MIN_RETRY_DELAY: Duration = Duration::from_secs(10);
@@ -57,7 +57,7 @@ pub struct Message {
     pub over: Vec<Alert>,
     /// Failovers and fencing events, oldest first.
     pub happened: Vec<NotifiedEvent>,
-    /// The number of further happenings that did not fit into `happened`.
+    /// The number of further events that did not fit into `happened`.
     pub more: usize,
 }
 
@@ -132,7 +132,7 @@ impl Notices {
         &self.receiver
     }
 
-    /// Learns of the planned work that began before this receiver existed, for example under another manager.
+    /// Finds the planned work that began before this receiver existed, for example under another manager.
     /// Call it before the first poll. No event of `history` is sent.
     pub fn replay_history(&mut self, now: Now, status: &DetailedStatus, history: &[Event]) {
         self.last_hosts = self.planned_work.replay(now, history, status);
@@ -239,7 +239,7 @@ impl Notices {
         }
         self.delivered_alerts.extend(changes.raised.into_iter().map(|alert| (alert.id.clone(), alert)));
 
-        // Further happenings may have been queued during the delivery.
+        // Further events may have been queued during the delivery.
         self.happened.drain(..changes.happened.len().min(self.happened.len()));
         self.omitted_events -= changes.omitted_events;
     }
@@ -346,7 +346,7 @@ impl Notices {
     }
 
     /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone
-    /// is no news, because it may contain a duration or a count.
+    /// does not count, because the text may contain a duration or a count.
     fn is_new_or_changed(&self, alert: &DetailedAlert) -> bool {
         self.delivered_alerts
             .get(&alert.id)

@@ -39,16 +39,16 @@ impl Scan {
         }
     }
 
-    /// Without a pidfd, the pid could be reused between the check and the signal. That is far less likely
-    /// than the lack of `pidfd_open`, which RHEL 8.9 does not have, and which also fails if no descriptor is
-    /// free.
+    /// Kills one process if it still belongs to the operation. `pidfd` is `None` if `pidfd_open` has failed,
+    /// because the kernel lacks it (RHEL 8.9) or no descriptor is free. The signal then goes to the pid. The
+    /// risk that the pid is reused between the check and the signal is small, and is accepted.
     fn kill_one(&self, operation_id: OperationId, pid: Pid, pidfd: Option<OwnedFd>) {
         // Check again, because the pid may have been reused since the scan.
         if self.operation_of(pid) != Some(operation_id) {
             return;
         }
 
-        // The caller scans until no process is left, so a failure is noticed.
+        // Ignore the error: the caller scans again until no process is left.
         let _ = match pidfd {
             Some(pidfd) => pidfd_send_signal(&pidfd, Signal::KILL),
             None => kill_process(pid, Signal::KILL),

@@ -25,8 +25,8 @@ pub(crate) struct Strays {
 }
 
 impl Strays {
-    /// Returns whether strays are tracked for an operation. Probes and monitors change nothing, so they are
-    /// not tracked.
+    /// Returns whether the agent searches outside the cgroup for the processes of an operation. Probes and
+    /// monitors change nothing, so they are not tracked.
     pub(crate) fn tracks(&self, operation_id: OperationId) -> bool {
         self.main_processes.path(operation_id).exists()
     }

@@ -126,7 +126,7 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
     let (content, intent) = inspect(step.paths, wanted).await?;
     let mut arguments = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Blank => Vec::new(),
-        // This agent has formatted the device before, and it has never held data.
+        // This agent has formatted the device before, and the device has never held data.
         Condition::Unused => vec!["--reformat".to_owned()],
         Condition::Formatted { .. } => {
             step.note(&format!("{path} is already formatted"));
@@ -150,7 +150,8 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
         return Ok(step.run("mkfs.lustre", &arguments).await?);
     }
 
-    // Store the intent first. After a crash, only the intent shows that a half-written device is ours.
+    // Store the intent first. After a crash, only the intent shows that a half-written device was written by
+    // this agent.
     store_stage(step, &intent_before_mkfs.format, intent_before_mkfs.stage).await?;
     arguments.extend_from_slice(&wanted.arguments);
     arguments.push(path.clone());
@@ -199,7 +200,8 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     };
     let stored = store_stage(step, wanted, stage).await;
 
-    // If both have failed, the error of the mount is the more useful one.
+    // If both the mount and the storing of the stage have failed, the error of the mount is the more useful
+    // one.
     mounted.map_err(Error::from).and(stored)
 }
 

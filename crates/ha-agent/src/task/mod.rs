@@ -268,7 +268,7 @@ mod tests {
         assert_eq!(run_query(&paths, &listing).await.unwrap()["targets"][0]["label"], "fs-OST0001");
         assert!(!paths.root.path("/bin/zpool.called").exists());
 
-        // The guards for formatting use this query. An older agent also runs it for a listing.
+        // The checks before a format use this query. An older agent also runs it for a listing.
         let complete = Query::Survey { signatures: false };
         assert!(run_query(&paths, &json!(complete).to_string()).await.is_err());
         assert_eq!(parse::<Query>(&listing).unwrap(), complete);

@@ -90,8 +90,9 @@ async fn read_content(root: &Root, path: &str) -> Result<Inspection, ReadError> 
     Ok(Inspection { signature, is_empty })
 }
 
-/// Like [`inspect`], before a change to a device that is not in use on this host. Neither the result nor the
-/// program that runs next can see what the device held before another server wrote to it.
+/// Like [`inspect`], before a change to a device that is not in use on this host. It drops the page cache
+/// first, so that neither this check nor the next program reads data that another server has since
+/// overwritten.
 pub(super) async fn inspect_bypassing_cache(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
     File::open(root.path(path))
         .and_then(|device| drop_cache(&device))

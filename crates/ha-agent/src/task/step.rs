@@ -88,7 +88,8 @@ impl<'a> Step<'a> {
         let mut stderr = self.redacting_stream();
         let status = run_to_exit(command, input, &mut stdout, &mut stderr).await;
 
-        // A stream holds back bytes that may be the start of a secret. Flush both, whatever the result is.
+        // A stream holds back bytes that may be the start of a secret. Flush both streams, whether or not the
+        // program has succeeded.
         let last_output = stdout.flush_and_get_last_lines();
         let last_errors = stderr.flush_and_get_last_lines();
 

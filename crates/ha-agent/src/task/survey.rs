@@ -22,7 +22,7 @@ pub(super) async fn survey(root: &Root, signatures: bool) -> Result<DetailedSurv
 }
 
 /// Like [`survey`], but does not run `zpool`, which waits while any pool is being imported. The disks of
-/// pools then appear unused, so no guard may rely on the result.
+/// pools then appear unused, so the result must not be used to decide whether a device may be written to.
 pub(super) async fn survey_without_pools(root: &Root, signatures: bool) -> Result<DetailedSurvey> {
     describe(root, Devices::read(root)?, signatures).await
 }

@@ -71,7 +71,8 @@ pub(super) enum AfterStore {
     Other,
 }
 
-/// The heartbeats sent so far. They give the age of the heartbeat that a manager quotes in a request.
+/// The heartbeats sent so far. They give the age of the heartbeat whose number a manager includes in a
+/// request.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     pub(super) last: u64,
@@ -80,7 +81,8 @@ pub(super) struct Heartbeats {
 }
 
 impl Heartbeats {
-    /// How many heartbeats are kept. This covers more time than the maximum age of a quoted heartbeat.
+    /// How many heartbeats are kept. This covers more time than the maximum age of the heartbeat that a
+    /// request may refer to.
     const MAX_HISTORY: usize = 1024;
 
     pub(super) fn send(&mut self, now: Mono) -> u64 {

@@ -6,7 +6,7 @@
 //!
 //! 1. The operation's epoch is the registered epoch.
 //! 2. The operation came from the connection that registered most recently.
-//! 3. For a start, the heartbeat that the request quotes is recent.
+//! 3. For a start, the heartbeat that the request refers to is recent.
 //!
 //! A request that was delayed in the socket of a dead or paused manager therefore has no effect.
 

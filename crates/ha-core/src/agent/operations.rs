@@ -88,7 +88,8 @@ impl Agent {
     /// Checks that the resource has no unfinished operation, and that the agent is within its limits.
     fn check_capacity(&self, requested: &protocol::Operation) -> Result<(), Refusal> {
         for (id, other) in &self.operations {
-            // A probe may run next to an inherited start, because it is needed to learn that start's result.
+            // A probe may run next to a start that a previous agent process began, because the probe is
+            // needed to learn that start's result.
             let may_overlap = other.is_inherited_start() && !requested.action.changes();
             if other.spec.resource.id == requested.resource.id && !may_overlap {
                 return Err(Refusal::Busy(*id));
@@ -124,7 +125,8 @@ impl Agent {
             return Err(Refusal::OtherRun);
         }
 
-        // Only starts and job steps rest on proofs, which a delay can outdate.
+        // Only starts and job steps depend on the manager's proofs that a resource is inactive elsewhere. A
+        // delay can make these proofs outdated.
         if !matches!(request.operation.action, Action::Start | Action::Change) {
             return Ok(());
         }
@@ -134,7 +136,8 @@ impl Agent {
         self.check_heartbeat_age(now, link, request.heartbeat)
     }
 
-    /// Checks that a request was sent recently. The heartbeat that it quotes dates it by this host's clock.
+    /// Checks that a request was sent recently. The request has the number of the last heartbeat that the
+    /// manager had received, so the age of that heartbeat limits the age of the request.
     fn check_heartbeat_age(&self, now: Now, link: LinkId, heartbeat: u64) -> Result<(), Refusal> {
         let Some(sent) = self.heartbeats.sent_at(heartbeat) else {
             return Err(Refusal::StaleHeartbeat(u64::MAX));
@@ -252,8 +255,8 @@ impl Agent {
         }
     }
 
-    /// Kills an operation at the manager's request. Of the inherited operations, only job steps can be
-    /// cancelled.
+    /// Kills an operation at the manager's request. Of the operations that a previous agent process began,
+    /// only job steps can be cancelled.
     pub(super) fn abandon(&mut self, operation_id: OperationId) {
         let Some(operation) = self.operations.get(&operation_id) else { return };
         let is_inherited_step =

@@ -53,7 +53,8 @@ impl Agent {
         let is_changing = self.is_changing_anything();
         let Some(shutdown) = &mut self.shutdown else { return };
 
-        // The confirmation replaces an off-proof, so it must not be sent while a start or stop is unfinished.
+        // The manager accepts the confirmation in place of a proof that the host is off. So the confirmation
+        // must not be sent while a start or stop is unfinished.
         if is_changing {
             self.effects.push(Effect::Exit);
             return;
@@ -64,8 +65,8 @@ impl Agent {
         self.effects.push(Effect::ReleaseWatchdog);
     }
 
-    /// Exits once the manager has disconnected after the confirmation, or after the timeout for a manager or
-    /// its disconnect.
+    /// Exits once the manager has disconnected after the agent's confirmation. Also exits if no manager has
+    /// connected in time, or if the manager has not disconnected in time.
     pub(super) fn exit_if_due(&mut self, now: Now) {
         let Some(shutdown) = &mut self.shutdown else { return };
         if self.active_link.is_some() && !shutdown.confirmed {

@@ -31,8 +31,8 @@ pub struct Member {
 pub(super) struct Leadership {
     #[serde(flatten)]
     pub leader: Member,
-    /// The leader's minimum epoch. It uses a higher one if a local copy or an agent has already seen this
-    /// one.
+    /// The leader's minimum epoch. The leader uses a higher epoch if its local copy of the state or an agent
+    /// already has this epoch.
     pub epoch: Epoch,
     /// The leader's local copy contained records that etcd had lost.
     pub restores: bool,

@@ -104,7 +104,8 @@ pub struct Leader {
     watchdog_links: BTreeSet<LinkId>,
     /// The latest heartbeat of each connection that arrived after the current request was sent.
     heartbeats_after_request: BTreeMap<LinkId, u64>,
-    /// The heartbeats that arrived before the current request. Its response lets them be acknowledged.
+    /// The heartbeats that arrived before the current request. They may be acknowledged once etcd has
+    /// responded to that request.
     heartbeats_before_request: BTreeMap<LinkId, u64>,
     pending: Option<PendingRequest>,
     was_last_request_renewal: bool,
@@ -428,7 +429,8 @@ impl Leader {
             self.last_stored_commit = commit;
             outputs.push(Output::Stored(commit));
         } else if pending == PendingRequest::Write {
-            // The head has not moved, which is right only after a part of a snapshot that is not the last.
+            // The key `head` is unchanged. That is correct only if the write was a part of a snapshot, and
+            // not its last part.
             match self.current_write.as_mut().and_then(|write| write.snapshot.as_mut()) {
                 Some(snapshot) if answer.succeeded => snapshot.stored_parts += 1,
                 _ => return Err(LeadershipLoss::KeysModified),

@@ -50,8 +50,9 @@ fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     state
 }
 
-/// Returns true if `copy` has later batches of a leader that `stored` knows, and the leaders of `stored` have
-/// only observed since then. Their higher batch numbers then do not make `stored` the newer state.
+/// Returns true if `copy` has more batches from one of the leaders in the lineage of `stored`, and all later
+/// leaders of `stored` have only observed. `stored` is then not the newer state, although its batch numbers
+/// are higher.
 fn only_observed_since(stored: &State, copy: &State) -> bool {
     let continues =
         copy.lineage.last().is_some_and(|last| stored.lineage.contains(Position { batch: 0, ..last }));
@@ -61,8 +62,8 @@ fn only_observed_since(stored: &State, copy: &State) -> bool {
         && stored.last_fence <= copy.last_fence
 }
 
-/// Merges two states. Candidate hosts come from both, each decision of an operator from the state that has it
-/// later, and everything else from the newer state.
+/// Merges two states. Candidate hosts come from both, each decision of an operator comes from the state in
+/// which it was made later, and everything else comes from the newer state.
 fn join(mut newer: State, older: State) -> State {
     // Epochs order decisions only within one cluster's history.
     if newer.lineage.shares_a_leader_with(&older.lineage) {
@@ -77,8 +78,9 @@ fn join(mut newer: State, older: State) -> State {
         }
     }
 
-    // The joined candidates may link hosts that one of the two states kept apart. Without scopes, all of them
-    // are linked.
+    // A scope lists the hosts that may see the same device under one storage name. Drop the scopes on which
+    // the two states disagree. Such a name then counts as one device on all hosts, which is the safe
+    // assumption.
     newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
 
     newer.lineage.join(&older.lineage);

@@ -18,7 +18,7 @@ const MIN_HANDOVER_WAIT: Duration = Duration::from_secs(6);
 /// The maximum number of problems, and of hosts, that an alert names.
 const MAX_LISTED: usize = 3;
 
-/// Compares the standbys' results with the leader's own reach.
+/// Compares the standbys' results with the leader's own contact to the agents.
 #[derive(Debug, Default)]
 pub struct StandbyMonitor {
     /// The latest result of each standby, and the wall-clock time at which it first appeared.
@@ -168,7 +168,8 @@ mod tests {
     #[test]
     fn the_leader_stays_when_all_hosts_fail_and_when_they_return() {
         let handover = handover_time(true, |monitor, second| {
-            // The standby's result lags behind the failure, and is ahead of the leader's reconnect.
+            // The standby's result still shows success just after the failure, and shows success again before
+            // the leader has reconnected.
             monitor.update(at(second), reaching(if (12..100).contains(&second) { 0 } else { 2 }));
             if second >= 105 {
                 monitor.postpone_handover(at(second).mono);

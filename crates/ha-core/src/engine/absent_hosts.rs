@@ -113,8 +113,9 @@ impl Engine {
         self.change_absent_host(host, |facts| facts.replaced_managers.clear());
     }
 
-    /// Handles a takeover by another manager. It cancels this manager's own takeovers, and the other manager
-    /// may start resources on the absent hosts.
+    /// Handles a takeover by another manager. This manager's own takeovers of absent hosts are cancelled. The
+    /// stored shutdowns stop counting as proofs for now, because the other manager may start resources on
+    /// those hosts.
     pub(super) fn absent_hosts_taken_over(&mut self) {
         for host in self.state.absent_hosts.keys().cloned().collect::<Vec<_>>() {
             self.delete_replaced_managers(&host);

@@ -177,8 +177,8 @@ impl Engine {
         self.resources.remove_candidate(definition, host);
         self.timers.cancel(&Timer::Monitor(definition, host.clone()));
 
-        // The state stores one definition for each device and host. If it was this one, the current
-        // definition of the same device takes its place.
+        // The state stores one definition for each device and host. If the stored definition is the one that
+        // is being dropped, the current definition of the same device takes its place.
         let stored = self.state.candidates.get(&identity).and_then(|hosts| hosts.get(host));
         if stored.is_some_and(|stored| stored.spec == spec) {
             self.state.record(Record::NoCandidate { identity: identity.clone(), host: host.clone() });

@@ -1,7 +1,7 @@
 //! Holds the engine's effects until all preceding records are durable.
 //!
-//! If storing takes too long, the held fence calls and operations are dropped, because they rest on outdated
-//! information. Operator commands are refused until the disk responds.
+//! If storing takes too long, the held fence calls and operations are dropped, because they are based on
+//! outdated information. Operator commands are refused until the disk responds.
 
 use std::time::Duration;
 

@@ -177,7 +177,7 @@ impl View<'_> {
             consequences.push(text);
         }
 
-        // Then the effect on the group as a whole. A level selects which processes of a group run.
+        // Next, describe the effect on the group as a whole. A level selects which processes of a group run.
         if !may_stay && after.may_act() && after.is_managed(id) {
             consequences.push(format!(
                 "{id} will move away from {host}, which is no longer one of its hosts; it will be stopped \

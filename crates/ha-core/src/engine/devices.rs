@@ -157,8 +157,8 @@ impl Engine {
         }
         match answer {
             DeviceAnswer::On => self.hosts.note_on_report(host, now.wall),
-            // The host may have just lost power. Only a later message from it shows that the device is wrong.
-            // `OffWithoutWord` is the exit code for "off" without the usual output.
+            // The host may have just lost power. Only a later message from the host shows that the device is
+            // wrong. `OffWithoutWord` is the exit code for "off" without the usual output.
             DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {
                 self.fencing.note_off_report(host, slot, now.mono)
             }

@@ -20,7 +20,7 @@ const TEST_VALIDITY: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Cleanup {
     Run,
-    /// The group is active somewhere, or was tested on the host before.
+    /// Skip the cleanup, because the group is active on some host, or was tested on this host before.
     Skip,
 }
 

@@ -35,7 +35,8 @@ impl Engine {
         let Welcome { obeys: agent_manager, sealed: agent_epoch, .. } = *welcome;
         let is_takeover = self.leadership.is_taking_over(id);
 
-        // Leave the decision to the agent: it will reject the registration and name its manager.
+        // Leave the decision to the agent: it will reject the registration, and name the manager that it is
+        // registered with.
         let has_other_manager = agent_manager.is_some_and(|manager| manager != self.leadership.manager());
         if has_other_manager && !is_takeover {
             return EpochConflict::TryToRegister;

@@ -61,7 +61,8 @@ impl Engine {
             action: action.to_owned(),
             what,
             recovery,
-            // This grows later, by the time that must not count toward the failure's age.
+            // `shift` is the time that does not count toward the failure's age. It grows later if no manager
+            // runs for a while, or if the clock is set.
             shift: 0,
         };
         self.state.record(Record::Failed { resource: name.clone(), failure });

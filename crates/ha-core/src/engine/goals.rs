@@ -109,7 +109,7 @@ impl Engine {
         let has_succeeded = match kind {
             PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
             PowerKind::On => *outcome == PowerOutcome::On,
-            // Of these, only a query can come from a command.
+            // Of these three kinds of run, only a query can come from a command.
             PowerKind::Query | PowerKind::AwaitEarlierAttempt | PowerKind::Unfence => {
                 matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }

@@ -86,7 +86,8 @@ impl Engine {
         }
 
         if !self.view().may_act() || !self.view().is_managed(&group.id) {
-            // Stop preferring the last host for a restart, and only track where the group is now.
+            // The manager only observes the group now. So it stops preferring the group's last host for a
+            // restart, and only tracks where the group is.
             self.groups.forget_last_host(&group.id);
             self.groups.set_planned_host(&group.id, location.as_ref());
             return self.view().observed_phase(group, location.as_ref());

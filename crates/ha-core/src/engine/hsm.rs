@@ -38,7 +38,7 @@ struct MdtToDrain {
 /// The reason why the MDTs stop waiting for a drain.
 enum DrainEnd {
     Complete,
-    /// `ctool` or the web UI has drained with its own time limit.
+    /// `ctool` or the web UI has already waited for the running HSM requests, with its own time limit.
     ByClient,
     Skipped,
     TimedOut,

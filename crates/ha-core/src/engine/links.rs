@@ -32,7 +32,7 @@ const MAX_EPOCH_LEAD: u64 = 1 << 32;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum ClosedBy {
     Manager,
-    /// The agent or the network, so there is nothing left to close.
+    /// The agent or the network has ended the connection, so there is nothing left to close.
     Peer,
 }
 
@@ -220,7 +220,8 @@ impl Engine {
             }
 
             // The last process of an operation has exited, or the agent has refused an operation. Neither
-            // message names the kind of its operation, so each handler ignores the kinds of the others.
+            // message names the kind of its operation, so the message goes to all handlers, and each ignores
+            // the operations that are not its own.
             FromAgent::Emptied { order: operation_id, .. } => {
                 self.handle_sign_of_life(now, id);
                 self.step_processes_exited(now, operation_id);
@@ -377,7 +378,7 @@ impl Engine {
 
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
-        // Check that the fence devices control this very machine.
+        // Check that the fence devices control this machine, and not another one.
         self.query_machine_uuids(id);
         self.probe_all_on(now, id);
         self.groups.mark_groups_of_host(id);

@@ -212,7 +212,8 @@ impl Engine {
         if let Some(group) = self.view().group_of(definition) {
             self.groups.mark_for_reconcile(group);
         }
-        // Another definition of the same device may be waiting for this one.
+        // The start of another definition of the same device may be waiting until this definition is proven
+        // stopped, so mark its group too.
         let groups: Vec<GroupId> = self
             .resources
             .same_resource(definition)

@@ -2,8 +2,8 @@
 //! ([`coordinatool_ha_model::multi_mount`]).
 //!
 //! A disk that refuses a start shows that a proof was wrong. Another attempt would be dangerous on any host:
-//! the disk accepts it as soon as the other user hangs for a few seconds. The refusal is therefore stored as
-//! a fatal failure, which managers of earlier versions respect too.
+//! the disk accepts a start as soon as the host that is using it hangs for a few seconds. The refusal is
+//! therefore stored as a fatal failure, which managers of earlier versions respect too.
 
 use std::time::Duration;
 
@@ -47,8 +47,8 @@ impl Engine {
         self.groups.mark_for_reconcile(resource.group.clone());
     }
 
-    /// Ends the block of each member that is running on a connected host. That host is the disk's user, and
-    /// the proofs cover it from now on.
+    /// Allows starts again for each member whose disk has refused a start, if that member is running on a
+    /// connected host. That host is the one that uses the disk, and the start rule protects it from now on.
     pub(super) fn clear_disk_refusals_of_running_members(&mut self, group: &Group) {
         for member in &group.members {
             if self.view().disk_refusal(member).is_some() && self.resources.running_on(member).is_some() {

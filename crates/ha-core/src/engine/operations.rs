@@ -62,7 +62,8 @@ impl Engine {
             assert!(missing.is_empty(), "attempted a start with missing proofs: {missing:?}");
         }
 
-        // The agent tells resources apart by name, so no other definition of this name may be in its way.
+        // The agent tells resources apart only by name. So send nothing while another definition with this
+        // name has a pending operation on the host, or is a removed process that may still run there.
         let Some(entry) = self.resources.get(&definition) else { return false };
         if !entry.candidates.contains_key(host)
             || self.is_busy(definition, host)
@@ -434,7 +435,8 @@ impl Engine {
             Refusal::Unacceptable(why) => self.handle_lasting_refusal(now, &sent, why, Recovery::Hard),
             // The agent's disk may be full. That is not the fault of the resource.
             Refusal::NotStored(why) => self.handle_lasting_refusal(now, &sent, why, Recovery::Soft),
-            // These concern the connection or the moment, not the operation.
+            // These refusals are temporary or concern the connection. They do not count as a failure of the
+            // resource.
             Refusal::Busy(_)
             | Refusal::Sealed(_)
             | Refusal::NotSealed

@@ -59,7 +59,8 @@ impl Engine {
         }
         let entry = self.groups.get(&group.id).filter(|entry| entry.phase != Phase::Frozen)?;
 
-        // A resource that failed on every host is retried, but there is no telling when it will start.
+        // A resource that failed on every host is retried, but it is unknown when it will start, so do not
+        // wait for it.
         if view.with_ancestors(resource).any(|name| view.has_failed_everywhere(now, group, name)) {
             return None;
         }

@@ -40,7 +40,7 @@ impl Engine {
         let Finished { order: operation_id, outcome, reason, .. } = finished;
         let Some((host, origin)) = self.operations.end_query(operation_id) else { return };
 
-        // The answer of a query takes the place of the reason.
+        // For a successful query, the field `reason` holds the answer.
         let answer = if outcome.succeeded() {
             Ok(reason)
         } else {

@@ -58,7 +58,7 @@ enum Proofs {
 /// The state of one member on its group's host. The maximum of all members decides the group's phase.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum MemberState {
-    /// The member is running, or is not the manager's to start.
+    /// The member is running, or the manager must not start it.
     Settled,
     /// The member is stopped, as an operator has requested.
     KeptStopped,
@@ -226,7 +226,7 @@ impl Engine {
             return MemberState::Failed;
         }
 
-        // Only its job mounts and unmounts a dataset that is not in service.
+        // A dataset that is not in service is mounted and unmounted only by the job that creates it.
         if self.groups.is_not_in_service(member) {
             return MemberState::Settled;
         }
@@ -289,8 +289,8 @@ impl Engine {
                 return MemberState::InDoubt;
             }
         } else if self.is_parent_starting(member, host) {
-            // Gather the proofs now, which saves time later. The member does not wait for them yet, so they
-            // are not shown.
+            // Gather the proofs now, which saves time later. The member does not wait for the proofs yet, so
+            // the status does not show them as reasons to wait.
             let mut hidden_waits = Vec::new();
             self.gather_proofs(&mut GroupPass { now, group, waits: &mut hidden_waits }, member, host);
         }

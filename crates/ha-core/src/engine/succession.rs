@@ -129,7 +129,8 @@ impl Engine {
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
         self.record_event(now, EventKind::WentBack, "cluster", Some(id), Some(why));
 
-        // The lost records may have revoked what the state says about hosts, such as a `confirm-off`.
+        // The lost records may have revoked facts about hosts that the state still contains, such as a
+        // `confirm-off`.
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts.revoke_non_expiring_off_proof(&other) {

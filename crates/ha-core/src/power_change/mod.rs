@@ -69,7 +69,7 @@ pub struct PowerChange {
 /// The second pass of a power-on over the levels that have failed, after a later level is on.
 #[derive(Debug, Clone, Copy)]
 struct Recheck {
-    /// The level that is on. The pass ends before it.
+    /// The fence level that reports the power as on. The second pass tries only the levels before it.
     powered_level: usize,
     /// Until this time, a level that does not respond may be a BMC that is booting.
     boot_deadline: Mono,
@@ -264,7 +264,7 @@ impl PowerChange {
 
     /// Returns the step that calls a device, or fails the attempt if too little time is left.
     fn begin_call(&mut self, now: Mono, deadline: Mono, index: usize, action: DeviceAction) -> Step {
-        // After the deadline, a manager may use the host again. A late `off` must not hit it then.
+        // After the deadline, a manager may use the host again. A late `off` must not power it off then.
         let device = self.device(index);
         if now + device.timeout + Self::AFTERLIFE > deadline {
             let too_late = format!("{}: not enough time left to call {}", device.name, action_name(action));
@@ -355,7 +355,8 @@ impl PowerChange {
             return Some(self.call(index, action));
         }
 
-        // Without `status`, this level can never prove anything. A crash dump gets its time first.
+        // No device of this level has a `status` action, so the level cannot prove the power state. If the
+        // host is writing a crash dump, wait before the next level powers it off.
         if self.devices.iter().all(|device| device.lacks_status) {
             return self.pause(self.spared_until, Phase::NextLevel);
         }

@@ -110,7 +110,8 @@ pub(super) async fn submit_with_notes(
 ) -> ApiResult {
     let command = OperatorCommand { command, by: caller.to_string(), reason, dry_run };
     match context.manager.submit(command).await? {
-        // An `Err` has no place for the operation.
+        // The error type `Problem` has no field for the denied operation, so this refusal is returned as a
+        // complete response.
         Err(CommandDenied { denied, operation: Some(operation) }) => {
             Ok(refusals::with_operation(denied, &operation))
         }
@@ -187,7 +188,8 @@ pub(super) async fn group(
         "manage" => Command::Manage { group },
         "unmanage" => Command::Unmanage { group },
         "move" => {
-            // Operators name the target that they want to move, which is not the root of a pool's group.
+            // An operator may name a ZFS target, but its group is named after the pool. So look up the group
+            // of the named resource.
             let config = operator.0.manager.config().await?;
             let owner = config.resources.get(id.as_str()).map(|resource| &resource.group);
             let group = match owner {

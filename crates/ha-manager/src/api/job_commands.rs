@@ -171,7 +171,7 @@ impl<'a> PendingCommand<'a> {
     /// first host of the MGS that is available, so other mounts on its remaining hosts are only a warning.
     /// Hosts that do not respond are skipped.
     async fn refuse_if_mgs_host_has_other_mounts(&mut self, name: &str) -> Result<(), Problem> {
-        // The engine reports an unknown file system.
+        // Skip the check for an unknown file system, because the engine rejects the command.
         let Some(system) = self.config.file_systems.get(name).cloned() else { return Ok(()) };
         let mgs_host = self.location(&system.mgs).await;
         // `lctl dl` lists the Lustre devices of a host.
@@ -207,7 +207,7 @@ impl<'a> PendingCommand<'a> {
     /// `remove`, the OST only gets no new objects. With it, the OST is deleted from the MGS if that Lustre
     /// version supports it, and is otherwise only deactivated. This changes nothing on the servers.
     async fn choose_retirement(&mut self, name: &str) -> Retirement {
-        // The engine reports an unknown target, whatever is returned here.
+        // For an unknown target the result does not matter, because the engine rejects the command.
         let Some((ost, mgs)) = self.target_and_mgs(name) else { return Retirement::NoNewObjects };
         self.notes.after.extend(self.describe_usage(&ost).await);
 

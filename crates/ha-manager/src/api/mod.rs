@@ -106,7 +106,7 @@ fn halo_routes() -> Router<Context> {
 
 /// Serves the API on a Unix socket for as long as the manager runs.
 pub async fn serve(socket: UnixListener, context: Context) {
-    // No groups are configured, because only the socket's owner can connect.
+    // No Unix groups are given roles, because only the socket's owner can connect.
     serve::serve(socket, with_whole_bodies(router(context)), caller::Groups::default()).await;
 }
 

@@ -1,5 +1,6 @@
 //! `POST /api/v1/ha/file-systems/{name}/create` with `disks`: writes the file in `ha.d` and creates the file
-//! system. From the file on, it takes the same path as `ctool fs create`, with the same checks.
+//! system. Once the file is generated, the request runs the same code and the same checks as
+//! `ctool fs create`.
 
 use std::sync::Arc;
 
@@ -40,7 +41,8 @@ pub(super) async fn create(
         return Ok(preview);
     }
 
-    // The file comes first. Without etcd, a manager that restarts needs it to continue the command.
+    // Write the file before submitting the command. Without etcd, a manager that restarts needs the file to
+    // continue the command.
     let proposal = add_file_to_configuration(manager, file, FileMode::Write).await?;
     submit(manager, name, proposal, &warnings, change).await.map_err(|mut problem| {
         problem.errors.push(format!("ha.d/{name}.yaml was written and remains as a draft"));

@@ -27,8 +27,8 @@ use tokio::net::UnixStream;
 use crate::configuration::{SentFiles, WorkingCopy, blocking};
 
 const FILES_LENGTH: &str = "coordinatool-files-length";
-/// The response header with the version that the files have become, or 0 if they were not loaded. A leader
-/// of an earlier release does not send it.
+/// The response header with the configuration version under which the files were loaded, or 0 if they were
+/// not loaded. A leader of an earlier release does not send it.
 const FILES_VERSION: &str = "coordinatool-files-version";
 const NOT_LOADED: u64 = 0;
 /// Enough for the largest configuration and its base, with JSON's escapes.
@@ -64,7 +64,7 @@ pub(super) fn sending(router: Router, files: Arc<WorkingCopy>) -> Router {
 
 /// The standby's middleware: puts its configuration files in front of the body of a request that reads files,
 /// so that the leader uses the files that the operator has edited. If the leader has loaded them, records the
-/// version that they have become, so that they no longer count as edited.
+/// resulting configuration version, so that they no longer count as edited.
 async fn attach_files(
     State(working_copy): State<Arc<WorkingCopy>>,
     request: Request,
@@ -89,8 +89,8 @@ async fn attach_files(
     head.headers.remove(header::TRANSFER_ENCODING);
     let mut response = next.run(Request::from_parts(head, Body::from(new_body))).await;
 
-    // A leader of an earlier release sends no version header. It takes the files for a part of the body, and
-    // rejects that.
+    // A leader of an earlier release sends no version header. It mistakes the files for a part of the request
+    // body, and rejects that body.
     let is_body_rejected =
         matches!(response.status(), StatusCode::UNPROCESSABLE_ENTITY | StatusCode::PAYLOAD_TOO_LARGE);
     match response.headers_mut().remove(FILES_VERSION).as_ref().and_then(number) {

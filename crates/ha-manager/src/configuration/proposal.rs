@@ -14,7 +14,7 @@ use super::working_copy::{Files, NewFile, Reading, WorkingCopy};
 pub(crate) struct SentFiles {
     host: String,
     path: String,
-    /// The errors are those of invalid files.
+    /// The content of the files, or their errors if they are invalid.
     content: Result<Content, Vec<String>>,
     /// Set by the leader once the files are in force.
     #[serde(skip)]
@@ -113,7 +113,8 @@ impl Proposal {
         }
     }
 
-    /// `active` supplies the settings that are local to the leader.
+    /// Proposes the files that a standby has sent. The settings that are local to the leader are taken from
+    /// the configuration `active`.
     pub(super) fn of_standby(sent: Arc<SentFiles>, active: &Config) -> Result<Self, Vec<String>> {
         let content = sent.content()?;
         let mut config = sent.config()?;

@@ -259,7 +259,8 @@ impl ConfigVersions {
         *self.current.lock() = Arc::new(Current::new(document, history, is_in_etcd));
         saved::write(&self.files.state_directory.join(HISTORY_FILE), &without_secrets);
         match owner {
-            // Without etcd, the files may contain passwords, and they need no base.
+            // Without etcd, the files may contain passwords, so their content is not recorded. Only the
+            // automatic update of the files from etcd needs that record.
             Owner::Leader(_) if !is_in_etcd => {}
             Owner::Leader(files) => self.files.record_loaded(files, version),
             Owner::Standby(sent) => _ = sent.loaded_as.set(version),

@@ -53,12 +53,13 @@ pub(crate) struct WorkingCopy {
 
 #[derive(Debug, Default)]
 struct PollState {
-    /// The state file and the configuration files at the last poll.
+    /// The modification times of the state file and of the configuration files at the last poll.
     times_at_last_poll: Option<(Option<ModificationTime>, ModificationTimes)>,
-    /// The checksum of the stored configuration, and the files that were last compared with it.
+    /// The checksum of the stored configuration, and the modification times of the files that were last
+    /// compared with it.
     last_compared: Option<(u32, ModificationTimes)>,
     failed_at: Option<Instant>,
-    /// The version that these files last became, and when.
+    /// The configuration version under which these files were last loaded, and when.
     last_loaded: Option<(VersionNumber, Instant)>,
     /// The last warning, which is not logged again.
     warning: Option<String>,
@@ -150,7 +151,7 @@ impl WorkingCopy {
         saved::read(&self.base_path()).unwrap_or_else(|| Base::unconfirmed(files))
     }
 
-    /// Records that `files` have become the configuration in force, as `version`.
+    /// Records that `files` were loaded, and are now version `version` of the configuration in force.
     pub(crate) fn record_loaded(&self, files: &Files, version: VersionNumber) {
         let mut poll_state = self.poll_state.lock();
         poll_state.last_loaded = Some((version, Instant::now()));
@@ -236,8 +237,8 @@ impl WorkingCopy {
             return None;
         }
 
-        // The copy of the state can lag behind a version that these files have just become. Following it
-        // would undo the operator's edit.
+        // If these files were just loaded as a new version, the local copy of the state may still have the
+        // previous one. Updating the files from that copy would undo the operator's edit.
         let stored = Stored::from_line(&line)?;
         let version = stored.history.number();
         if let Some((loaded_version, loaded_at)) = poll_state.last_loaded
@@ -314,9 +315,9 @@ impl WorkingCopy {
                 set.write(&writes, backup_suffix).map_err(|error| vec![error.to_string()])?;
 
                 // The planned base lacks the modification times of the written files, so read the files
-                // again. If that fails, the planned base will do: a file without a time counts as edited, so
-                // it is not overwritten automatically, and the next update that finds it matching records its
-                // time.
+                // again. If that fails, the planned base is good enough: a file without a time counts as
+                // edited, so it is not overwritten automatically, and the next update that finds it matching
+                // records its time.
                 base = self.base_with_new_modification_times(&base, stored).unwrap_or(base);
             }
 
@@ -362,7 +363,8 @@ fn outdated_warning(paths: &[String], version: VersionNumber) -> Option<String> 
     ))
 }
 
-/// Returns only the key, because the message can quote a value that is a secret.
+/// Returns the first key of the configuration that this release rejects. The error message is not returned,
+/// because it can quote a secret.
 fn first_rejected_key(stored: &Stored) -> Option<String> {
     let problems = config::load(&String::from(stored.document.clone()), "the stored configuration").err()?;
     problems.into_iter().next().map(|problem| problem.key)

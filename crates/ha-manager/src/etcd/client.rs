@@ -41,7 +41,8 @@ pub(crate) enum EtcdWarning {
 }
 
 impl EtcdWarning {
-    /// Tells the alert of this warning from those of the others, for as long as it lasts.
+    /// Returns the text that identifies this warning's alert. It differs between warnings, and does not
+    /// change while the warning lasts.
     pub(crate) fn identity(&self) -> String {
         match self {
             Self::Certificate { .. } => "certificate".to_owned(),

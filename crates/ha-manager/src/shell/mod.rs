@@ -166,8 +166,8 @@ impl Shell {
     ) -> StopReason {
         let mut request_batch = Vec::new();
         loop {
-            // While new connections wait for the store, the hosts cannot be heard. Suspend the engine's
-            // timers, so that it does not declare them lost.
+            // While new connections wait for the store, no message of those hosts can arrive. Suspend the
+            // engine's timers, so that it does not declare them lost.
             let engine_deadline =
                 if self.commit_gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
             let wake_at = match &mut self.store {
@@ -179,7 +179,7 @@ impl Shell {
             };
 
             if self.commit_gate.held() > MAX_HELD_DECISIONS {
-                // The waiting decisions would use up the memory.
+                // Stop, because the decisions that wait for the store would otherwise use up the memory.
                 return StopReason::StoreStalled;
             }
 
@@ -194,7 +194,8 @@ impl Shell {
                 // timer expired.
                 Some(event) = events.recv() => self.handle(event),
                 () = self.clock.sleep_until(wake_at) => {
-                    // If the timer was set for a request to etcd instead, the next iteration sends that.
+                    // If the timer was set for a request to etcd instead, the next iteration sends that
+                    // request.
                     if wake_at == engine_deadline {
                         self.handle(Event::Tick);
                     }
@@ -299,7 +300,8 @@ impl Shell {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }
-            // Only the other kind of store sends these.
+            // These reports belong to the other kind of store (etcd or the state file), and never arrive
+            // here.
             (Report::EtcdWarnings(_) | Report::StandbyReadiness(_) | Report::NeedsCompaction, _) => {}
         }
 

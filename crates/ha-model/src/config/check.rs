@@ -156,7 +156,8 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
         }
         earlier.by_identity.entry(&resource.identity).or_default().push(resource);
 
-        // Another use may be a lock or a health check of the device. It belongs in the same group.
+        // A second resource that uses the same device may be a lock or a health check. That is allowed, but
+        // both resources should be in the same group.
         let Some(name) = storage else { continue };
         if let Some(other) = same_device.iter().find(|other| other.group != resource.group) {
             let message = format!(

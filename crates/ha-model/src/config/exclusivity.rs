@@ -3,12 +3,13 @@
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// What a well-known resource agent takes for itself.
+/// The kind of object that a well-known resource agent uses exclusively.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Claim {
     /// A block device or dataset, however its parameters name it.
     Device,
-    /// The device that it mounts. It may also mount a network file system, which is not exclusive.
+    /// The device that the resource agent mounts. The agent may instead mount a network file system, which is
+    /// not exclusive.
     MountedDevice,
     VolumeGroup,
     Address,
@@ -53,8 +54,8 @@ impl Exclusivity {
         }
     }
 
-    /// A resource with several parents runs on several hosts, although the file does not say so. The mere
-    /// mention of a device therefore rules it out.
+    /// A resource with several parents runs on several hosts, although the configuration does not state that
+    /// explicitly. So a resource may not have several parents if any of its parameters names a device.
     pub(super) fn allows_several_parents(self) -> bool {
         self == Self::Unrestricted
     }

@@ -358,7 +358,7 @@ impl Resource {
     }
 
     /// Returns whether a resource must run on only one host but has no known identifying parameters, so that
-    /// only its agent's metadata can name them.
+    /// only the metadata of its resource agent can show which parameters identify it.
     pub fn is_unnamed(spec: &ResourceSpec) -> bool {
         Self::identifying_parameters(&spec.kind, &spec.parameters).is_empty()
             && !Self::is_instance(spec)

@@ -39,7 +39,8 @@ pub(super) fn start_order(
     let sequence = match sort_topologically(parent, &after) {
         Ok(sequence) => sequence,
         Err(cycle) => {
-            // The trees have no cycles, so one of these resources has an `after` to report the error at.
+            // The trees of `dependents` have no cycles, so at least one resource in this cycle has an
+            // `after`. Report the error there.
             let names: Vec<&str> = cycle.iter().map(|index| raw[*index].spec.id.as_str()).collect();
             let entry = cycle.iter().find_map(|index| after[*index].first());
             let at = entry.map(|entry| entry.at.clone()).unwrap_or_default();

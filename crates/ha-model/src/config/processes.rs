@@ -100,7 +100,7 @@ fn read_level<'a>(
             &at,
             format!(
                 "a group cannot stay in the level {level}, whose processes only check whether a host can run \
-             the group"
+                 the group"
             ),
         );
     } else if level != "stop" && in_level(all, level).next().is_none() {

@@ -15,7 +15,8 @@ use super::yaml::{self, Fault, Node, Place};
 
 /// Limits the number of "did you mean" searches, because each is slow.
 const MAX_SUGGESTIONS: usize = 100;
-/// The longest accepted duration. A day can be intended, but more than a month is an error.
+/// The longest accepted duration. An administrator may really want a day, but more than a month is taken to
+/// be a mistake.
 pub(super) const MAX_DURATION: Duration = Duration::from_secs(31 * 86_400);
 
 /// The source position and key path at which a problem is reported.

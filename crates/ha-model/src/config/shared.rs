@@ -57,7 +57,8 @@ pub(super) fn turn_into_clones(
 
         match hosts_of_shared(raw, forest, group_hosts, child, &parents) {
             Ok(hosts) => {
-                // Warn anyway. The second parent may be a mistake, and an unknown kind may be exclusive.
+                // Warn although this is valid. The second parent may be a mistake, and a resource of an
+                // unknown kind may be unsafe to run on two hosts.
                 let message =
                     format!("{name} has several parents, so it runs on each host that runs one of them");
                 reader.warn(&second_parent.at, message);

@@ -218,8 +218,8 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
         return Condition::Registered;
     }
 
-    // An interrupted first mount may have left the target mounted. Any other use of the device is not ours.
-    // `MountFailed` sorts before `Mounting` and does not count, because it has written no data.
+    // An interrupted first mount may have left the target mounted. Any other use of the device has another
+    // cause. `MountFailed` sorts before `Mounting` and does not count, because it has written no data.
     let was_mounted = *stage >= Stage::Mounting;
     let is_same_format = recorded.label == wanted.label && recorded.arguments == wanted.arguments;
     if is_same_format && was_mounted && content.is_mounted {

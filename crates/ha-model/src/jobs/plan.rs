@@ -629,7 +629,8 @@ impl<'a> Planner<'a> {
             let stage = targets.iter().map(|target| target.rank()).min().unwrap_or(RANKS);
             jobs.push(Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone())));
 
-            // The job of a pool is done once the pool is imported, so its targets need their own.
+            // The job of a pool is done once the pool is imported, so each of its targets needs a job of its
+            // own.
             for target in targets {
                 let is_wanted = !self.state.stopped.contains(&target.resource)
                     && !self.state.retired.contains(&target.name);

@@ -53,8 +53,8 @@ pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -
     }
 
     // A host that has lost power leaves its name in the block, so only an update shows that it is alive. A
-    // new sequence number does not: our own mount writes one, and keeps the name and the time until it
-    // succeeds.
+    // new sequence number does not show that: this host's own mount writes one, and keeps the name and the
+    // time until it succeeds.
     let was_updated = before?.update_time != after.update_time;
     if !was_updated {
         return None;

@@ -20,7 +20,8 @@ use crate::status::{AlertKind, GroupStatus, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
-/// How long an alert may last that a deactivated host causes. Clients do not notice such a host.
+/// How long an alert about a deactivated host counts as planned work. The limit is long, because Lustre
+/// clients do not notice such a host.
 const MAX_OUT_OF_SERVICE: Duration = Duration::from_secs(24 * 3600);
 
 /// The host on which each group was last seen running.
@@ -59,7 +60,7 @@ pub(super) struct PlannedWork {
     alerts_seen_at: BTreeMap<AlertId, Mono>,
 }
 
-/// Following the work.
+/// Methods that record the progress of planned work.
 impl PlannedWork {
     /// Finds the work that is still in progress after the events `history`, and where each group has last
     /// run. The work keeps its original time limit.
@@ -74,14 +75,14 @@ impl PlannedWork {
             match event.kind() {
                 Running => {
                     let group = GroupId::from(event.object.as_str());
-                    // The comment lists what the group is still waiting for, such as its move.
+                    // The event's comment lists what the group is still waiting for, such as its move.
                     if event.comment.is_none() {
                         self.groups.remove(&group);
                     }
                     last_hosts.extend(event.host.clone().map(|host| (group, host)));
                 }
-                // The events do not show which groups the jobs of these commands have stopped. The next event
-                // `running` of any other group ends its interruption.
+                // The events do not show which groups the jobs of these commands have stopped. So count all
+                // groups as interrupted. For each group, its next event `running` ends the interruption.
                 FsStart | FsNids | FsCheck | SiteStart => {
                     for group in &status.groups {
                         self.interrupt(&group.id, Interruption::Planned { until });
@@ -203,7 +204,7 @@ impl PlannedWork {
     }
 }
 
-/// What the work explains.
+/// Queries that tell whether planned work explains a move or an alert.
 impl PlannedWork {
     /// Returns whether planned work that is still within its time stops, starts or moves a group.
     pub(super) fn is_interrupted(&self, now: Mono, group: &GroupId) -> bool {

@@ -152,7 +152,8 @@ pub enum JobWait {
     HostNotProvenOff {
         host: HostId,
     },
-    /// An operator has confirmed that the job's host is off. That is accepted after all other hosts are off.
+    /// An operator has confirmed that the job's host is off. The job accepts the confirmation only after all
+    /// other hosts are off.
     OtherHostsPoweringOff,
     /// The job's host has no fence device, so an operator must power it on.
     ManualPowerOn,

@@ -27,12 +27,13 @@ enum Decision {
     ResourceStopped,
     ClusterMaintenance,
     Configuration,
-    /// A decision of a newer version.
+    /// A kind of decision that only a newer release has.
     #[serde(other)]
     Unknown,
 }
 
-/// Orders the changes of one decision. A later leader has a higher epoch, and one leader counts upward.
+/// Orders the changes of one decision. A later leader has a higher epoch, and within one epoch `changes`
+/// increases with each change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Default, Serialize, Deserialize)]
 struct DecisionVersion {
     epoch: Epoch,

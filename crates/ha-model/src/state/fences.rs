@@ -10,7 +10,7 @@ pub enum FenceAction {
     Off,
     On,
     Unfence,
-    /// No device is called: an operator vouches that the host is off.
+    /// No device is called: an operator confirms that the host is off.
     Confirm,
 }
 
@@ -25,7 +25,7 @@ impl FenceAction {
         }
     }
 
-    /// Returns `None` for an action of a newer version.
+    /// Parses a stored name. Returns `None` for an action that only a newer release has.
     pub fn from_name(name: &str) -> Option<Self> {
         [Self::Off, Self::On, Self::Unfence, Self::Confirm].into_iter().find(|action| action.as_str() == name)
     }

@@ -69,7 +69,7 @@ pub enum Record {
         /// The name of a [`super::FenceAction`].
         action: String,
         /// The initial deadline. Each device call is preceded by a [`Record::FenceCall`] that extends it, so
-        /// without one, a new leader need not wait.
+        /// a new leader need not wait if no such record follows.
         until: i64,
         /// The attempt counts toward the limit on automatic fencing.
         automatic: bool,

@@ -54,8 +54,8 @@ pub(super) async fn imports_and_owners(root: &Root, mut pools: Vec<String>) -> R
     Ok(imports)
 }
 
-/// Reads the label on one disk of each pool. Unlike `zpool import`, that names the machine of a pool without
-/// `multihost` too.
+/// Reads the label on one disk of each pool. Unlike the output of `zpool import`, the label names the machine
+/// that has imported the pool even if `multihost` is off.
 async fn owners(root: &Root, mut pools: Vec<String>) -> BTreeMap<String, String> {
     let mut owners = BTreeMap::new();
     let Ok(detailed) = survey::survey_without_pools(root, true).await else { return owners };

@@ -65,7 +65,8 @@ async fn reread(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<V
 async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result {
     let name = &pool.name;
     if members.iter().any(|member| member.content == MemberContent::Labelled) {
-        // The import may fail for any reason. If the pool is complete, `zpool create` refuses its disks too.
+        // Ignoring a failed import is safe: if the pool is complete, the following `zpool create` refuses its
+        // disks.
         let _ = import(step, pool).await;
     }
 
@@ -125,7 +126,7 @@ async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result {
 }
 
 /// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may use these
-/// disks before the next attempt, which would take that data for the remains of this one.
+/// disks before the next attempt, which would then mistake that data for the remains of the failed attempt.
 async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result {
     let members = members::examine(step.paths, pool).await?;
     for (disk, member) in pool.disks.iter().zip(members) {

@@ -71,7 +71,8 @@ impl Agent {
             to_kill.extend(self.starts_with_processes.remove(&spec.resource.id).unwrap_or_default());
         }
 
-        // The operation stays unfinished, and so is no proof, until those processes are gone.
+        // Until the leftover processes are gone, the operation stays unfinished, and its result does not
+        // prove that the resource is stopped.
         let unfinished = !to_kill.is_empty();
         if unfinished {
             operation.stage = OperationStage::Lingering(exit.outcome.clone());
@@ -150,7 +151,8 @@ impl Agent {
             unstopped: is_probe && self.starts_without_stop.contains_key(&Resource::identify(&spec.resource)),
         };
 
-        // The manager can repeat a probe, but not a change. So keep that result until it is acknowledged.
+        // The manager can repeat a probe, but not a start, stop or job step. So keep the result of those
+        // until the manager acknowledges it.
         if spec.action.changes() {
             self.unacknowledged_results.insert(spec.resource.id.clone(), finished.clone());
         }

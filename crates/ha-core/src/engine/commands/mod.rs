@@ -104,7 +104,7 @@ impl Engine {
         });
 
         // With etcd, store the goal, so that the next leader can complete the command. An instant command is
-        // already complete, and no other process can continue the calls of a fence device.
+        // already complete, and another manager process cannot continue a power command.
         if self.view().uses_etcd() && !matches!(plan.goal, Goal::Instant | Goal::Power(_)) {
             self.state.record(Record::Goal { id, goal: plan.goal.clone() });
         }

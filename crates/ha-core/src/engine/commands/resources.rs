@@ -157,7 +157,7 @@ impl View<'_> {
 
 impl Engine {
     /// Discards the observed state of a group and probes its members on all candidate hosts. The group's
-    /// starts and stops wait for the answers, so that none rests on old results.
+    /// starts and stops wait for the answers, so that they are not based on old results.
     pub(super) fn reprobe_group(&mut self, now: Now, id: &GroupId) {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {

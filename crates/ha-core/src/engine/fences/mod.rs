@@ -91,7 +91,8 @@ impl Engine {
             self.add_reason_to_last_event(&request.reason);
         }
 
-        // The other connected hosts must still respond after a fencing, or it has hit the wrong machine.
+        // The other connected hosts must still respond after a fencing, because otherwise the fencing may
+        // have powered off the wrong machine.
         let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
         self.fencing.begin_run(host.clone(), request, attempt, RunActivity::ReadyForNextStep);
         self.assess_host(now, host);
@@ -184,7 +185,8 @@ impl Engine {
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
         let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else { return };
 
-        // Store until when this call can switch the host. A successor must not trust the power state before.
+        // Store the time until which this call can switch the host's power. The next manager must not trust
+        // the power state before that time.
         if action != DeviceAction::Status
             && let Some(id) = intent
         {
@@ -216,7 +218,8 @@ impl Engine {
                     return self.await_bystanders(now, host);
                 }
 
-                // A host that is still connected must first go silent. That wait completes the command.
+                // A host that is still connected must first stop sending messages. The operator's command
+                // completes when that wait ends.
                 self.fence_succeeded(now, host, &run, was_switched);
                 if self.handle_off_report(now, host, command_to_complete) == OffReport::AwaitsSilence {
                     command_to_complete = None;
@@ -243,7 +246,7 @@ impl Engine {
             self.complete_power_command(now, host, command, run.kind(), &outcome);
         }
 
-        // Resume whatever has waited for this run.
+        // Resume the work that has waited for this power run: an unfencing, and the host's groups.
         self.unfence_if_needed(now, host);
         self.assess_host(now, host);
         self.groups.mark_groups_of_host(host);
@@ -280,7 +283,8 @@ impl Engine {
         self.mark_groups_of_disconnected_hosts();
     }
 
-    /// Stores the result of a run's attempt, if it has an intent. Both cases have a text for the operator.
+    /// Stores the result of a run's attempt, if it has an intent. Both a success and a failure have a text
+    /// for the operator.
     fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, result: Result<&str, &str>) {
         let Some(id) = run.attempt().intent else { return };
         let (Ok(text) | Err(text)) = result;

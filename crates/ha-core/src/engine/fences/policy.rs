@@ -32,7 +32,8 @@ impl Engine {
             self.reconcile_no_later_than(group, reset_by);
         }
 
-        // The fence devices have already reported the host as off. It must only stop sending messages.
+        // The fence devices have already reported the host as off. It only remains to wait until the host
+        // stops sending messages.
         if self.hosts.get(id).is_some_and(|host| host.awaited_silence.is_some()) {
             return FenceWait::AwaitingSilence;
         }
@@ -92,8 +93,8 @@ impl Engine {
             PowerKind::AwaitEarlierAttempt => FenceWait::AwaitingEarlierAttempt,
             PowerKind::On => FenceWait::PoweringOn,
             PowerKind::Unfence => FenceWait::Unfencing,
-            // The power query repeats continually, so show the operator the more useful reason why the host
-            // is not fenced.
+            // The power query repeats continually, so it tells the operator little. Show the reason why the
+            // host is not fenced instead.
             PowerKind::Query => match self.view().may_fence(now, id, group) {
                 Err(delay) => delay.into_wait(),
                 Ok(_) => FenceWait::QueryingPower,

@@ -76,7 +76,8 @@ impl Engine {
                 self.fencing.unschedule_power_on(&host);
                 continue;
             }
-            // The host stays scheduled, and is checked again after every event. A shutdown may be cancelled.
+            // Postpone the power-on. The host stays scheduled and is checked again after every event, because
+            // even a site shutdown that is in progress may be cancelled.
             if self.fencing.runs().contains_key(&host)
                 || self.view().in_maintenance(&host)
                 || site_shutdown == Some(SiteShutdown::InProgress)

@@ -48,7 +48,7 @@ impl Engine {
     }
 
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
-    /// manager process may still be running, and could undo any change that is made before.
+    /// manager process may still be running, and could undo any change that is made before that time.
     fn wait_for_earlier_attempts(&mut self, now: Now, host: HostId, until: i64) {
         let levels = self.view().trusted_fence_levels(&host);
 

@@ -69,7 +69,8 @@ impl Engine {
             Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
         }
 
-        // Most fence agents have nothing to undo. Calling them to find that out is no event.
+        // Most fence agents have nothing to undo. A call that only finds that out is not recorded in the
+        // history.
         if self.fencing.was_needed(unfencing) {
             let kind = if failure.is_none() { EventKind::Unfenced } else { EventKind::UnfenceFailed };
             self.record_event(now, kind, host.as_str(), None, failure);

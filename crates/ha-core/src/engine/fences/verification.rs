@@ -26,7 +26,8 @@ impl Engine {
             return BTreeSet::new();
         }
 
-        // The silence of a host that had already stopped responding says nothing about this fencing.
+        // The silence of a host that had already stopped responding is no evidence that this fencing has
+        // powered it off.
         let recently = switched_at - self.config.settings.heartbeat_interval * 2;
         let mut bystanders = run.attempt().bystanders.clone();
         bystanders.retain(|id| {
@@ -35,8 +36,8 @@ impl Engine {
         bystanders
     }
 
-    /// Waits until every bystander has sent a message. If one stays silent, the fencing is assumed to have
-    /// hit it instead, and fails.
+    /// Waits until every bystander has sent a message. The bystanders are the other hosts that were running.
+    /// If one stays silent, the fencing is assumed to have powered off that host by mistake, and fails.
     pub(super) fn await_bystanders(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.runs().get(host) else { return };
         let AttemptProcedure::Verify { since, unheard } = &run.attempt().procedure else { return };
@@ -58,7 +59,8 @@ impl Engine {
         self.power_run_finished(now, host, Verdict::Failed(text));
     }
 
-    /// Records a message from a host, which shows that no fencing of another host has hit it.
+    /// Records a message from a host, which shows that no fencing of another host has powered it off by
+    /// mistake.
     pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
         let tolerance = self.config.settings.heartbeat_interval / 4;
         for host in self.fencing.bystander_heard(heard, now.mono, tolerance) {

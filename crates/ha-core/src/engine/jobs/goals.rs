@@ -313,15 +313,15 @@ impl Engine {
 
         let last_request = context.step_results.last().filter(|end| end.outcome != Outcome::Lost);
         match last_request {
-            // `proofs_since` was reset after that request, so it shows how long the host has had to shut
-            // down.
+            // `proofs_since` was reset after the shutdown request, so it shows how long the host has had to
+            // shut down.
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.proofs_since) > POWER_OFF_TIME {
                     return Err(JobHalt::Fails(JobFailure::HostStillRunning));
                 }
             }
             Some(failed) => return Err(JobHalt::Fails(JobFailure::StepFailed { result: failed.clone() })),
-            // There was no request yet, or its result was lost.
+            // No shutdown request was sent yet, or its result was lost.
             None if is_in_progress || may_still_report_result => {}
             None => return self.send_step_if_allowed(context, id, &Change::PowerOff),
         }
@@ -337,7 +337,8 @@ impl Engine {
                 self.query_power_if_due(context.now, id);
             }
         } else if self.await_off_proof(context.now, id, context.proofs_since).is_ok() {
-            // An operator's confirmation can be old, and the host may be booting. So it is accepted last.
+            // An operator's confirmation can be old, and the host may be booting. So the confirmation is
+            // accepted only after the command's other hosts are off.
             if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
                 return Err(JobHalt::Waits(JobWait::OtherHostsPoweringOff));
             }

@@ -54,8 +54,8 @@ impl Engine {
         self.schedule_job_pass(now);
     }
 
-    /// Recomputes which groups are held, and which ZFS pools and datasets are not in service. A group for
-    /// which either has changed loses its proofs, and is probed again.
+    /// Recomputes which groups are held, and which ZFS pools and datasets are not in service. A group that is
+    /// affected by a change of either set loses its proofs, and is probed again.
     pub(super) fn update_held_groups(&mut self, now: Now) {
         let not_in_service = self.new_zfs_resources().collect();
         for changed in self.groups.set_not_in_service(not_in_service) {
@@ -75,7 +75,7 @@ impl Engine {
     /// Returns the groups with a target that is not in service, or on whose device or pool a step is
     /// unfinished.
     fn groups_to_hold(&self) -> BTreeSet<GroupId> {
-        // A step is named after the serial of its device.
+        // The name of a step's operation contains the serial of the device that it changes.
         let changed: BTreeSet<_> = self.operations.changes().values().map(|change| &change.name).collect();
 
         let mut held = self.groups_on_changed_devices();

@@ -172,7 +172,8 @@ impl Engine {
                         }));
                     }
                     content if *content == at_home.content => {}
-                    // The local disks of cloned virtual machines share a serial.
+                    // This host sees other content, so it may have a different disk. For example, the local
+                    // disks of cloned virtual machines share a serial.
                     _ => {
                         return Err(JobHalt::Fails(JobFailure::PoolNotVisible {
                             host: host.clone(),

@@ -37,7 +37,8 @@ pub(super) const MAX_FORMAT_ATTEMPTS: usize = 1;
 /// The maximum age of the MGS's answer about which target indexes are in use.
 const MAX_INDEX_AGE: Duration = Duration::from_secs(30);
 
-/// The history of a formatted target, which decides whose entry an index on the MGS can be.
+/// Whether a first mount of a formatted target was already tried. If the MGS has the target's index
+/// registered, this decides whether that registration can be the target's own.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FirstMount {
     NeverTried,
@@ -119,7 +120,7 @@ impl Engine {
             }
         };
 
-        // Both steps write to the device, so no host may be using it.
+        // Both the format and the first mount write to the device, so no host may be using it.
         self.await_usable_host(&target.resource, host)?;
         match &pool {
             Some(pool) => self.await_dataset_unused(context, &target.resource, pool, host)?,
@@ -308,7 +309,7 @@ impl Engine {
         target: &Target,
         first_mount: FirstMount,
     ) -> Result<(), JobHalt> {
-        // An MGS does not register with another one.
+        // A target that is an MGS does not register with another MGS.
         if target.is_mgs {
             return Ok(());
         }

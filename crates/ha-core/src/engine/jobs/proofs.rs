@@ -30,7 +30,8 @@ const MAX_SURVEY_AGE: Duration = Duration::from_secs(60);
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Partitions {
     AreForeign,
-    /// An earlier `zpool create` of the same job may have made them. They must be unused.
+    /// An earlier `zpool create` of the same job may have made the partitions. They do not prevent the step
+    /// as long as they are unused.
     MayBeOwn,
 }
 

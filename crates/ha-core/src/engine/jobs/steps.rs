@@ -136,7 +136,8 @@ impl Engine {
             .find(|change| change.name == name || change.members.iter().any(|member| member == serial));
         let Some(change) = earlier else { return Ok(()) };
 
-        // That change may still alter the device, so nothing that is known about it counts as a proof.
+        // That change may still alter the device, so nothing that is known about the device counts as a
+        // proof.
         let host = change.host.clone();
         self.jobs.close_proof_window(context.command, context.index);
         Err(JobHalt::Waits(JobWait::EarlierStepRunning { host }))

@@ -16,7 +16,7 @@ pub(crate) struct Eligibility {
 pub(crate) struct TestResult {
     pub at: Mono,
     pub failure: Option<String>,
-    /// The group has run on the host since, so the next start needs a new test.
+    /// The group has run on the host since this test, so the next start needs a new test.
     pub used: bool,
 }
 

@@ -37,7 +37,7 @@ pub(crate) enum DrainStage {
 pub(crate) enum DrainOrigin {
     /// The reconciliation of a group that is about to stop or move.
     Group,
-    /// A job. `ctool` or the web UI may have drained already.
+    /// A job. `ctool` or the web UI may already have waited for the running HSM requests.
     Job,
 }
 
@@ -85,7 +85,7 @@ pub(crate) struct HsmEntry {
     pub drain: Option<Drain>,
     /// The next `Drain` or `Undrain` call, with the time at which it is due.
     next_hold_call: Option<(HsmRequest, Mono)>,
-    /// Only one of these calls runs at a time, so that they cannot overtake each other.
+    /// Only one `Drain` or `Undrain` call runs at a time, so that they cannot overtake each other.
     is_hold_call_running: bool,
     /// A daemon has confirmed the hold, and has not been told to end it.
     is_held: bool,
@@ -172,8 +172,8 @@ impl HsmState {
     ) -> bool {
         let entry = self.entries.entry(system.to_owned()).or_default();
 
-        // An overdue drain no longer holds HSM work, so it does not cover a further MDT. Its own MDTs have
-        // had their time, and do not wait again.
+        // An overdue drain no longer holds HSM work, so a further MDT needs a new drain. The MDTs of the
+        // overdue drain have already waited, and do not wait again.
         if let Some(drain) = &mut entry.drain
             && (drain.stage != DrainStage::Overdue || drain.mdts.contains_key(mdt))
         {

@@ -12,8 +12,8 @@ use crate::engine::event::{LostState, Start};
 
 /// The progress of `ctool ha takeover`.
 ///
-/// This manager registers with each host in a takeover using the takeover flag exactly once. Otherwise two
-/// managers could take over from each other forever.
+/// In a takeover, this manager sends the takeover flag to each host exactly once. Otherwise two managers
+/// could take over from each other forever.
 #[derive(Debug, Clone, PartialEq, Eq)]
 enum Takeover {
     Inactive,
@@ -45,8 +45,8 @@ pub(crate) struct Leadership {
     unheard: BTreeSet<HostId>,
     /// Hosts that were up under the previous manager and have not been reached yet, with their boot ids.
     expected: BTreeMap<HostId, BootId>,
-    /// One expected host was found in the same boot. So the site kept its power, and the others are lost
-    /// rather than booting.
+    /// A host in `expected` has not rebooted since the previous manager saw it. So the site kept its power,
+    /// and the other expected hosts that do not respond are lost rather than booting.
     site_stayed_up: bool,
 }
 

@@ -54,7 +54,7 @@ impl Nids {
 
 /// State transitions.
 impl Nids {
-    /// Forgets removed hosts, and makes all sources due.
+    /// Forgets removed hosts, and makes the next poll read all NIDs again.
     pub(crate) fn configure(&mut self, config: &Config) {
         self.of_hosts.retain(|host, _| config.hosts.contains_key(host));
         self.queried.clear();

@@ -472,7 +472,8 @@ fn a_resource_that_the_agent_started_is_stopped_even_if_not_running() {
     assert!(at("stop ost0 h1").is_some() && at("stop ost0 h1") < at("start ost0"), "{:?}", harness.log);
 }
 
-/// Otherwise the grandchildren would start and stop in turn forever, and their parent could never stop.
+/// If they were started, the grandchildren would start and stop in turn forever, and their parent could never
+/// stop.
 #[test]
 fn grandchildren_of_a_failed_resource_stay_stopped_until_it_recovers() {
     let file = "

@@ -1,4 +1,4 @@
-//! Disks that refuse a start, and disks that could not.
+//! Tests of disks that refuse a start, and of disks that lack the multi-mount protection to do so.
 
 use std::sync::Arc;
 use std::time::Duration;

@@ -128,7 +128,7 @@ impl View<'_> {
         } else if self.accepts_fence_command(id) {
             Some(SuggestedCommand::Fence { host: id.clone(), force: false })
         } else {
-            // No other host can take the groups. Their own alerts suggest a command.
+            // No other host can take the groups. The alerts of those groups suggest a command.
             None
         }
     }

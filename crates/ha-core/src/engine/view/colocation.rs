@@ -52,7 +52,7 @@ impl View<'_> {
             return Some(Obstacle::CompanionElsewhere { companion: companion.clone(), host: there });
         }
 
-        // A group with `together_with` only follows its companion, so it never makes room.
+        // A group with `together_with` only follows its companion, so it never moves away for another group.
         let others = group.rules.apart_from.iter().filter_map(|id| self.config.groups.get(id));
         let mut staying =
             others.filter(|other| other.position < group.position || other.rules.together_with.is_some());

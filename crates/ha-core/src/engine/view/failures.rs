@@ -86,9 +86,9 @@ impl View<'_> {
         self.state.failures.contains_key(resource) && self.has_failed_on_all(now, resource, group.hosts())
     }
 
-    /// Like [`Self::has_failed_everywhere`], but ignores the hosts that are unavailable. This is what a
-    /// failover looks like if the surviving host cannot start the group. Returns the first such member of a
-    /// group, with its last failure.
+    /// Like [`Self::has_failed_everywhere`], but ignores the hosts that are unavailable. Returns the first
+    /// member of a group that has failed on all available hosts, with its last failure. This happens in a
+    /// failover if the surviving host cannot start the group.
     ///
     /// It raises the alert for a failed group, but changes no decision and not the phase.
     pub(crate) fn failure_on_available_hosts(

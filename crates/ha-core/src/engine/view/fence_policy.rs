@@ -401,7 +401,8 @@ impl View<'_> {
 fn is_visible(host: &HostEntry) -> bool {
     // Watchdog resets do not count, because they also occur when this manager is cut off.
     let was_seen_off = host.off_proof.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);
-    // Neither does a stored shutdown, because the host may have booted while no manager was running.
+    // A shutdown that only an earlier manager process has seen does not count either, because the host may
+    // have booted while no manager was running.
     let was_seen_leaving = host.has_left() && host.was_registered;
 
     host.is_up() || was_seen_off || was_seen_leaving

@@ -31,7 +31,7 @@ pub(crate) struct HsmMdt<'a> {
 pub(crate) fn hsm_mdts(config: &Config) -> impl Iterator<Item = HsmMdt<'_>> {
     let systems = config.file_systems.values().filter_map(|system| Some((system, system.hsm.as_ref()?.wait)));
     systems.flat_map(|(system, wait)| {
-        // The OSTs are last, and there can be thousands.
+        // Stop at the first OST. The OSTs come last in the list, and there can be thousands.
         let targets = system.targets.iter().take_while(|target| target.role != Role::Ost);
         let mdts = targets.filter(|target| target.role == Role::Mdt);
         mdts.map(move |mdt| HsmMdt { system: &system.name, resource: &mdt.resource, wait })

@@ -91,7 +91,7 @@ impl View<'_> {
             self.state.jobs.get(&id).map(|all| (&all.jobs[..], all.control)).unwrap_or_default();
         let Some(stage) = current_stage(jobs) else { return Progress::plain_success() };
 
-        // The stage is not done, so without an open job it has a failed one.
+        // This stage has not succeeded. So if none of its jobs is unfinished, at least one has failed.
         let mut open = jobs.iter().enumerate().filter(|(_, job)| job.stage == stage && job.end.is_none());
         let Some(first_open) = open.clone().next() else {
             return Progress::Failed { reason: describe_failures(id, jobs) };

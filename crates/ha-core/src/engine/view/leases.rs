@@ -18,7 +18,7 @@ impl View<'_> {
         self.config.hosts.get(host)?.self_protection
     }
 
-    /// Returns the lease that was sent to a host's agent and the watchdog timeout that the agent reported.
+    /// Returns the lease that was sent to a host's agent, and the watchdog timeout that the agent reported.
     pub(crate) fn watchdog(&self, id: &HostId) -> Option<Watchdog> {
         let host = self.hosts.get(id)?;
         Some(Watchdog { lease: host.lease?, timeout: host.agent.as_ref()?.watchdog? })

@@ -1,4 +1,5 @@
-//! Reports disks that have refused a start, and shared disks that could not refuse one.
+//! Reports disks that have refused a start, and shared disks that lack the multi-mount protection to refuse
+//! one.
 
 use std::collections::{BTreeMap, BTreeSet};
 

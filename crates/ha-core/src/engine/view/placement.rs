@@ -214,7 +214,7 @@ impl View<'_> {
         }
 
         // The remaining reasons are preferences: for a host on which the clones in the group's `prefers` are
-        // running, and for the home host. So a move that is not possible is no problem to report.
+        // running, and for the home host. If such a move is not possible, that is not reported as a problem.
         if let Some(healthier) = self.healthier_host(now, group, location) {
             return Relocation::MoveTo(healthier);
         }

@@ -27,8 +27,8 @@ pub(crate) enum MissingProof {
     NeedsProbe(HostId, DefinitionId),
     /// The host's off-proof is too old, so its power state must be queried again.
     OffProofOutdated(HostId),
-    /// The host is unreachable and not known to be off. Also stands for a target of the start that is not
-    /// connected, or is no candidate.
+    /// The host is unreachable and not known to be off. This is also returned for the host on which the
+    /// resource is to start, if that host is not connected or is not a candidate.
     Unreachable(HostId),
     /// Probes report the resource as not running, but it was started on the host and has not been stopped
     /// since.
@@ -97,8 +97,8 @@ impl View<'_> {
                     Some(entry) if host != target => {
                         self.missing_while_disconnected(host, entry, observed, window)
                     }
-                    // The host is unknown, or it is the target and not connected. An off-proof does not help
-                    // there.
+                    // The host is unknown, or it is the host on which the resource is to start and is not
+                    // connected. An off-proof does not help in either case.
                     _ => Some(MissingProof::Unreachable(host.clone())),
                 });
             }
@@ -112,7 +112,7 @@ impl View<'_> {
             missing.extend(self.leadership.awaited_by_succession().cloned().map(MissingProof::NotRegistered));
         }
 
-        // A start on a host that is no candidate would be unknown to the next manager.
+        // A start on a host that is not a recorded candidate would be unknown to the next manager.
         if !wanted.candidates.contains_key(target) {
             missing.push(MissingProof::Unreachable(target.clone()));
         }

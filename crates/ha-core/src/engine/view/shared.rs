@@ -29,7 +29,8 @@ impl<'a> View<'a> {
     pub(crate) fn shared_dependents(&self, parent: &ResourceId) -> impl Iterator<Item = &'a Group> + use<'a> {
         let config = self.config;
         let children = config.resources.get(parent).into_iter().flat_map(|parent| &parent.children);
-        // Only the root of a group has the name of a group.
+        // An instance of a shared resource is the root of its own group, so it is the only kind of child
+        // whose name is also the name of a group.
         children.filter_map(|child| config.groups.get(child.as_str())).map(AsRef::as_ref)
     }
 

@@ -215,7 +215,7 @@ impl Systems {
                     reader.error(&at.key("serial"), format!("serial {serial} is already used in {line}"));
                 }
 
-                // The same path is another disk on hosts that the pool does not use.
+                // On hosts that the pool does not use, the same path can be a different disk.
                 let mut users = resources_by_device.get(path.as_str()).into_iter().flatten();
                 if let Some(user) = users.find(|user| config.hosts_of(user).any(|it| pool.hosts.contains(it)))
                 {

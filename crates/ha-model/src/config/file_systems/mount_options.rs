@@ -9,8 +9,8 @@ use super::super::read::{Field, Reader};
 const ONE_TIME_OPTIONS: [&str; 7] = ["loop", "noclient", "nomgs", "nosvc", "remount", "virgin", "writeconf"];
 
 /// Options that the kernel shows for a mounted target (`server_show_options` in `lustre/target/tgt_mount.c`),
-/// and that the next mount does not need. mount.lustre reads most from the disk, where mkfs.lustre stores the
-/// last two by default. `abort_recov` and `rdonly_dev` are for repairs.
+/// and that the next mount does not need. mount.lustre reads most of them from the disk. mkfs.lustre stores
+/// `user_xattr` and `errors=remount-ro` there by default. `abort_recov` and `rdonly_dev` are for repairs.
 const NOT_COPIED: [&str; 10] = [
     "ro",
     "rw",

@@ -83,14 +83,15 @@ pub struct Base {
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct BaseFile {
     pub content: Document,
-    /// `None` if the file has never matched. It may then hold edits, and is not updated automatically.
+    /// `None` if the file has never matched the configuration in force. The file may then hold edits, and is
+    /// not updated automatically.
     #[serde(rename = "stamp")]
     pub modified: Option<ModificationTime>,
     pub rewritten: Option<Rewritten>,
 }
 
-/// The manager has changed a file. An editor or a configuration management tool may still hold the earlier
-/// text and write it back. That text is recognized because it lacks the [`marker`].
+/// The record that the manager has rewritten a file. An editor or a configuration management tool may still
+/// hold the earlier text and write it back. That text is recognized because it lacks the [`marker`].
 #[derive(Debug, Clone, PartialEq, Serialize, Deserialize)]
 pub(super) struct Rewritten {
     pub version: VersionNumber,

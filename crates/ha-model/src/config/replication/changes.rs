@@ -40,7 +40,7 @@ enum Step {
 }
 
 struct Comparison {
-    /// Skip the values that are the same in the base and in the old document.
+    /// If set, the values that are the same in the base and in the old document are skipped.
     has_base: bool,
     lines: Vec<String>,
 }

@@ -10,7 +10,7 @@ use crate::config::yaml::{Node, Place, Value};
 /// Returns `text` changed so that its content is `wanted`.
 ///
 /// The edit works on lines, which fails for some layouts, such as JSON or a changed anchor. The result is
-/// therefore parsed and compared, and the whole file is formatted again if it is wrong.
+/// therefore parsed and compared, and the whole file is formatted again if the result differs from `wanted`.
 pub(super) fn rewrite(text: &str, wanted: &Node) -> String {
     match edit_lines(text, wanted) {
         Some(edited) if has_content(&edited, wanted) => edited,

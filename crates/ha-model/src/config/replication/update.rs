@@ -12,7 +12,7 @@ use super::{render, rewrite};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum UpdateMode {
-    /// Change only files that have not been touched since they last matched.
+    /// Change only files that have not been touched since they last matched the configuration in force.
     Automatic,
     /// Also replace edited files. Drafts of new file systems are kept.
     DiscardEdits,
@@ -43,7 +43,8 @@ pub fn plan_update(
 
     let mut update = Update { base: Base { version, ..base.clone() }, ..Update::default() };
     for id in ids {
-        // Each of the three is `None` if the file does not, did not or should not exist.
+        // `file` is `None` if the file does not exist, `base_file` if it did not exist in the base, and
+        // `wanted` if it should not exist.
         let file = files.get(id);
         let base_file = base.files.get(id);
         let wanted = wanted_by_file.get(id);

@@ -81,7 +81,7 @@ fn draft(
     } else if existing.is_some_and(|system| system.targets.iter().any(|target| target.zpool().is_some())) {
         warnings.push(format!(
             "{name} has targets on ZFS, but the new targets in this draft use ldiskfs; for ZFS, pass \
-                 --zfs LAYOUT"
+             --zfs LAYOUT"
         ));
     }
 
@@ -246,7 +246,8 @@ fn owner_of_mgs_to_share<'a>(
         return Some(owner);
     }
 
-    // An MGS that is not in the configuration cannot be shared, but is in the way too.
+    // An MGS that is not in the configuration cannot be shared, but it still prevents a second MGS on its
+    // host.
     let mut mounted = site.mounts().filter(|mount| mount.is_mgs());
     if let Some(mgs) = mounted.find(|mgs| site.possible_hosts(mgs).iter().any(|host| hosts.contains(&host))) {
         warnings.push(format!(

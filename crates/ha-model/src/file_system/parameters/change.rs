@@ -97,8 +97,8 @@ impl Parameters {
         if logs.method() == Method::SetParam {
             notes.extend(note_about_neighbours(name, neighbours));
             if name::is_squash_of_mdts(name) {
-                let note = "clients older than Lustre 2.15.2 ignore this name; to reach them too, use only the \
-                     last part of the name";
+                let note = "clients older than Lustre 2.15.2 ignore this name; to reach them too, use only \
+                     the last part of the name";
                 notes.push(note.to_owned());
             }
         }
@@ -161,8 +161,9 @@ impl Parameters {
             })
             .collect();
 
-        // Without a setting or a record of one, an unset can still return a value that was changed directly
-        // on a server to its default. It does not do so if another setting covers the name.
+        // Even if neither the MGS nor the history has a setting, an unset is useful if someone has changed
+        // the value directly on a server: it restores the default there. That does not apply if another
+        // setting covers the name.
         let has_setting = !removed.is_empty() || recorded.is_some();
         let resets_servers = !on_servers.is_empty() && kept.is_empty();
         if !has_setting && !resets_servers {
@@ -216,7 +217,8 @@ impl Parameters {
         };
 
         match entry.kind.normalize(&entered) {
-            // Normalizing would turn a size into a number of pages. As entered, it suits any page size.
+            // Normalizing would turn a size into a number of pages. Keep the value as it was entered, because
+            // a size is correct for any page size.
             Some(_) if entry.kind == Kind::Pages => Ok(entered),
             Some(normalized) => Ok(normalized),
             None if force => Ok(entered),

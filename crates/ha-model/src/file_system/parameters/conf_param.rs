@@ -67,7 +67,8 @@ pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String>
         }
     }
 
-    // `conf_param` sets the first three kinds for the whole file system, so the name must cover all devices.
+    // `conf_param` sets the parameters of the first three match arms for the whole file system, so the name
+    // must cover all devices.
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
         ["llite", _, leaf] => {

@@ -1,6 +1,6 @@
 //! Validates and normalizes parameter values, so that entered and read-back values can be compared.
 
-/// A quarter of a log record (`MTI_PARAM_MAXLEN`).
+/// The longest accepted value: a quarter of the size of a record in the MGS logs (`MTI_PARAM_MAXLEN`).
 pub(super) const MAX_VALUE_BYTES: usize = 1024;
 
 const MIB: i64 = 1 << 20;
@@ -178,7 +178,7 @@ fn is_word(text: &str) -> bool {
     text.chars().all(|c| c.is_ascii_lowercase() || "_/".contains(c))
 }
 
-/// The reason why no parameter can have a value.
+/// The reason why a value is invalid for every parameter.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InvalidValue {
     /// The MGS treats an empty value as a deletion (`mgs_set_param` in `lustre/mgs/mgs_llog.c`).

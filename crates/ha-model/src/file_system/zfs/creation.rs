@@ -102,7 +102,7 @@ pub enum MemberContent {
     Unusable(String),
 }
 
-/// What the agent's intent for a disk says about the pool.
+/// What the agent's stored intent for a disk shows about the creation of the pool.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberHistory {

@@ -16,8 +16,8 @@ use crate::file_system::format::{Content, Format, FormatIntent, Stage, with_sign
 pub const PROPERTY: &str = "coordinatool:format";
 /// The argument of `mkfs.lustre` that selects ZFS.
 pub const BACKEND_ARGUMENT: &str = "--backfstype=zfs";
-/// The room for configured `--mkfsoptions`. `mkfs.lustre` cuts the value at 511 bytes, and [`PROPERTY`] needs
-/// some.
+/// The maximum length of the configured `--mkfsoptions`. `mkfs.lustre` cuts the value at 511 bytes, and some
+/// of these are needed to set [`PROPERTY`].
 pub const MAX_MKFS_OPTIONS: usize = 400;
 
 const MKFS_OPTIONS: &str = "--mkfsoptions=";

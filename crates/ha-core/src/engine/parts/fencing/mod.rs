@@ -25,7 +25,7 @@ pub(crate) enum CallOrigin {
     Power(HostId, RunNumber),
     /// A check that the device works.
     Check(HostId, DeviceSlot),
-    /// A query for the machine behind the device.
+    /// A query for the UUID of the machine that the device controls.
     Identify(HostId, DeviceSlot),
 }
 

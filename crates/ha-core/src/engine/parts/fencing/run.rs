@@ -112,7 +112,8 @@ pub(crate) struct PowerAttempt {
     pub procedure: AttemptProcedure,
     /// The stored intent. Every attempt that switches something has one.
     pub intent: Option<FenceId>,
-    /// The other hosts that were connected when the attempt began. A fencing must not have hit any of them.
+    /// The other hosts that were connected when the attempt began. A fencing must not have powered off any of
+    /// them.
     pub bystanders: BTreeSet<HostId>,
 }
 
@@ -154,7 +155,8 @@ impl PowerStep {
     }
 }
 
-/// A run in progress. Its fields are private, because a run leaves [`Fencing`] by value and can return to it.
+/// A run in progress. Its fields are private, because callers can take a run out of [`Fencing`] and put it
+/// back.
 #[derive(Debug)]
 pub(crate) struct PowerRun {
     number: RunNumber,

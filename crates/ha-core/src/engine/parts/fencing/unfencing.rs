@@ -9,7 +9,7 @@ use coordinatool_ha_model::ids::BootId;
 
 use super::Fencing;
 
-/// Whether a fence agent must unfence a host that joins. Its metadata are queried only once.
+/// Whether a fence agent must unfence a host that joins. The fence agent's metadata is queried only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnfencingNeed {
     /// The fence agent's first call, which determines the need, is running.

@@ -10,7 +10,7 @@ use super::{AgentFacts, HostEntry, Hosts, LinkStage, OffEvidence, Rejection};
 use crate::engine::event::ConnectError;
 use crate::engine::parts::fencing::PowerOutcome;
 
-/// The agent of a host that counted as off has answered.
+/// A proof that a host is off, which was refuted because the host's agent has responded.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RefutedOffProof {
     pub evidence: OffEvidence,
@@ -83,8 +83,8 @@ impl Hosts {
                 let why = format!("the agent failed authentication or sent an invalid message: {why}");
                 host.rejection = Some(Rejection::Unusable(why));
             }
-            // A problem of the manager's own machine is no evidence about the host. Treat the host as
-            // recently heard, so that it does not count as lost.
+            // A problem of the manager's own machine is no evidence about the host. Treat the host as if it
+            // had just sent a message, so that it does not count as lost.
             ConnectError::Local(why) => {
                 let recently = now - settings.detection_time / 2;
                 host.last_message_at = host.last_message_at.map(|at| at.max(recently));
@@ -128,7 +128,8 @@ impl Hosts {
             // A resource that could not be stopped has ended with the previous boot.
             host.must_fence = None;
         }
-        // The kernel may have answered before the agent. Only now is it known which boot that was.
+        // A response of the host's kernel may have revoked the off-proof already. Only the agent's boot id
+        // shows whether the host has rebooted, so evaluate that earlier evidence now.
         let revoked = host.counted_as_off.take();
         let evidence = host.off_proof.take().map(|off| off.evidence).or(revoked)?;
         Some(RefutedOffProof { evidence, same_boot })

@@ -78,7 +78,7 @@ pub(crate) struct HostEntry {
     pub must_fence: Option<MustFence>,
     pub state: HostState,
     pub detail: String,
-    /// `detail` reports [`Rejection::OtherManager`].
+    /// True if the text in `detail` describes [`Rejection::OtherManager`].
     pub has_other_manager: bool,
     pub since: Wall,
 }

@@ -83,7 +83,8 @@ impl fmt::Display for Liveness {
             Self::GraceExpired(grace) => {
                 write!(f, "the host is up, but its agent has been down for {} s", grace.as_secs_f64())
             }
-            // After a downgrade, the time is read from this text, because an older manager drops the details.
+            // Do not change this text. After a downgrade, the older manager drops the details of events, and
+            // the time is then parsed from this text.
             Self::DetectionExpired(silent) => write!(f, "no response for {:.1} s", silent.as_secs_f64()),
             Self::StillLost => f.write_str("not responding"),
         }

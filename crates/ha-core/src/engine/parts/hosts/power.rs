@@ -102,7 +102,7 @@ impl Hosts {
         host.distrust_reason.replace(why.to_owned()).as_deref() != Some(why)
     }
 
-    /// The configuration has other devices for the host, so reports of the old ones prove nothing.
+    /// Discards the reports of a host's fence devices, because the configuration has replaced those devices.
     pub(crate) fn fence_devices_replaced(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
         if let Some(off) = host.off_proof.as_mut().filter(|off| !off.never_expires()) {
@@ -126,7 +126,8 @@ impl Hosts {
 
 /// Transitions that track whether a host needs fencing or unfencing.
 impl Hosts {
-    /// Returns false if fencing was already required; the first cause is kept.
+    /// Records that a host must be fenced. Returns false if fencing was already required; the first cause is
+    /// then kept.
     pub(crate) fn require_fencing(&mut self, id: &HostId, cause: MustFence) -> bool {
         let Some(host) = self.entries.get_mut(id).filter(|host| host.must_fence.is_none()) else {
             return false;
@@ -162,8 +163,8 @@ impl Hosts {
         host.unfenced = None;
     }
 
-    /// `boot` is the boot that may now run resources; `None` if the result does not apply to the current
-    /// devices.
+    /// Records a successful unfencing. `boot` is the boot of the host that may now run resources. It is
+    /// `None` if the host's fence devices were replaced during the unfencing.
     pub(crate) fn unfencing_succeeded(&mut self, id: &HostId, boot: Option<BootId>) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.unfenced = boot;

@@ -12,7 +12,7 @@ use super::{Definition, DefinitionId, Resources};
 
 impl Resources {
     /// Records the parameters that a resource's agent marks as unique. Returns true if they are new. Servers
-    /// may have different versions of the agent, and each version counts.
+    /// may have different versions of the resource agent, and the parameters of each version are kept.
     pub(crate) fn learn_unique(&mut self, definition: DefinitionId, names: &[String]) -> bool {
         if names.is_empty() {
             return false;

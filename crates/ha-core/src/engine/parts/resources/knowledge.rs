@@ -148,7 +148,8 @@ impl StateOnHost {
         self.unfinished.clear();
         self.failed_stops = 0;
         self.has_unverified_stop = false;
-        // The agent tracks which resources it started, and reports that with the next probe.
+        // The agent tracks which resources it started, and reports with the next probe whether this resource
+        // still needs a stop.
         self.needs_stop = false;
         self.not_running_reports = 0;
         self.failed_monitors = 0;

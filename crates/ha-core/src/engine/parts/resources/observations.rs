@@ -347,7 +347,8 @@ impl Resources {
 
 /// Transitions for shutdowns that an earlier manager process has observed.
 impl Resources {
-    /// The resources in `stopped` were seen stopped during the host's shutdown. That is not a proof yet.
+    /// Records that an earlier manager process saw the resources in `stopped` stopped during the host's
+    /// shutdown. That becomes a proof only once the resource is seen running on another host.
     pub(crate) fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
         for definition in self.definitions.values_mut() {
             if let Some(observed) = definition.candidates.get_mut(host) {
@@ -364,8 +365,9 @@ impl Resources {
         }
     }
 
-    /// Another manager may have started resources on the hosts that had shut down. The definitions that
-    /// `affects` selects must be seen running again.
+    /// Another manager may have started resources on the hosts that had shut down. So for the definitions
+    /// that `affects` selects, the stored shutdowns count as proofs only after the definition is seen running
+    /// again.
     pub(crate) fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
         for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
             for observed in
