@@ -6,7 +6,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Args, Serialize, Deserialize)]
 #[serde(deny_unknown_fields)]
 pub struct DuReportOptions {
-    /// Print one row for each of these
+    /// Group the files by KEY, and print one row for each group
     #[arg(long, value_name = "KEY", default_value = "directory")]
     pub by: Grouping,
     /// List this many of the largest files, up to 10000
@@ -19,7 +19,7 @@ pub struct DuReportOptions {
     /// Print the history of only this user, group or project
     #[arg(long, value_name = "NAME", requires = "history")]
     pub only: Option<String>,
-    /// Read the whole index, even if the engine's last survey has the answer
+    /// Read the whole index, even if the totals from the engine's last survey of the index would be enough
     #[arg(long)]
     pub fresh: bool,
     /// Print comma-separated values, with sizes in bytes

@@ -41,9 +41,9 @@ pub enum DataCommand {
 
     /// Sum up file sizes from the policy engine's index
     ///
-    /// The command counts the length and the blocks of regular files, and each hard-linked file once. With
-    /// a large index, it answers from the engine's last survey where it can, and prints the survey's age. The
-    /// exit code is 1 if the result is incomplete.
+    /// The command counts the length and the blocks of regular files, and each hard-linked file once. With a
+    /// large index, it uses the totals from the engine's last survey of the index where it can, and prints
+    /// their age. The exit code is 1 if the result is incomplete.
     #[command(after_help = examples(&[
         ("Show the largest subdirectories", "ctool du /mnt/lustre/proj"),
         ("Show who owns old data", "ctool du --by user 'last_access > 365d'"),
@@ -56,8 +56,9 @@ pub enum DataCommand {
     ///
     /// The command recreates the newest deleted version of PATH and of each path below it. Files come back as
     /// released files, with the data of their archive copies. No existing file is replaced. After an
-    /// interruption, run the same command again. The exit code is 1 if a file did not come back as it was,
-    /// and 3 if no deleted file matched. Ordinary users can undelete only their own files.
+    /// interruption, run the same command again. The exit code is 1 if a file could not be recreated, or
+    /// differs from the deleted file, and 3 if no deleted file matched. Ordinary users can undelete only
+    /// their own files.
     #[command(after_help = examples(&[
         ("Undo a recent `rm -r run7`", "ctool undelete --since 1h run7"),
         ("List the deleted versions of a file", "ctool undelete --list run7/mesh.h5"),
@@ -72,8 +73,8 @@ pub enum DataCommand {
     /// coordinatool.conf, and another `destination` for new copies. The old archive is not changed, and no
     /// existing file is replaced. After an interruption, run the same command again.
     ///
-    /// The command lists each file that did not come back as it was. The exit code is then 1, and 3 if
-    /// nothing matched.
+    /// The command lists each file that could not be recreated, or that differs from the lost file. The exit
+    /// code is 1 if there is such a file, and 3 if nothing matched.
     #[command(after_help = examples(&[
         (
             "Fill a new file system from the archive of the lost one",
@@ -100,7 +101,7 @@ pub enum PolicyCommand {
     /// .coordinatool-policy. With FILE, it works without Lustre. The exit code is 64 if it finds an error.
     Check(PolicyFileOptions),
 
-    /// Show the files and bytes that each rule would take
+    /// Show the files and bytes that each rule would act on
     ///
     /// The command applies a policy file to the index, and changes nothing.
     Preview(PreviewOptions),
@@ -110,7 +111,8 @@ pub enum PolicyCommand {
 
     /// Start a run of one rule or of all rules now
     ///
-    /// The run also retries files that have failed before. Caps, watermarks and dry-run mode still apply.
+    /// The run also retries files that have failed before. The limits per run, watermarks and dry-run mode
+    /// still apply.
     Run(RunOptions),
 
     /// Scan the whole file system to refresh the index
@@ -219,7 +221,7 @@ pub struct RuleOptions {
 
 #[derive(Debug, Args)]
 pub struct WaitOptions {
-    /// Wait for the end and print the result. Ctrl-C ends only the wait
+    /// Wait until the work has ended, and print the result. Ctrl-C ends only the wait
     #[arg(short, long)]
     pub wait: bool,
     /// Stop waiting after this time, and exit with 124
@@ -335,23 +337,25 @@ pub struct RecoverOptions {
     /// Recover only this file or directory. The path is relative to the root of the lost file system
     #[arg(long, value_name = "PATH")]
     pub path: Option<PathBuf>,
-    /// Use this catalog instead of the latest one, and prefer the copies that it names to later ones
+    /// Use this catalog instead of the latest one, and prefer the copies that it lists, even if newer copies
+    /// exist
     #[arg(long, value_name = "CATALOG")]
     pub catalog: Option<String>,
     /// List the catalogs, and change nothing
     #[arg(short, long, conflicts_with_all = ["path", "catalog", "without_catalog", "own_copies", "dry_run"])]
     pub list: bool,
-    /// Use only what the copies store, as for an archive that has no catalog
+    /// Ignore the catalogs, and use only the paths and attributes that are stored with the copies
     #[arg(long, conflicts_with = "catalog")]
     pub without_catalog: bool,
-    /// With the file system's own archive, give each new file a copy of its own, so that you can keep it
+    /// When recovering from this file system's own archive, give each recovered file a separate archive copy,
+    /// so that the file can be kept permanently
     #[arg(long)]
     pub own_copies: bool,
     /// Replace the files that had data on this lost OST, if they have a current copy (repeatable)
     #[arg(long, value_name = "INDEX")]
     #[arg(conflicts_with_all = ["from", "path", "catalog", "list", "without_catalog", "own_copies"])]
     pub ost: Vec<u32>,
-    /// Report the result, and change nothing
+    /// Report what would be recovered, and change nothing
     #[arg(long)]
     pub dry_run: bool,
     /// The number of files that are created at the same time

@@ -24,7 +24,8 @@ const HEADING: &str = "Remote access";
 /// The options that select a remote server and the client certificate.
 #[derive(Debug, Clone, Default, Args)]
 pub struct RemoteOptions {
-    /// Connect to this host over TLS; with a comma-separated list, use the active daemon or the leader
+    /// Connect to this host over TLS; with a comma-separated list of hosts, use the active HSM daemon or the
+    /// leading HA manager
     #[arg(long, global = true, value_name = "HOST[:PORT]", conflicts_with = "socket", help_heading = HEADING)]
     pub server: Option<String>,
     /// Client certificate NAME.crt, with NAME.key and ca.crt in the same directory [default:

@@ -130,7 +130,8 @@ pub fn only_group(groups_of: fn(&Services) -> &[Group]) -> Result<Option<Group>,
         groups => {
             let choices: Vec<String> =
                 groups.iter().map(|group| format!("--server {}", server_option(group))).collect();
-            let message = format!("several services could be meant; pass {}", choices.join(" or "));
+            let message =
+                format!("the file lists several services for this command; pass {}", choices.join(" or "));
             Err(Problem::at(services.path.display().to_string(), message))
         }
     }

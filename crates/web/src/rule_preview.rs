@@ -42,7 +42,9 @@ pub(crate) fn counted_amounts(preview: &RulePreview) -> Vec<String> {
     )];
     lines.extend(preview.notes.iter().map(|note| format!("Note: {note}.")));
     if !preview.complete {
-        lines.push("The index may lack files or changes, so the rule can take more.".to_owned());
+        lines.push(
+            "The index may be missing files or recent changes, so the rule may act on more files.".to_owned(),
+        );
     }
     lines
 }

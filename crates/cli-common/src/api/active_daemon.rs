@@ -290,7 +290,7 @@ impl Daemons {
             biased;
             result = work => result,
             name = wait_for_successor(daemon, &others), if !others.is_empty() => {
-                Err(ApiError::Lost(format!("it does not respond, and {} has taken over", one_line(&name))))
+                Err(ApiError::Lost(format!("the daemon does not respond, and {} has taken over", one_line(&name))))
             }
         }
     }

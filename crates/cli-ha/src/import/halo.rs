@@ -25,8 +25,8 @@ pub(super) fn import(loaded: &Loaded, secrets: &mut Secrets, report: &mut Report
     // that future versions add.
     let copy = config::load(&render(&draft), "generated configuration");
     if !copy.is_ok_and(|copy| without_secrets(&copy.config) == without_secrets(config)) {
-        let error = "settings that HALO does not support; this file is already a coordinatool configuration \
-                     and needs no import, so use it unchanged";
+        let error = "the file has settings that HALO does not support; it is already a coordinatool \
+             configuration and needs no import, so use it unchanged";
         report.error(error.to_owned());
     }
     draft

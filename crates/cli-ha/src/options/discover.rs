@@ -10,19 +10,19 @@ use coordinatool_ha_model::file_system::names::check_fsname;
 /// Options of `halo discover`, which `ctool fs discover` has too.
 #[derive(Debug, Args)]
 pub struct DiscoverOptions {
-    /// Hosts: oss1, oss[1-4]
+    /// Hosts to inspect, such as oss1 or oss[1-4]
     #[arg(value_name = "HOST", required_unless_present = "ldev")]
     pub hosts: Vec<String>,
-    /// Also use this ldev.conf, for targets, homes and partners
+    /// Also read targets and their home and failover hosts from this ldev.conf
     #[arg(long, value_name = "FILE")]
     pub ldev: Option<PathBuf>,
-    /// Where targets are mounted whose mount point cannot be seen
+    /// Parent directory for the targets whose mount point cannot be detected
     #[arg(long, value_name = "DIR", default_value = "/mnt/lustre/local")]
     pub mountpoints: String,
-    /// What is run to reach a host; options, the host and `sh -s` are appended
+    /// Command that logs in to a host; ssh options, the host name and `sh -s` are appended to it
     #[arg(long, value_name = "COMMAND", default_value = "ssh")]
     pub ssh_command: String,
-    /// How many seconds one host may take
+    /// Timeout for inspecting one host, in seconds
     #[arg(
         long,
         value_name = "SECONDS",

@@ -21,18 +21,18 @@ pub enum FsSubcommand {
     /// Draft a configuration for existing targets, or for a new file system on free devices
     ///
     /// Without --devices, the command needs no manager. It inspects the hosts over ssh, sixteen at a time,
-    /// and prints a configuration for their Lustre targets: ZFS targets below their pools, and other targets
-    /// as separate groups. Home and failover hosts come from ldev.conf (each host's, and --ldev) and from
-    /// disks that several hosts see. Disks get names that are the same on every server. Review the result and
-    /// add a fence device for each host. The exit code is 1 if a target may be missing.
+    /// and prints a configuration for their Lustre targets: one resource group for each ZFS pool with its
+    /// targets, and one for each other target. Home and failover hosts come from ldev.conf (each host's, and
+    /// --ldev) and from disks that several hosts see. Disks get names that are the same on every server.
+    /// Review the result and add a fence device for each host. The exit code is 1 if a target may be missing.
     ///
     /// With --devices, the manager drafts a file system on the free devices of the given hosts, or of all
     /// hosts. A device is free if it has a serial number and no signature, no host uses it, and the
-    /// configuration does not name it. The smallest device that can fail over becomes MDT0000, which includes
-    /// the MGS unless its hosts already have one. The others become OSTs. LNet must be up. Skipped devices
-    /// are listed at the end, with the reason. The draft is written to ha.d/NAME.yaml and never overwrites a
-    /// file. If the file system exists, the command prints additional OSTs, with indexes above all those in
-    /// its file and on its MGS.
+    /// configuration does not name it. The smallest device that can fail over becomes MDT0000, which also
+    /// serves as the MGS unless its hosts already have an MGS. The others become OSTs. LNet must be up.
+    /// Skipped devices are listed at the end, with the reason. The draft is written to ha.d/NAME.yaml and
+    /// never overwrites a file. If the file system exists, the command prints additional OSTs, with indexes
+    /// above all those in its file and on its MGS.
     ///
     /// With --zfs, each target gets a pool of its own, from disks that have the same size and the same hosts.
     /// The pool of MDT0000 is a mirror of the two smallest disks, unless LAYOUT is a stripe.
@@ -87,8 +87,9 @@ pub enum FsCommand {
     ///
     /// The command drafts ha.d/NAME.yaml from the mounted targets, shows it, prompts, writes it and reloads
     /// the manager. With --dry-run it only shows the draft. A target that already has a resource keeps it.
-    /// Every other target gets its current host as home. It may fail over to the hosts that see its serial
-    /// number under the same path or, on ZFS, to its service nodes. Nothing is changed on the servers.
+    /// Every other target gets its current host as home. Such a target may fail over to the hosts that have a
+    /// disk with the same serial number under the same path or, on ZFS, to its service nodes. Nothing is
+    /// changed on the servers.
     Import(FsImportOptions),
     #[command(flatten)]
     Order(FsChange),
@@ -144,8 +145,8 @@ pub enum FsChange {
     Nids {
         /// Name of the file system
         name: String,
-        /// Regenerate the configuration logs instead of running `lctl replace_nids`, which requires that the
-        /// MGS host has no other Lustre mount
+        /// Regenerate the configuration logs instead of running `lctl replace_nids`. That lctl command works
+        /// only if the MGS host has no other Lustre mount
         #[arg(long)]
         writeconf: bool,
         #[command(flatten)]

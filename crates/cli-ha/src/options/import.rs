@@ -7,17 +7,17 @@ use clap::Args;
 /// Options of `ctool ha import`.
 #[derive(Debug, Args)]
 pub struct ImportOptions {
-    /// ldev.conf, HALO's configuration of any age, `cibadmin -Q`, `pcs config`, `crm configure show`, cltab
-    /// with hactl; - reads standard input
+    /// Files to convert: ldev.conf, a configuration of any HALO version, a cltab with its hactl, or the
+    /// output of `cibadmin -Q`, `pcs config` or `crm configure show`; - reads standard input
     #[arg(required = true, value_name = "FILE")]
     pub files: Vec<PathBuf>,
     /// Write the passwords of fence devices into files of this directory
     #[arg(long, value_name = "DIR")]
     pub secrets: Option<PathBuf>,
-    /// Where targets are mounted whose mount point no file tells
+    /// Parent directory for the targets whose mount point is not in any input file
     #[arg(long, value_name = "DIR", default_value = "/mnt/lustre/local")]
     pub mountpoints: String,
-    /// Hosts that no file names, as those of a cltab: n[1-16]
+    /// Additional hosts, such as n[1-16]; use this with a cltab, which lists no hosts
     #[arg(long, value_name = "HOST")]
     pub hosts: Vec<String>,
 }

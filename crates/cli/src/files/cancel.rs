@@ -50,7 +50,7 @@ pub(super) fn run(options: &CancelRestoreOptions, daemon: &DaemonOptions) -> Com
         let mut parts = vec![format!("{} cancelled", count(cancelled, "restore"))];
         if without_restore > 0 {
             parts.push(format!(
-                "{} without a restore in the HSM daemon",
+                "{} without a restore request in the HSM daemon",
                 count(without_restore, "released file")
             ));
         }

@@ -18,7 +18,7 @@ const FILES: &str = "File selection";
 /// The verbs of `ctool file`.
 #[derive(Debug, Subcommand)]
 pub enum FileCommand {
-    /// Show which files are offline, and how much data that is
+    /// Show which files are offline (released), and their total size
     ///
     /// The command prints the HSM state and the size of each file, and a summary. A directory stands for its
     /// files, and the default is the working directory. No file is restored.
@@ -29,8 +29,9 @@ pub enum FileCommand {
 
     /// Copy files to the archive
     ///
-    /// A file whose copy is flagged as lost is marked dirty and archived again. --force does that for every
-    /// archived file, for example one that cannot be released after `lfs mirror extend`.
+    /// A file whose copy is flagged as lost is marked dirty and archived again. --force archives every
+    /// archived file again. Use it, for example, for a file that cannot be released after
+    /// `lfs mirror extend`.
     #[command(after_help = examples(&[
         ("Archive a directory and wait for the result", "ctool file archive --recursive --wait run7"),
         (
@@ -42,8 +43,9 @@ pub enum FileCommand {
 
     /// Copy released files back from the archive
     ///
-    /// Without --data, the request has the data `ahead=0`, so that it does not trigger `restore_ahead`. When
-    /// waiting, a file that comes back with a different size counts as failed.
+    /// Without --data, the request has the data `ahead=0`, so that it does not trigger `restore_ahead`. If
+    /// the command waits, it reports a file as failed if its size after the restore differs from its size
+    /// before.
     #[command(after_help = examples(&[
         (
             "Stage a job's input, and give up after two hours",

@@ -100,7 +100,8 @@ pub struct CapacityOptions {
     /// Maximum number of queued and running archive requests together
     #[arg(long, value_name = "N", default_value_t = 10_000)]
     pub most: u64,
-    /// Also limit them to the number that completes within this time at the current rate, such as 30m or 2h
+    /// Also limit the queued and running requests to the number that completes within this time at the
+    /// current rate, such as 30m or 2h
     #[arg(long, value_name = "TIME", value_parser = duration)]
     pub within: Option<Duration>,
     #[command(flatten)]
@@ -308,9 +309,9 @@ pub struct ReconcileOptions {
     /// The listing is complete and covers all MDTs, so a request that it lacks counts as missing
     #[arg(long)]
     pub all_mdts: bool,
-    /// Which unknown requests to adopt: those dispatched to this daemon's Lustre client or to a copytool
-    /// that is gone, all (if there is no
-    /// other copytool), or none [default: the daemon's reconcile_adopt]
+    /// Which listed requests the daemon adds to its queue if it does not have them: `own` for those
+    /// dispatched to this daemon's Lustre client or to a copytool that is gone, `all` (use it if there is no
+    /// other copytool), or `none` [default: the daemon's reconcile_adopt]
     #[arg(long, value_name = "SCOPE", value_parser = ["own", "all", "none"])]
     pub adopt: Option<String>,
     #[command(flatten)]

@@ -127,8 +127,8 @@ pub enum DaemonCommand {
 
     /// Dispatch requests again after `lock`
     ///
-    /// This also ends all holds, such as that of `ctool fs stop`. An HA manager that is still moving an MDT
-    /// sets its hold again.
+    /// This also ends all holds, with which other commands, such as `ctool fs stop`, suspend dispatching. An
+    /// HA manager that is still moving an MDT sets its hold again.
     Unlock(JsonOption),
 
     /// Make a standby the active daemon
@@ -149,8 +149,8 @@ pub enum DaemonCommand {
 
     /// Print how many more archive requests a policy engine may submit
     ///
-    /// If the result is 0, the exit code is 3 and the reason is printed on standard error. That is also the
-    /// case while the archive is paused, the daemon is locked, or no mover is available for the archive id.
+    /// If the result is 0, the exit code is 3 and the reason is printed on standard error. The result is also
+    /// 0 while the archive is paused, the daemon is locked, or no mover is available for the archive id.
     #[command(after_help = examples(&[
         ("Keep at most two hours of work queued", "ctool hsm capacity --archive 1 --within 2h"),
     ]))]

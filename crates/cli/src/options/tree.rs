@@ -63,9 +63,9 @@ pub enum Command {
     /// of this host, the output of `ctool status` and `ctool doctor`, the HA configuration and events, and
     /// the logs of the observers in /etc/coordinatool/services.conf. Its file README lists what is missing.
     ///
-    /// It has no keys and no password files, and only those configuration values that are known to be
+    /// The bundle has no keys and no password files, and only those configuration values that are known to be
     /// harmless. Secrets in logs are replaced as far as they can be recognized. Names of hosts, users and
-    /// files remain.
+    /// files are not removed.
     #[cfg(feature = "ha")]
     #[command(after_help = examples(&[
         ("Collect the last three days", "ctool support-bundle --since 3d"),

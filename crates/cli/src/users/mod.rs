@@ -20,8 +20,8 @@ use crate::settings::{HostEnvironment, values};
 
 const DEFAULT_AUTHORITY: &str = "/etc/coordinatool/tls/ca.crt";
 
-const HOW_TO_ENABLE: &str = "ordinary users can run this command if an administrator sets \
-     `user_service` in coordinatool.conf, and all users can read that file";
+const HOW_TO_ENABLE: &str = "ordinary users can run this command if an administrator sets `user_service` \
+     in coordinatool.conf, and makes that file readable for all users";
 
 /// The service of one mounted file system.
 #[derive(Debug, PartialEq, Eq)]
@@ -69,7 +69,7 @@ impl Services {
     /// Completes a sentence that starts with a path for which [`Self::of_path`] has failed.
     fn not_served(&self) -> String {
         let mounts: Vec<String> = self.0.iter().map(|service| shown(&service.mount)).collect();
-        format!("is not below {}, where users can run this command", mounts.join(" or "))
+        format!("is not below {}; ordinary users can run this command only there", mounts.join(" or "))
     }
 }
 

@@ -70,7 +70,8 @@ fn advice_for_full(target: &Target, resource: Resource) -> (String, String) {
         ),
         (_, Resource::Space) => (
             "Creating and changing files fails when this MDT is full. Check its page for a changelog \
-             backlog, and look for Data-on-MDT files. Deleting data on OSTs hardly helps.",
+             backlog, and look for Data-on-MDT files. Deleting data on OSTs frees almost no space on the \
+             MDT.",
             "--mdt",
         ),
         (_, Resource::Inodes) => (
@@ -143,8 +144,8 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     };
     let command = format!("lfs quota -h -{} {}{pool_option} MOUNT", kind.get(..1)?, id.0);
 
-    let advice = "Writes of these owners fail with \"Disk quota exceeded\". Let them delete files, or raise \
-                  the limit with lfs setquota. For details, run on a Lustre client:";
+    let advice = "Writes by an owner who has reached a limit fail with \"Disk quota exceeded\". Ask the \
+         owner to delete files, or raise the limit with lfs setquota. For details, run on a Lustre client:";
     let alert = AlertSubject::new(Subsystem::Lustre, file_system, "/quotas")
         .alert(Fault::QuotaExceeded, Warning, &format!("quota {kind}"), text)
         .with_advice(advice)

@@ -418,8 +418,8 @@ fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
         let percent = share * 100.0;
         let text = format!("the network loses packets: this host repeats {percent:.0} % of its TCP segments");
         let advice = "Transfers from this host are slow. Check its cable, its switch port and the MTU. If \
-                      several hosts have this alert, check the switch and the host that they send to. On \
-                      this host, run:";
+             several hosts have this alert, check the switch and the host that receives their data. On \
+             this host, run:";
         let alert = AlertSubject::server(host)
             .alert(Fault::Network, Warning, "packet loss", text)
             .with_since(period.from)

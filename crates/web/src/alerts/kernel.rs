@@ -181,7 +181,8 @@ fn describe(kind: Kind) -> Description {
             Warning,
             "checksums",
             "data arrives with wrong checksums, so Lustre repeats reads and writes",
-            "Check the network adapter, the cables and the memory of the host that all messages name.",
+            "Check the network adapter, the cables and the memory of the host that appears in all of \
+             these kernel messages.",
         ),
         Kind::DiskError => (
             Fault::IoErrors,
@@ -229,7 +230,7 @@ fn describe(kind: Kind) -> Description {
             Warning,
             "evicted",
             "this client was evicted and lost its unwritten data",
-            "The log of the target's server has the reason.",
+            "For the reason, read the kernel log of the server that runs the target.",
         ),
 
         Kind::Emergency => (

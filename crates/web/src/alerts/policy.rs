@@ -65,7 +65,8 @@ fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
             (ConnectionState::NotPolled, _) => return None,
             (ConnectionState::Lost(why), _) => format!("{address} is not responding: {why}"),
             (_, Some(reason)) if engines.len() == 1 => format!(
-                "{address} is a standby ({reason}); join all engines of the file system with + in web.conf"
+                "{address} is a standby ({reason}); in web.conf, list all engines of the file system, \
+                 joined with +"
             ),
             (_, Some(reason)) => format!("{address} is a standby ({reason})"),
             (_, None) => format!("{address} is starting or cannot use its index"),

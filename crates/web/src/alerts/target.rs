@@ -103,9 +103,9 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
                                whether it responds, run on a Lustre client:";
     const CHECK_SERVER: &str = "The server may be overloaded, or a disk may hang. To test whether the target \
                                 responds, run on a Lustre client:";
-    const UNMANAGED: &str = "The HA manager does not start the target, because it is set to unmanaged. The \
-                             High availability page can change that. To test whether the target responds, \
-                             run on a Lustre client:";
+    const UNMANAGED: &str = "The HA manager does not start the target, because it is set to unmanaged. \
+         You can make it managed again on the High availability page. To test whether the target \
+         responds, run on a Lustre client:";
     let server = &target.server;
     // A target without a server is only known from the history.
     let (kind, text, advice) = if target.state == MountState::Unmounted || awaits_start {

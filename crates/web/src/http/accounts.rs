@@ -105,9 +105,10 @@ fn apply_form(request: &UserRequest) -> Result<Option<String>, FormError> {
             save(request, name, Change::SetRole(role), format!("role set to {role}"))?;
             Ok(None)
         }
-        "password" if name == request.user.name => {
-            Err(invalid("use Change password, which checks your current password"))
-        }
+        "password" if name == request.user.name => Err(invalid(
+            "to change your own password, use the page \"Change password\", which checks your \
+                 current password",
+        )),
         "password" => replace_secret(request, name, LoginMethod::Password),
         "token" => replace_secret(request, name, LoginMethod::Token),
         "remove" => {

@@ -26,8 +26,8 @@ use crate::{rule_preview, undelete};
 
 /// These pages have no live updates, so they wait until the daemon's lookup has ended or timed out.
 const MAX_WAIT_FOR_PATHS: Duration = Duration::from_secs(10);
-const HOLD_NOTICE: &str = "HSM work stays held until the file system is started again or you unlock the \
-     coordinator on the HSM page.";
+const HOLD_NOTICE: &str = "HSM work stays held: the HSM daemon dispatches no requests until the file \
+     system is started again, or until you unlock the daemon on the HSM page.";
 
 /// The reason why a confirmed action was not carried out, or may not have been.
 #[derive(Debug, thiserror::Error)]

@@ -172,8 +172,10 @@ impl IncidentRecord {
         self.timeline.sort_by_key(|step| step.at);
         if self.timeline.len() > MAX_STEPS {
             let omitted = MAX_STEPS / 2 - 1..self.timeline.len() - MAX_STEPS / 2;
-            let note =
-                Step { at: self.timeline[omitted.start].at, text: "Further entries are omitted".to_owned() };
+            let note = Step {
+                at: self.timeline[omitted.start].at,
+                text: "Further timeline entries are omitted".to_owned(),
+            };
             self.timeline.splice(omitted, [note]);
         }
     }

@@ -23,8 +23,8 @@ const MESSAGES: &[(&[&str], &str)] = &[
     // ptlrpc/import.c
     (
         &["This client was evicted by"],
-        "The target evicted this host, and unwritten data is lost. The log of the target's server has the \
-         reason.",
+        "The target evicted this host, and unwritten data is lost. For the reason, read the kernel log of \
+         the server that runs the target.",
     ),
     // ldlm/ldlm_lib.c
     (

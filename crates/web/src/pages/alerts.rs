@@ -89,7 +89,8 @@ pub(crate) fn silence_form(view: &View<'_>, user: &User, summary: Markup, is_sil
             p.note {
                 "An acknowledged alert no longer counts as new. A muted alert is also hidden on \
                      the other pages, even if it clears and is raised again. "
-                "The web UI sends no new notification for either, but an HA manager still does."
+                "The web UI sends no new notification for an acknowledged or muted alert. An HA manager \
+                 still sends its own notifications."
             }
         }
     };

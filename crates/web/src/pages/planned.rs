@@ -29,8 +29,8 @@ pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<Sc
         (table)
         @if user.role >= REQUIRED_ROLE { (post_form(user, &Url::new(PATH), fields(entered))) }
         p.note {
-            "Moves, standbys and maintenance in the HA manager or in Pacemaker need no entry here, unless \
-             clients must wait for more than 15 minutes."
+            "The web UI itself recognizes a move, a standby or a maintenance in the HA manager or in \
+             Pacemaker. Schedule such work here only if clients must wait for more than 15 minutes."
         }
     };
     Page::new("Planned work", content)
@@ -61,8 +61,9 @@ fn fields(entered: &Url) -> Markup {
         div.card.stack {
             h2 { "Schedule work" }
             p {
-                "During the work, the alerts of these objects are shown as planned and send no notification. \
-                 An alert that is still open at the end does."
+                "During the work, the alerts of these objects are shown as planned and send no \
+                 notification. If an alert is still open at the end of the work, a notification is sent \
+                 then."
             }
             label {
                 "File systems, servers or targets, or * for the whole site "

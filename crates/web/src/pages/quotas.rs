@@ -157,7 +157,8 @@ fn gaps(summary: &Summary, target_count: usize) -> Markup {
         @if summary.is_truncated {
             p {
                 (badge("warning", "partial"))
-                "A server has too many ids and omits those that use the least space."
+                "A server has too many user, group or project ids to report, and omits the ids that use \
+                 the least space."
             }
         }
         @if !summary.are_limits_known {

@@ -78,7 +78,7 @@ async fn end_hold(daemon: &Api, status: &Status, change_options: &ChangeOptions)
     if !change_options.dry_run {
         daemon.post::<Value>(path, &body).await?;
     }
-    print_notice(change_options, &format!("the hold on the HSM work of {} is ended", status.fsname));
+    print_notice(change_options, &format!("the hold on the HSM work of {} has ended", status.fsname));
     Ok(())
 }
 
@@ -271,7 +271,13 @@ impl HsmOptions {
     ) -> Result {
         let daemons = self.find_daemons(manager, fsname).await?;
         if daemons.is_empty() && !self.no_hsm {
-            print_notice(change_options, &format!("this client itself drains no HSM work: {NO_COORDINATOR}"));
+            print_notice(
+                change_options,
+                &format!(
+                    "ctool will not drain any HSM work, although the \
+                 manager may: {NO_COORDINATOR}"
+                ),
+            );
         }
 
         // Hold all daemons before waiting for any, so that they drain at the same time.
@@ -344,8 +350,11 @@ impl HsmOptions {
         fsname: Option<&str>,
         change_options: &ChangeOptions,
     ) -> Outcome {
-        let hint =
-            format!("HSM work that a stop has held stays held until the next {}", start_command(fsname));
+        let hint = format!(
+            "if the stop of a file system has put HSM work on hold, that work stays held until \
+                 the next {}",
+            start_command(fsname)
+        );
         let daemons = match self.find_daemons(manager, fsname).await {
             Ok(daemons) => daemons,
             Err(error) => {

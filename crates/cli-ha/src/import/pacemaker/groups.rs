@@ -87,7 +87,8 @@ fn group(
     let mut notes = Vec::new();
     if was_forced_into_chain {
         notes.push(format!(
-            "the start order is not a tree, so the resources start one after another: {names}"
+            "the start order cannot be written as a tree of `dependents`, so the resources start one \
+             after another: {names}"
         ));
     }
     notes.extend(placement_notes(cluster, home, other_hosts, &prefers));

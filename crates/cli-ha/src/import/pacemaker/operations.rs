@@ -231,8 +231,8 @@ fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut 
         // Both make Pacemaker move the resources off the host, so a move is the closest reaction.
         "fence" | "standby" => {
             report.error(format!(
-                "{setting} is not supported and was imported as `retries: 0`: the group moves, but the host \
-                 stays in use unless the stop fails; check that this is enough"
+                "{setting} is not supported and was imported as `retries: 0`: the group moves, but the \
+                 host stays in use unless the stop fails; check that this reaction is acceptable"
             ));
             FailureReaction::Move
         }

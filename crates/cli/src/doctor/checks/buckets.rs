@@ -13,9 +13,9 @@ pub(super) fn findings(bucket: &Bucket) -> Vec<Finding> {
             findings.push(upload_finding(*damaged_upload));
             if *keeps_deleted_objects {
                 findings.push(check.warning(
-                    "the bucket has versions, so deleting a copy frees no space",
-                    "add a lifecycle rule that expires noncurrent versions and let the mover's key read \
-                     it, or add `old_versions=delete` to the URL",
+                    "the bucket has versioning enabled, so deleting a copy frees no space",
+                    "add a lifecycle rule that expires noncurrent versions, and allow the mover's access \
+                     key to read that rule; or add `old_versions=delete` to the URL",
                 ));
             }
         }

@@ -51,7 +51,13 @@ pub(super) fn standby_findings(status: &StandbyStatus) -> Vec<Finding> {
         Some(active) => format!("run `ctool doctor` on {active}"),
         None => "run `ctool doctor` again when a daemon is active".to_owned(),
     };
-    let skipped = |check: Check| check.not_checked("a standby does not have this information", &how);
+    let skipped = |check: Check| {
+        check.not_checked(
+            "only a standby responded, and this check needs the \
+         active daemon",
+            &how,
+        )
+    };
     all.extend([Check::Store, Check::Movers, Check::HsmAlerts].map(skipped));
     all
 }

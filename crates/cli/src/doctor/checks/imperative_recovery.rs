@@ -19,7 +19,8 @@ fn finding(fsname: &str, state: &RecoveryState) -> Finding {
         RecoveryState::Startup => check
             .ok("clients are notified; recovery windows are longer for some minutes after the MGS starts"),
         RecoveryState::Partial => check.warning(
-            "some clients do not take part, so a target that fails over waits until they find it",
+            "some clients do not use imperative recovery, so after a failover, a target waits until those \
+             clients find its new server",
             "find the clients on which `lctl get_param mgc.*.ir_state` shows DISABLED, and mount them \
              without `noir`",
         ),

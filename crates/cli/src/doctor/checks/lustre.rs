@@ -203,7 +203,10 @@ impl MdtChecks<'_> {
                     check.ok(format!("stored on the MGS as {value}"))
                 }
                 Some(value) => check.not_checked(
-                    format!("the MGS lists {value}, but before Lustre 2.15 it also lists deleted settings"),
+                    format!(
+                        "the MGS lists {value}, but the setting may have been deleted: before Lustre \
+                         2.15, the MGS also lists deleted settings"
+                    ),
                     format!("read the value after the MDT's next restart, or {fix}"),
                 ),
                 None => check.warning(not_stored(parameter), &fix),
@@ -288,7 +291,7 @@ impl MdtChecks<'_> {
             _ if copytools.len() > 1 => {
                 check.ok(format!("{} copytools are registered, for separate archive ids", copytools.len()))
             }
-            Service::Running(_) => check.ok("none; only the daemon is registered"),
+            Service::Running(_) => check.ok("no other copytool; only the daemon is registered"),
             // The daemon's state is unknown, so the copytool may well be the daemon.
             _ => check.ok(format!("only one copytool is registered, on the client {clients}")),
         }
@@ -301,7 +304,10 @@ impl MdtChecks<'_> {
             self.facts.failover().map_or(0, |group| group.standbys().filter(|peer| !peer.healthy).count());
         if registered <= 1 + failed_daemons {
             return Check::Copytools.warning(
-                format!("the clients {clients} are registered, which may include a failed daemon"),
+                format!(
+                    "the clients {clients} are registered as copytools; one of them may be a failed \
+                     daemon"
+                ),
                 "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
             );
         }

@@ -77,7 +77,7 @@ fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str)
         ),
         StepError::RequestFailed => ("the request failed or was cancelled".to_owned(), FIND_ERROR),
         StepError::DataDiffers => (
-            "it differs from the data that was archived".to_owned(),
+            "the restored data differs from the data that was archived".to_owned(),
             "release no more files until you have checked the copytool and the archive's storage",
         ),
         StepError::Other(error) => {

@@ -100,7 +100,8 @@ impl<'a> Reader<'a> {
                 }
                 _ => (
                     Err(Rejection::Ticket),
-                    "keep its resources out of the configuration if another site can run them",
+                    "if another site can run the resources of this constraint, keep them out of the \
+                     configuration",
                 ),
             };
             if let Err(cause) = result {

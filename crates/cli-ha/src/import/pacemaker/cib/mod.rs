@@ -86,7 +86,12 @@ impl<'a> Reader<'a> {
                 Ok(level) => self.cluster.levels.push(level),
                 Err(cause) => {
                     self.cluster.has_unreadable_level = true;
-                    self.reject(element, cause, "write `fencing` for the hosts that have none");
+                    self.reject(
+                        element,
+                        cause,
+                        "write `fencing` by hand for each host that has no \
+                         `fencing` in the result",
+                    );
                 }
             }
         }
