@@ -10,7 +10,8 @@ pub const COMMAND: &str = "test-bucket";
 pub enum BucketReport {
     Tested {
         damaged_upload: DamagedUpload,
-        /// The bucket has versions, and nothing is known to delete the old ones.
+        /// The bucket has versioning enabled, and neither the mover nor a lifecycle rule is known to delete
+        /// old versions.
         keeps_deleted_objects: bool,
     },
     /// The test cannot start here, for example without the credentials. The text is the reason.

@@ -1,7 +1,8 @@
 //! Finds the HSM daemons on this host by their sockets, which are named after their file systems.
 //!
-//! A command that selects no daemon uses the only one. Daemons that were killed or have not started yet also
-//! count, so that a command never reaches the daemon of another file system by accident.
+//! If a command selects no daemon and this host has exactly one, the command uses it. Daemons that were
+//! killed or have not started yet also count, so that a command never reaches the daemon of another file
+//! system by accident.
 
 use std::io;
 use std::os::unix::net::UnixStream;

@@ -39,7 +39,7 @@ pub fn is_interactive() -> bool {
 }
 
 /// Returns `--yes` for a command that prompts only on a terminal. It is not a field of the command's options,
-/// because those structs are part of a release.
+/// because those structs are public in an earlier release and cannot get new fields.
 pub fn yes_option() -> Arg {
     let help = "Do not prompt for confirmation on a terminal";
     Arg::new(YES_OPTION).short('y').long("yes").action(ArgAction::SetTrue).help(help)

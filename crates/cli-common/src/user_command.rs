@@ -1,7 +1,7 @@
 //! The commands that `ctool` sends to the policy engine for an ordinary user.
 //!
 //! The names of the options are part of the protocol. An engine rejects a name that it does not know, so a
-//! new option needs `#[serde(default)]`, and must be left out while it has that value.
+//! new option needs `#[serde(default)]`, and must not be sent while it has its default value.
 
 use std::ffi::OsString;
 use std::path::PathBuf;

@@ -103,7 +103,7 @@ fn run_mode(options: &Options, settings: &Settings, output: &mut Output<impl Wri
         features: Features::default(),
     };
 
-    // `-Q` submits the requests on standard input. It connects only when that has a request.
+    // `-Q` submits the requests on standard input. It connects only if the input has at least one request.
     if options.mode == Mode::Queue {
         let mut queuer = Queuer::for_any(&targets, &ehlo, options.fsname.as_deref());
         return queue_standard_input(&mut queuer, &targets, settings, output);
@@ -147,8 +147,8 @@ fn connection_advice(error: &ConnectionError, targets: &[Target], settings: &Set
     format!("\n{check}{choice}.")
 }
 
-/// Returns the servers to try, in order. A `host` that is a path is a socket, and the only server. If no
-/// server is configured, a local daemon's socket is used, and the hosts follow it only with `failover on`. In
+/// Returns the servers to try, in order. If `host` is a path, that socket is the only server. If no server is
+/// configured, a local daemon's socket is used, and the hosts are tried after it only with `failover on`. In
 /// all other cases the servers are the configured hosts.
 fn servers_to_try(options: &Options, settings: &Settings) -> Result<Vec<Target>> {
     let timeout = options.timeout.map(|seconds| Duration::from_secs(seconds.into()));

@@ -128,11 +128,11 @@ pub struct Connection {
 /// The timeouts for the steps of one connection.
 #[derive(Clone, Copy)]
 struct StepTimeouts {
-    /// For the TCP connection to one address.
+    /// The timeout for the TCP connection to one address.
     connect: Duration,
-    /// For the TLS handshake, and again for the reply to `ehlo`.
+    /// The timeout for the TLS handshake, and again for the reply to `ehlo`.
     handshake: Duration,
-    /// For writes and for all later replies.
+    /// The timeout for writes and for all later replies.
     reply: Duration,
 }
 

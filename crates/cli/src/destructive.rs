@@ -1,7 +1,8 @@
 //! The destructive commands that prompt only on a terminal.
 //!
-//! They were released without a prompt, so in a script they must still run without one. Commands that have
-//! always prompted, such as `ctool fs stop`, do that themselves, and need `--yes` in a script.
+//! Earlier releases ran these commands without a prompt, so in a script they must still run without one.
+//! Commands that have always prompted, such as `ctool fs stop`, do that themselves, and need `--yes` in a
+//! script.
 
 #[cfg(feature = "ha")]
 use coordinatool_cli_ha::options::{Command as HaCommand, Hosts, PowerAction, Target};

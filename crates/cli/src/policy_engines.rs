@@ -98,7 +98,8 @@ fn find(directory: &Path, enabled: &Path, fsname: Option<&str>) -> Vec<Result<Pa
     let units = enabled_units(enabled, |name| {
         name == "coordinatool-policy.service" || name.starts_with("coordinatool-policy@")
     });
-    // A unit's name does not show its file system.
+    // The name of a systemd unit does not show its file system, so compare only the numbers of units and
+    // sockets.
     if units.len() > all.len() && (fsname.is_none() || found.is_empty()) {
         found.push(Err(MissingSocket { directory: directory.to_owned(), units }));
     }

@@ -352,8 +352,8 @@ impl<'a> Queuer<'a> {
             Err(error) => return Err(QueueError::Answer(error.to_string())),
         };
 
-        // The input can be an MDT's listing that covers several file systems. Without `--fsname`, those of
-        // other servers are no failure.
+        // The input can be an MDT's listing that covers several file systems. Without `--fsname`, it is no
+        // failure if this server rejects the requests of another file system.
         let is_bad_fsname = failure.as_ref().is_some_and(|failure| failure.error == BAD_FSNAME);
         if is_bad_fsname && self.fsname.is_none() && listed_fsname.is_some() {
             // The requests count as skipped, so that `sent` still equals the number that the server

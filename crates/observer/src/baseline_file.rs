@@ -24,7 +24,8 @@ pub(crate) fn update<T>(read: impl FnOnce(&mut Baseline) -> T) -> io::Result<T> 
     let mut baseline = Baseline::decode(&bytes);
     drop(bytes);
     let result = read(&mut baseline);
-    // The old content stays until now, so that a reader that is killed at its deadline does not lose it.
+    // The file is truncated only after the reading, so that the old baseline survives if the reader is killed
+    // at its deadline.
     file.set_len(0)?;
     file.rewind()?;
     baseline.write(file)?;

@@ -101,7 +101,7 @@ impl Config {
     /// Returns all invalid lines, each with its number. If there are none, fails if `https_key` is set
     /// without `https_certificate`, or if there is nothing to monitor.
     pub fn parse(path: &Path, content: &[u8]) -> Result<Self, ConfigError> {
-        // `certificate` identifies the web UI to the services that it polls. It is unrelated to
+        // `certificate` identifies the web UI to the services that it polls. That certificate is unrelated to
         // `https_certificate` and `https_key`, which are for browsers.
         let mut config = Self { certificate: path.with_file_name("web.crt"), ..Self::default() };
 

@@ -119,10 +119,11 @@ struct Announcement {
     /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is
     /// news.
     urgency: Urgency,
-    /// It was announced as critical, and has had a critical alert ever since. Unlike for `urgency`, muted and
-    /// planned alerts count, because their faults have not ended.
+    /// The incident was announced as critical, and has had a critical alert ever since. Unlike for `urgency`,
+    /// muted and planned alerts count, because their faults have not ended.
     is_critical: bool,
-    /// The incidents that it stands for now. They can merge and split, and remain one announcement.
+    /// The incidents that this announcement stands for now. It remains one announcement even if they merge or
+    /// split.
     incidents: BTreeSet<IncidentId>,
     /// The [`Alert::incident_key`] of each alert in these incidents.
     alert_keys: BTreeSet<String>,
@@ -171,8 +172,8 @@ impl Announcer {
     }
 
     /// Links each announcement to the incidents that have its alerts now, and drops it if there have been
-    /// none for a while. It stays if its incident was silenced, because dropping it reports the incident as
-    /// resolved.
+    /// none for a while. An announcement stays if its incident was silenced, because dropping it would report
+    /// the incident as resolved.
     fn follow_incidents(&mut self, open: &[Incident], now: u64) {
         let by_id: BTreeMap<_, _> = open.iter().map(|incident| (incident.record.id, incident)).collect();
         let mut ids_by_alert = HashMap::new();
@@ -294,7 +295,8 @@ mod tests {
     }
 
     impl Notifier {
-        /// Lets the alerts last for `seconds`, and returns the objects that a receiver of warnings has then.
+        /// Keeps the alerts open for `seconds`, and returns the objects of the alerts that a receiver of
+        /// warnings has afterwards.
         fn after(&mut self, seconds: u64, alerts: &[&Alert]) -> String {
             let alerts = alerts.iter().copied().cloned().collect();
             let open = self.journal.update(group(alerts), true, self.now).open;

@@ -14,7 +14,8 @@ pub(crate) const PERIODS: &[(&str, &str)] = &[
 ];
 pub(crate) const ANY_TIME: &str = "any";
 
-/// Returns a sentence without a path, which viewers may read in the history.
+/// Returns a sentence about the result. It has no path, because it goes into the history, which users with
+/// the role viewer can read.
 pub(crate) fn summary(result: &UndeleteResult) -> String {
     if !result.finished {
         return "The undelete continues in the background. The policy engine logs its result.".to_owned();

@@ -262,8 +262,8 @@ impl Widget {
             }
         }
 
-        // A sum that lacks some of its targets would look like a drop in load, so the chart marks it. The
-        // mark speaks of targets, which the HSM metrics do not have.
+        // A sum that lacks some of its targets would look like a drop in load, so the chart marks it. HSM
+        // metrics get no mark, because its text is about targets.
         let mut partial_points = Vec::new();
         if aggregation == Aggregation::Sum && self.metrics.kind != ObjectKind::Hsm {
             for (point, accumulator) in by_metric[0].iter().enumerate() {

@@ -1,7 +1,7 @@
 //! Sends a request to the active one of several HSM daemons.
 //!
-//! Only connection attempts run in parallel. A request goes to one daemon at a time, and goes to another one
-//! only if it is a `GET`, or if it provably had no effect.
+//! Only connection attempts run in parallel. A request goes to one daemon at a time, and is repeated on
+//! another daemon only if it is a `GET`, or if it provably had no effect.
 
 use std::collections::VecDeque;
 use std::io;
@@ -27,14 +27,15 @@ use crate::text::one_line;
 /// How long a request waits for a takeover. With default settings, a takeover takes at most 10 s.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 const RETRY_INTERVAL: Duration = Duration::from_millis(200);
-/// A wait is reported once it has lasted this long, so that a switchover prints nothing.
+/// A notice about the wait for an active daemon is printed only after this time, so that a quick switchover
+/// prints nothing.
 const NOTICE_DELAY: Duration = Duration::from_secs(1);
 /// The next host is tried, in parallel, when a connection attempt has lasted this long.
 const NEXT_HOST_DELAY: Duration = Duration::from_millis(300);
 /// How often a daemon is probed while its response is pending, and the timeout of each probe.
 const PROBE_INTERVAL: Duration = Duration::from_secs(2);
 
-/// The route that a standby also answers.
+/// The API route of the failover status. Unlike most routes, a standby also serves it.
 const FAILOVER_PATH: &str = "/api/v1/hsm/failover";
 
 /// The daemons of one file system.
@@ -165,8 +166,8 @@ impl Daemons {
                 Delivery::MayHaveExecuted(error) => return Err(error.into()),
                 Delivery::SafeToRepeat(error) => failures.errors.push(error),
                 Delivery::Response(response) if response.status() == StatusCode::SERVICE_UNAVAILABLE => {
-                    // A standby may name the active daemon, which is then tried next. No daemon becomes a
-                    // candidate twice, so redirects cannot form a loop.
+                    // A standby may name the active daemon, which is then tried next. No daemon is tried
+                    // twice, so redirects cannot form a loop.
                     let redirect = self.record_rejection(&daemon, request, response, failures).await?;
                     if let Some(active) = redirect
                         && !candidates.contains(&active)
@@ -256,7 +257,8 @@ impl Daemons {
             Err(obstacle) => obstacle,
         };
 
-        // During a takeover there is no address either, and waiting helps. So ask whether a daemon is active.
+        // A standby's response lacks the active daemon's address also during a takeover, when waiting helps.
+        // To detect that case, ask the standby whether any daemon is active.
         match probe(standby).await {
             Some(Ok(FailoverStatus { name, active: Some(active), .. })) if active != name => {
                 Err(ActiveDaemonUnreachable { active, obstacle })
@@ -265,7 +267,7 @@ impl Daemons {
         }
     }
 
-    /// Returns the way to the daemon in a standby's `Location` header.
+    /// Returns the transport to the daemon that a standby's `Location` header names.
     fn daemon_at(&self, standby: &Transport, location: Option<&str>) -> Result<Transport, RedirectError> {
         let location = location.ok_or(RedirectError::NoAddress)?;
         let identity = match standby {
@@ -299,7 +301,7 @@ impl Daemons {
 /// Waits until `daemon` is silent and one of the `others` is serving, and returns the name of that one.
 async fn wait_for_successor(daemon: &Transport, others: &[&Transport]) -> String {
     loop {
-        // A daemon that responds at all is only slow.
+        // A daemon that responds to a probe is slow but alive, so keep waiting for it.
         sleep(PROBE_INTERVAL).await;
         if matches!(probe(daemon).await, Some(Ok(_) | Err(ApiError::Refused { .. }))) {
             continue;
@@ -360,7 +362,8 @@ impl RoundFailures {
     }
 }
 
-/// Returns the most informative error. The result is a refused connection only if all daemons refused it.
+/// Returns the most informative error. The result is "connection refused" only if all daemons refused the
+/// connection.
 fn combine(errors: Vec<ApiError>) -> ApiError {
     let mut addresses = Vec::new();
     let mut causes = Vec::new();

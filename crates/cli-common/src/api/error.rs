@@ -68,8 +68,8 @@ impl ApiError {
 
 /// An [`ApiError`] with the kind of error that the server returned.
 ///
-/// The kind is not a field of [`ApiError::Refused`] because that would break released code which matches on
-/// it.
+/// The kind is not a field of [`ApiError::Refused`] because that would break code that was written for an
+/// earlier release and matches on that variant.
 #[derive(Debug)]
 pub struct Failure {
     /// The error to show.

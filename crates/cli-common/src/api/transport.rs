@@ -69,8 +69,9 @@ impl Transport {
                 result = leader.send(request).await;
             }
 
-            // Retry only if the request cannot have changed anything, and an election can explain the
-            // failure. A redirect, or a retry in an earlier pass, shows that there are several managers.
+            // Retry only if two conditions hold: the request cannot have changed anything, and a leader
+            // election can explain the failure. A redirect, or a retry in an earlier pass, shows that there
+            // are several managers.
             let was_redirected = leader.is_some();
             let has_several_managers = has_announced_wait || was_redirected || self.has_standbys();
             let should_retry = match &result {

@@ -172,7 +172,7 @@ fn describe_certificate(dir: &Path, name: &str) -> Result<CertificateInfo> {
     info.role = Some(match &peer.role {
         _ if name == AUTHORITY_NAME => "authority".to_owned(),
         Some(role) => role.to_string(),
-        // Another authority has issued it without a role, or it has several roles.
+        // The certificate has several roles, or another authority has issued it without a role.
         None => "none of ours".to_owned(),
     });
 

@@ -77,8 +77,8 @@ async fn diff(api: &Api, json: bool) -> Result<Outcome, Failure> {
 }
 
 async fn pull(api: &Api, confirm_options: ConfirmOptions) -> Outcome {
-    // A standby's copy of the state can be a moment behind the leader. Without a leader, that copy is the
-    // best source.
+    // A standby's copy of the state can be a moment behind the leader's. If there is no leader, the standby's
+    // copy is the best source.
     let version = get::<History>(api, "config/history").await.ok().map(|history| history.number().0);
     confirmation::prompt_and_submit(
         api,
@@ -119,7 +119,8 @@ async fn confirm_and_load_files(
         say(&raw_response.to_string());
     }
 
-    // Without changes the work is done, except with `--json`, which has not printed its result yet.
+    // If the reload would change nothing, stop here. With `--json`, continue anyway, because no JSON result
+    // has been printed yet.
     let has_reported_no_changes = preview.changes.is_empty() && !change_options.json;
     if change_options.dry_run || has_reported_no_changes {
         return Outcome::Done;

@@ -115,7 +115,8 @@ fn translate_all(
     secrets: &mut Secrets,
     report: &mut Report,
 ) -> Result<Draft, ImportError> {
-    // Any file with two words per line looks like a hactl, so one is recognized only next to a cltab.
+    // Any file with two words per line looks like a hactl, so a file counts as a hactl only if the input also
+    // has a cltab.
     let mut hactls = Vec::new();
     if files.iter().any(|file| openmosix::is_cltab(&file.text)) {
         hactls = files.iter().filter_map(|file| openmosix::hactl(&file.text)).collect();
@@ -124,7 +125,7 @@ fn translate_all(
 
     let mut merged = Draft::default();
     for InputFile { name: file, text } in files {
-        // A separate report lets each message get the name of its file.
+        // Each file gets a separate report, so that the file's name can be added to its messages.
         let mut file_report = Report::default();
         let draft = if openmosix::is_cltab(&text) {
             match hactls.as_slice() {

@@ -165,9 +165,9 @@ struct Batch<'a> {
 }
 
 impl<'a> Batch<'a> {
-    /// Submits the requests, and adds the accepted commands to `pending`. A request that resumes or retries
-    /// `resumed_command` adds that one instead. One rejection does not stop the others, but an unreachable
-    /// manager does. Returns [`Outcome::Done`] if the manager has accepted all.
+    /// Submits the requests, and adds the accepted commands to `pending`. For a request that resumes or
+    /// retries `resumed_command`, it adds `resumed_command` instead. One rejection does not stop the others,
+    /// but an unreachable manager does. Returns [`Outcome::Done`] if the manager has accepted all.
     async fn submit(
         &mut self,
         requests: &'a [CommandRequest],

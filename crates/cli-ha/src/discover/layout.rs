@@ -197,7 +197,8 @@ impl Targets {
         }
         let all_mgs: Vec<(&Key, &Target)> = self.0.iter().filter(|((label, _), _)| is_mgs(label)).collect();
 
-        // A block device may have another name in the file. Then look for one on the hosts of the line.
+        // `ldev.conf` may use another name for a block device. If no MGS has the same device name, look for
+        // an MGS on the hosts that the line names.
         let with_same_device = all_mgs.iter().find(|(_, target)| target.device == line.device);
         let on_same_hosts = all_mgs.iter().find(|(_, target)| {
             let mut hosts = [&line.local].into_iter().chain(&line.foreign);
@@ -214,7 +215,8 @@ fn targets(inventories: &[(String, Found)], ldev: &[LdevLine]) -> Vec<Target> {
         targets.add_host(host, inventory);
     }
 
-    // The lines come last, so that a device name that was seen on a host takes precedence.
+    // The lines of `ldev.conf` are added last, so that a device name that was seen on a host takes
+    // precedence.
     for line in inventories.iter().flat_map(|(_, inventory)| &inventory.ldev).chain(ldev) {
         targets.add_ldev_line(line);
     }

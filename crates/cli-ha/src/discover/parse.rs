@@ -68,7 +68,8 @@ pub struct Ldev {
     pub lines: Vec<LdevLine>,
     /// Warnings about invalid lines and unsupported features.
     pub warnings: Vec<String>,
-    /// True if a line is invalid, or its target needs an md array or a journal, which get no resource.
+    /// True if a line is invalid, or if its target needs an md array or an external journal, for which no
+    /// resource is generated.
     pub incomplete: bool,
 }
 

@@ -84,7 +84,7 @@ fn groups(config: &Config) -> Vec<Group> {
     let mut groups: Vec<Group> = written.into_iter().map(|group| self::group(config, group)).collect();
 
     // The loader has turned each resource with several parents into a clone, whose instances are the
-    // dependents of those parents. The file must have the resource once, as it was written.
+    // dependents of those parents. The generated file must list such a resource only once, as the input did.
     let dependents: BTreeSet<&ResourceId> =
         config.resources.values().flat_map(|parent| &parent.children).collect();
     let mut shared: Vec<&config::Group> =
@@ -114,7 +114,7 @@ fn resources(config: &Config, group: &config::Group) -> Vec<Resource> {
 }
 
 fn resource(config: &Config, resource: &config::Resource) -> Resource {
-    // The instances of one dependent follow each other.
+    // The instances of a cloned dependent are adjacent in `children`, so `dedup` leaves one name for them.
     let children = resource.children.iter().filter_map(|id| config.resources.get(id));
     let mut dependents: Vec<String> = children.map(|child| child.spec_as_written().id.to_string()).collect();
     dependents.dedup();

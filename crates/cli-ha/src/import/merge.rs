@@ -103,7 +103,8 @@ fn without_duplicates(groups: Vec<Group>, earlier: &[Group], report: &mut Report
         for first in earlier {
             let Some(resource) = common_resource(&group, first) else { continue };
 
-            // A name that is not global may mean different disks on different hosts.
+            // A device name that is not globally unique, such as `/dev/sdb`, may refer to different disks on
+            // different hosts.
             if has_global_name(resource) || share_host(first, &group) {
                 report_duplicate(&group, first, resource, report);
                 continue 'groups;
@@ -173,7 +174,7 @@ fn shared_dependents(group: &Group) -> Vec<&String> {
 
 /// Returns whether `first` is the same resource as `later`, and has all its settings.
 fn covers_resource(first: &Resource, later: &Resource) -> bool {
-    // The mount points of an `ldev.conf` are guesses.
+    // Mount points are not compared, because those of an imported `ldev.conf` are only guesses.
     let mut parameters = later.parameters.iter().filter(|(name, _)| name != "mountpoint");
     is_same_resource(first, later)
         && parameters.all(|pair| Some(&*pair.1) == device(first) || first.parameters.contains(pair))

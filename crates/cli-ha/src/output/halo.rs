@@ -34,8 +34,9 @@ pub(crate) fn refusal(verb: &str, subject: &str, status: StatusCode, reason: &st
     }
 }
 
-/// Decodes the frozen text of released managers. They send HALO's whole sentence without `denied_operation`,
-/// so its first words, which HALO defines, are the only sign of that.
+/// Returns whether `text` is a complete refusal in HALO's wording. Managers of earlier releases send such a
+/// refusal without `denied_operation`, so only its first words identify it. HALO defines those words, so they
+/// do not change.
 fn is_whole_refusal_of_released_manager(text: &str) -> bool {
     text.starts_with("Could not ") || text.starts_with("Will not ")
 }

@@ -15,7 +15,8 @@ pub(crate) fn list(status: &ParametersStatus, with_help: bool, columns: usize) -
         add_rows(&mut table, parameter, with_help);
     }
 
-    // Without a `method`, the MGS could not be queried, so it is unknown whether a parameter is set.
+    // If `status.method` is `None`, the manager could not query the MGS, so it is unknown whether a parameter
+    // is set.
     let mut text = String::new();
     if !table.is_empty() {
         table.print(columns, &mut text);

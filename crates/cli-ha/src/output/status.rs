@@ -345,8 +345,8 @@ fn host_cells(host: &HostStatus, now: i64, options: &StatusOptions) -> Vec<Strin
     let power = match &host.power {
         None => String::new(),
         Some(power) if options.verbose => format!("{} ({} ago)", one_line(&power.said), ago(now, power.at)),
-        // An alert explains why the power state is unknown. Here the explanation would push the notes off the
-        // screen.
+        // Leave out the reason why the power state is unknown. An alert shows that reason, and here it would
+        // push the notes off the screen.
         Some(power) => one_line(&power.said).split(':').next().unwrap_or_default().to_owned(),
     };
 

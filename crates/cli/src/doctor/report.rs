@@ -216,8 +216,8 @@ impl Report {
         Self { findings, summary }
     }
 
-    /// Returns the problems for a monitoring system. No host can make all checks, so one that was not made
-    /// counts only if it hides the whole site.
+    /// Returns the problems for a monitoring system. No host can make all checks, so a check that was not
+    /// made is a problem only if the state of the whole site is then unknown.
     pub(super) fn problems(&self) -> Vec<(State, String)> {
         let mut problems = Vec::new();
         for finding in &self.findings {

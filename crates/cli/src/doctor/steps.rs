@@ -223,7 +223,7 @@ impl<'a> RoundTrip<'a> {
     fn wait_for_flags(&mut self, stop: &StopRequest, succeeded: fn(u32) -> bool) -> Result<(), StepError> {
         loop {
             // The MDT sets the flags before it completes the request (`mdt_hsm_update_request_state`,
-            // mdt/mdt_coordinator.c), so they must be read second.
+            // mdt/mdt_coordinator.c), so the flags must be read after the check for a pending request.
             let is_pending = self.scratch.has_request()?;
             self.state = self.scratch.state()?;
             if is_pending {

@@ -49,8 +49,9 @@ pub(crate) fn run(command: FileCommand, daemon: &DaemonOptions) -> CommandResult
             dry_run::restore(&options, local_daemon)
         }
         FileCommand::Restore(RestoreOptions { submit: mut options, dry_run: false }) => {
-            // The daemon takes a restore without `--data` for a process that reads the file, and would also
-            // restore its neighbors. This hint marks the restore as requested on purpose.
+            // The daemon assumes that a restore without `--data` comes from a process that reads the file,
+            // and would also restore the neighboring files. This hint marks the restore as an explicit
+            // request.
             if options.data.is_empty() {
                 EXPLICIT_HINT.clone_into(&mut options.data);
             }

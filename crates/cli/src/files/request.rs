@@ -139,9 +139,9 @@ impl FileJob<'_> {
             Err(_) => files.iter().map(|file| self.send(mounts, &[file])).collect(),
         };
 
-        // For a file that is not dirty, the MDT has only checked the user's permission
-        // (`mdt_hsm_register_hal`). Marking the file after that check leaves it unchanged if the user may not
-        // archive it.
+        // Files that need the dirty flag get it only now. For a file that is not dirty, the first request has
+        // only made the MDT check the user's permission (`mdt_hsm_register_hal`). In this order, a file stays
+        // unchanged if the user may not archive it.
         for (file, result) in files.iter().zip(&mut results) {
             if result.is_ok() && file.needs_dirty_flag {
                 *result = mark_dirty(&file.path)

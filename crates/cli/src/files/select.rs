@@ -230,7 +230,7 @@ pub(super) fn outermost(directories: Vec<NamedPath>) -> Vec<PathBuf> {
             Ok(real) => {
                 by_real_path.entry(real).or_insert(path);
             }
-            // Keep it: reading the directory will report the error.
+            // Keep this directory in the list. The error is reported later, when the directory is read.
             Err(_) => tops.push(path),
         }
     }

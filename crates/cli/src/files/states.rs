@@ -37,7 +37,8 @@ pub(super) fn run(options: &ListOptions, local_daemon: &LocalDaemon) -> CommandR
     let named = selection.paths(local_daemon.fs.as_deref(), &mut listing.report)?;
     let mut directories = listing.add(&named);
 
-    // `find` prints each directory and also its files, so a list needs no further reading.
+    // `find` prints each directory and also its files, so without `--recursive`, a directory from a list is
+    // not read.
     let mut unread: Vec<PathBuf> = if selection.recursive {
         outermost(directories)
     } else {

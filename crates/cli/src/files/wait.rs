@@ -146,7 +146,8 @@ impl FileJob<'_> {
             return None;
         }
 
-        // Lustre accepts a restored copy of any length. A dirty file has been written to since.
+        // Lustre accepts a restored copy of any length. The size of a dirty file is not compared, because a
+        // program has written to it since the restore.
         if self.action == FileAction::Restore && found.size != file.size && found.flags & HS_DIRTY == 0 {
             return Some(Err(WaitError::SizeChanged { restored: found.size, released: file.size }));
         }
@@ -177,7 +178,7 @@ impl FileJob<'_> {
                     let state = file::read_hsm_file(&file.path);
                     has_failed[index] = state.is_ok_and(|found| !self.action.is_reached(found.flags));
                 }
-                // `collect_finished_files` reports an error that lasts.
+                // If the error persists, `collect_finished_files` reports it.
                 Err(_) => {}
             }
             if started.elapsed() > REQUEST_QUERY_BUDGET {

@@ -112,8 +112,8 @@ pub(super) async fn cancel_with_prompt(
         return Ok(if selected == 0 { Outcome::Nothing } else { Outcome::Done });
     }
 
-    // A cancel cannot be undone, so the user sees the selected requests first. They are listed before the
-    // preview, so that the list cannot have a request that arrived after it.
+    // A cancel cannot be undone, so the user sees the selected requests first. Their ids are fetched before
+    // the preview is shown, so that no request that arrives after the preview is cancelled.
     let previewed = PreviewedRequests::list(api, &select).await?;
     let selected = show_selected(api, &select, options).await?;
     if selected == 0 {
@@ -183,7 +183,7 @@ async fn report_and_wait(
 async fn wait_until_none_matches(api: &Api, mut selections: Vec<Select>) -> Result<(), CommandError> {
     let mut countdown = Countdown::start("left to cancel");
     wait_until(async || {
-        // A selection without requests is not queried again.
+        // Once a selection matches no request, it is not queried again.
         let mut unfinished = Vec::new();
         let mut remaining = 0;
         for select in &selections {
@@ -425,7 +425,8 @@ pub async fn retry(api: &Api, options: RetryOptions) -> CommandResult {
         ));
     }
 
-    // A result shows only in comparison with the state before the retry.
+    // `--wait` finds the result of each retry by comparing with the state before the retry, so save that
+    // state first.
     let before = if wait { Some(BeforeRetry::query(api, &select).await?) } else { None };
     let (mut response, selected) = command_failed_requests(api, "retry", &select).await?;
 

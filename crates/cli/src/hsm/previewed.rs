@@ -44,8 +44,8 @@ impl PreviewedRequests {
             ));
         }
 
-        // `new` are the requests that matched only after the preview. A file that also has one needs a
-        // selection by cookie. The other files share selections.
+        // `new` are the requests that matched only after the preview. A file that also has such a request
+        // needs a selection by cookie. The other files share selections.
         let files_with_new: BTreeSet<FidText> = new.into_iter().map(|(fid, _)| fid).collect();
         let filter = Select { all: false, ..select.clone() };
         let mut selections = Vec::new();

@@ -1,7 +1,8 @@
 //! Waits for the results of `ctool request retry --wait`.
 //!
-//! The daemon lists a failed request until it succeeds. But it also removes one that is forgotten or
-//! cancelled, or whose file was deleted, so only its history of completed requests shows a success.
+//! The daemon lists a failed request until the request succeeds. But the daemon also removes a request that
+//! is forgotten or cancelled, or whose file was deleted, so only its history of completed requests shows a
+//! success.
 
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print_error;
@@ -41,7 +42,7 @@ enum RetryState {
 
 #[derive(Debug, Default)]
 pub(super) struct RetryResults {
-    /// Includes `unverified`: a daemon without a history must not make every retry fail.
+    /// This count includes `unverified`. Otherwise, every retry would fail on a daemon that keeps no history.
     pub succeeded: u64,
     unverified: u64,
     pub failed: Vec<DeadLetter>,
@@ -76,8 +77,8 @@ impl BeforeRetry {
 
     /// Queries the state of each request that may still change. `states` is parallel to `self.requests`.
     async fn update_states(&self, api: &Api, states: &mut [RetryState]) -> Result<(), ApiError> {
-        // A new failure has another cookie, and may have another mover. With `trying`, the list also has the
-        // requests whose retry is running.
+        // Drop the filters by cookie and mover, because a request that fails again has another cookie and may
+        // have another mover. With `trying`, the list also has the requests whose retry is running.
         let select = Select { cookie: None, mover: None, ..self.select.clone() };
         let query = url_query(&select, &[("trying", "true".to_owned())]);
         let listed: Vec<DeadLetter> = api.get(&format!("/api/v1/hsm/dead-letters{query}")).await?;
@@ -96,7 +97,7 @@ impl BeforeRetry {
             }
         }
 
-        // This query comes last, because the history may have dropped entries during the others.
+        // This query comes last, because the history may have dropped entries during the other queries.
         if !without_success.is_empty() {
             let is_certain = self.history_covers_retry(api).await?;
             for state in without_success {

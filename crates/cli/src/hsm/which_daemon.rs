@@ -32,7 +32,8 @@ pub(crate) fn selected_api(daemon: &DaemonOptions, files: &[String]) -> Result<A
 
 /// Like [`selected_api`], for paths that need not be UTF-8.
 pub(crate) fn api_for_paths(daemon: &DaemonOptions, paths: &[PathBuf]) -> Result<Api, CommandError> {
-    // Each ancestor of a path that is in the same file system selects the same daemon.
+    // Replace a path that is not UTF-8 with its nearest ancestor that is. An ancestor in the same file system
+    // selects the same daemon.
     let readable_part = |path: &PathBuf| match path.ancestors().find_map(Path::to_str) {
         Some("") | None => ".".to_owned(),
         Some(part) => part.to_owned(),
@@ -62,7 +63,8 @@ fn api_of_listed_daemons(
     local_daemon: &LocalDaemon,
     certificate: Option<&Path>,
 ) -> Result<Option<Api>, CommandError> {
-    // The list does not say which of several file systems its daemons serve.
+    // If this host mounts several file systems, `services.conf` does not say which of them the listed daemons
+    // serve.
     if local_daemon.is_selected() || client_mount_points().len() > 1 {
         return Ok(None);
     }
@@ -120,7 +122,8 @@ fn configured_hosts(
     // This loads the client certificate, and does not connect yet.
     let Ok(Some(remote)) = remote.open(port) else { return None };
 
-    // The default file does not say which of several file systems it is for.
+    // If this host mounts several file systems, the default configuration file does not say which of them it
+    // is for.
     let is_default_file = config_file(&options, &HostEnvironment).ok()?.is_default;
     let is_unambiguous = !is_default_file || client_mount_points().len() <= 1;
     if is_unambiguous && accepts_host_list(&list) { Some(remote) } else { None }

@@ -103,7 +103,8 @@ pub fn overview(status: &Status, columns: usize) -> String {
     put_counters(&status.counters, columns, &mut out);
     put_notes(status, columns, &mut out);
 
-    // The table adds to the totals above only if requests are waiting on an MDT. `top` always shows it.
+    // Show the table of MDTs only if requests are waiting on an MDT. Otherwise it only repeats the totals
+    // above. `ctool hsm top` always shows it.
     if has_requests_waiting_on_mdt(&status.top) {
         put_mdt_table(&status.top, columns, &mut out);
     }
@@ -150,7 +151,8 @@ fn put_request_counts(status: &Status, out: &mut String) {
     }
 }
 
-/// Appends one line for the counters since the daemon started, and one for those that show the present.
+/// Appends one line for the counters since the daemon started, and one for the counters that describe the
+/// current state.
 fn put_counters(counters: &Counters, columns: usize, out: &mut String) {
     let totals = nonzero(&[
         (counters.keepalives, "keepalives"),

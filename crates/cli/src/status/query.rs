@@ -36,7 +36,8 @@ pub(super) async fn collect(options: &OverviewOptions) -> Result<Report, Command
         report.add_site(site, SystemTime::now());
     }
 
-    // The list of the site has precedence over this host, for each kind of service that it names.
+    // For each kind of service that `services.conf` lists, the listed services are queried instead of those
+    // on this host.
     if site.as_ref().is_none_or(|site| site.hsm.is_empty()) {
         add_hsm_daemons(&options.daemon, &mut report).await?;
     }
@@ -185,7 +186,8 @@ fn hsm_daemons(daemon: &DaemonOptions, errors: &mut Vec<Error>) -> Result<Vec<Ap
         [only] => {
             vec![which_daemon::api_of_socket_and_peers(only.clone(), &daemon.place, certificate.as_deref())]
         }
-        // The configuration's list of hosts belongs to only one of these daemons.
+        // This host has several daemons. The hosts in the configuration are the peers of only one of them, so
+        // each daemon is queried only through its socket.
         _ => sockets.into_iter().map(|socket| Api::hsm(Some(socket), None, certificate.clone())).collect(),
     })
 }

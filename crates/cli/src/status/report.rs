@@ -32,7 +32,8 @@ pub(super) struct Report {
     pub policy: Vec<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ha: Option<Value>,
-    /// The clusters after the first, because `ha` was released as a single object.
+    /// The statuses of all clusters except the first. `ha` cannot become a list, because earlier releases
+    /// print it as a single object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_ha: Vec<Value>,
     pub errors: Vec<Error>,
@@ -47,7 +48,7 @@ pub(super) struct Report {
 #[serde(untagged)]
 pub(super) enum Error {
     Down(String),
-    /// The service may well be running.
+    /// The status cannot be queried, but the service may well be running.
     CannotQuery(String),
 }
 

@@ -38,7 +38,8 @@ pub(crate) fn services(daemon: &DaemonOptions, files: &[PathBuf]) -> Result<Opti
         };
     };
 
-    // The members of `api_group` and `api_read_group` keep their wider rights.
+    // The members of `api_group` and `api_read_group` have more rights on the daemon's API, so use the API if
+    // it accepts this user.
     if let Ok(api) = api {
         let api = api.with_takeover_timeout(Duration::ZERO);
         if runtime()?.block_on(api.get::<IgnoredAny>("/api/v1/hsm/status")).is_ok() {

@@ -51,7 +51,8 @@ pub(crate) fn run(command: DataCommand) -> ExitCode {
 fn send(services: &Services, mut verb: UserVerb) -> Result<ExitCode, CommandError> {
     let service = match &mut verb {
         UserVerb::Find(options) => {
-            // Only this host has the terminal, which must not receive raw names.
+            // A terminal must not receive unescaped names. The policy engine cannot see whether the output is
+            // a terminal, so `--null` is dropped here.
             options.null &= !io::stdout().is_terminal();
             resolve_search(services, &mut options.search)?
         }

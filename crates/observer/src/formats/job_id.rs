@@ -62,8 +62,8 @@ impl HostField {
             separator,
             fields_before: before.matches(separator).count(),
             fields_after: after.matches(separator).count(),
-            // Additional separators belong to the host name, unless it cannot contain any and a program
-            // name precedes it.
+            // If an id has more separators than the format, they belong to the host name. The exception is a
+            // short host name (`%H`), which has no dots, after a program name (`%e`), which can have some.
             counts_from_start: !(before.contains("%e") && format.contains("%H") && separator == '.'),
         })
     }

@@ -98,8 +98,8 @@ impl Recovery {
         found
     }
 
-    /// Until the first client has connected, Lustre reports the boot as the start of the wait for other MDTs.
-    /// This removes those times.
+    /// Removes `started_at` and `time_waited` if they count from the boot of the server. Until the first
+    /// client has connected, Lustre reports the boot as the start of the wait for other MDTs.
     pub fn without_times_since_boot(self, uptime_seconds: u64) -> Self {
         const TOLERANCE_SECONDS: u64 = 5;
         if self.time_waited.is_some_and(|waited| waited.abs_diff(uptime_seconds) <= TOLERANCE_SECONDS) {

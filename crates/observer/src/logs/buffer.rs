@@ -59,7 +59,8 @@ impl Buffer {
         self.extend(lines.into_iter().flatten())
     }
 
-    /// Adds the summary of a storm that no further line has followed. Returns whether the buffer changed.
+    /// Adds a line that counts the dropped lines, if the log has gone quiet after a burst that exceeded the
+    /// rate limit. Returns whether the buffer changed.
     pub(crate) fn report_dropped(&mut self, now_us: u64) -> bool {
         let lines: Vec<_> = self.limiters.values_mut().filter_map(|one| one.take_summary(now_us)).collect();
         self.extend(lines)

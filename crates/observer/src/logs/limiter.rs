@@ -54,8 +54,9 @@ impl Limiter {
         Some(self.with_unique_time(Line { text, ..last }))
     }
 
-    /// journald gives the same time to lines that it reads together. Clients order and identify lines by
-    /// their time. A larger step back comes from setting the clock, and is kept.
+    /// Gives the line a later time than the previous line. journald gives the same time to lines that it
+    /// reads together, but clients order and identify lines by their time. A step back of `WINDOW_US` or more
+    /// comes from setting the clock, and is kept.
     fn with_unique_time(&mut self, mut line: Line) -> Line {
         if self.last_time_us.checked_sub(line.time_us).is_some_and(|behind| behind < WINDOW_US) {
             line.time_us = self.last_time_us.saturating_add(1);

@@ -8,7 +8,8 @@ use serde::Serialize;
 
 use super::faults::{LOG_WARNING, first_target, lustre_message};
 
-/// A series of messages is reported once it has this many, at different times, over at least this time.
+/// A series is reported once it has `MIN_MESSAGES` messages with different times, which span at least
+/// `MIN_SECONDS`.
 const MIN_MESSAGES: u32 = 3;
 const MIN_SECONDS: u64 = 10;
 /// The limits of the pause that ends a series. See [`Series::has_ended`].

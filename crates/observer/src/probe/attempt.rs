@@ -22,7 +22,8 @@ const LARGE_PAGE_BYTES: usize = 65536;
 /// The file that an attempt creates and deletes in the probe's directory on an MDT.
 const TEMPORARY_FILE: &str = "temporary";
 
-/// Only one `lfs` runs at a time, so that the first round stays within `TasksMax` of the systemd unit.
+/// Only one `lfs` runs at a time. Otherwise the first round of probes, which creates a file on each target,
+/// could exceed `TasksMax` of the systemd unit.
 static CREATION: Mutex<()> = Mutex::new(());
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
@@ -99,7 +100,8 @@ pub(super) enum AttemptError {
 /// Probes a target. `step` always has the step in progress, and after an error the one that failed.
 pub(super) fn run(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
     let result = run_steps(target, step);
-    // Whichever step finds a wrong setup, it is no evidence against a target.
+    // A wrong setup of the probe's directory is no evidence against the target, so it counts as a failure of
+    // `Step::Create`, whichever step has found it.
     if matches!(result, Err(AttemptError::Refused { .. } | AttemptError::Directory { .. })) {
         step.begin(Step::Create);
     }
@@ -116,7 +118,7 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
     let file = open_or_create(&path, target, step)?;
     let open_seconds = step.elapsed_seconds();
 
-    // The check belongs to this step, because `fstat` asks a file's OST for the size.
+    // `check_entry` counts as part of the write step, because `fstat` asks a file's OST for the size.
     step.begin(Step::Write);
     directory::check_entry(&file.metadata()?).map_err(|hazard| hazard.at(&path))?;
     match target.kind {

@@ -147,8 +147,8 @@ impl Progress {
         self.last_result = Some(result.map_err(|error| Failure::new(step, error.to_string(), since)));
     }
 
-    /// Returns since when the target has been failing, if the `step` that `began` then fails. An earlier wait
-    /// for an MDT does not count against an OST.
+    /// Returns the time since which the target has been failing, assuming that `step`, which started at
+    /// `began`, fails. An earlier wait for an MDT does not count against an OST.
     fn start_of_failures(&self, step: Step, began: Instant) -> Instant {
         match (&self.last_result, self.failing_since) {
             (Some(Err(last)), Some(since)) if last.step.tests_target() == step.tests_target() => since,

@@ -35,7 +35,7 @@ const MAX_ACTIVE_USERS: usize = 50_000;
 const MAX_ACTIVE_WHOLE_JOBS: usize = 10_000;
 const MAX_CANDIDATES: usize = 2000;
 
-/// An entry can be read this long after the reading of its target has started.
+/// The longest expected time from the start of a target's reading until one of its entries is read.
 const READ_DELAY_SECONDS: f32 = 30.0;
 
 /// Ranks the entries of one reading of the `jobs` or `clients` source.
@@ -228,7 +228,7 @@ fn detailed_row(id: &str, rates: &Rates, user: Option<&str>) -> Value {
     row
 }
 
-/// The time since the previous reading of a target, and the counters at its start.
+/// The time since the previous reading of a target, and the counters at that reading.
 struct Interval<'a> {
     counts: baseline::Index<'a>,
     is_truncated: bool,

@@ -35,7 +35,8 @@ impl Connection {
 /// opens it again on demand.
 pub(crate) fn unusable(parameters: &Parameters) -> Vec<Connection> {
     let mut connections = of(parameters, Owner::Mdt);
-    // The `targets` source reports these as restrictions.
+    // Leave out the deactivated connections of MDTs, because the `targets` source reports them as
+    // restrictions.
     connections.retain(|connection| !connection.is_deactivated());
 
     connections.extend(of(parameters, Owner::Client));

@@ -24,10 +24,11 @@ struct Table {
     usage: BTreeMap<u64, [u64; 2]>,
     /// This version of Lustre cannot report the usage on one of the server's targets.
     is_usage_unavailable: bool,
-    /// The KiB and files that the quota master has granted, by id. They stand in for an unavailable usage, so
-    /// only projects have them.
+    /// The KiB and files that the quota master has granted, by id. They replace the usage where Lustre cannot
+    /// report it, which happens only for projects.
     granted: BTreeMap<u64, [u64; 2]>,
-    /// Whether the OSTs enforce the space limits, and the MDTs the file limits. `None` if none reports it.
+    /// Whether the OSTs enforce the space limits. `are_files_enforced` is the same for the MDTs and the file
+    /// limits. Each is `None` if no target reports the setting.
     is_space_enforced: Option<bool>,
     are_files_enforced: Option<bool>,
     space_limits: Option<Limits>,

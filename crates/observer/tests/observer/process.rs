@@ -140,7 +140,8 @@ fn a_hung_probe_affects_neither_other_targets_nor_other_sources() {
     let root = observer.root.path();
     mock(root, "lfs", "exec mkdir \"$6\"");
 
-    // The OST's status file blocks forever. The mount appears last, so that no probe sees half of this.
+    // The OST's status file blocks forever. The mount appears last, so that no probe sees an incomplete
+    // setup.
     let lustre = root.join("sys/fs/lustre");
     for (device, state_file, target) in [
         ("mdc/a-MDT0000-mdc-ff", "mds_server_uuid", "a-MDT0000"),

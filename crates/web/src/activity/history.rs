@@ -32,9 +32,9 @@ struct Ring {
 const MINUTES: Ring = Ring { seconds: MINUTE, positions: DAY / MINUTE, first_position: 0 };
 const QUARTERS: Ring =
     Ring { seconds: HOUR / 4, positions: RETENTION_SECONDS / (HOUR / 4), first_position: MINUTES.positions };
-/// How often the current quarter is computed from its minutes.
+/// How often the average of the current quarter of an hour is computed from its minutes.
 const AVERAGING_SECONDS: u64 = 5 * MINUTE;
-/// Longer ranges are read in quarters, except at their ends.
+/// A longer time range is read in quarters of an hour, except at its two ends.
 const MAX_SECONDS_IN_MINUTES: u64 = 3 * HOUR;
 
 /// The object that a ranking describes.

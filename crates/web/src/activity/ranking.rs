@@ -27,8 +27,8 @@ impl Rates {
         self.write_bytes += other.write_bytes * weight;
     }
 
-    /// Returns the larger of the shares of `total`'s operations and bytes. In this order, a list starts with
-    /// the busiest actors by both measures.
+    /// Returns the larger of two shares: that of `total`'s operations, and that of `total`'s bytes. A list
+    /// that is sorted by this value starts with the busiest actors by either measure.
     pub(crate) fn largest_share(self, total: Self) -> f32 {
         // `max` ignores the NaN of 0 / 0.
         (self.operations / total.operations).max(self.bytes() / total.bytes()).max(0.0)

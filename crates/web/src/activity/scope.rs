@@ -60,7 +60,7 @@ impl<'a> ActivityScope<'a> {
     /// Returns the servers whose load is missing from [`Self::current`].
     pub(crate) fn missing_servers(&self) -> BTreeSet<&'a str> {
         let mut names: BTreeSet<_> = self.targets.iter().map(|target| &*target.server).collect();
-        // A target without a server may belong to any server that has not responded yet.
+        // If the server of a target is unknown, the target may be on any server that has not responded yet.
         if names.remove("") {
             names.extend(self.site.servers.keys().map(String::as_str));
         }

@@ -14,9 +14,9 @@ use crate::url::Url;
 /// The fractions of used space or inodes at which a target raises a warning and a critical alert.
 const WARNING_USAGE: f64 = 0.9;
 const CRITICAL_USAGE: f64 = 0.98;
-/// An OST is out of balance from this usage, if it also exceeds the median of its peers by the second value.
-/// Lustre corrects smaller differences: from 17 %, it prefers emptier OSTs for new files
-/// (`LOV_QOS_DEF_THRESHOLD_RR_PCT`, lustre/include/lu_object.h).
+/// An OST is out of balance if its usage is at least `MIN_UNBALANCED_USAGE`, and exceeds the median of its
+/// peers by `MAX_USAGE_ABOVE_PEERS`. Lustre corrects smaller differences: from 17 %, it prefers emptier OSTs
+/// for new files (`LOV_QOS_DEF_THRESHOLD_RR_PCT`, lustre/include/lu_object.h).
 const MIN_UNBALANCED_USAGE: f64 = 0.7;
 const MAX_USAGE_ABOVE_PEERS: f64 = 0.3;
 

@@ -59,7 +59,8 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
         let mut alert = with_stored_keys(&status.cluster, reported, *number)
             .with_since(start_time(reported))
             .with_action(suggested_action(at, status, reported));
-        // Unlike that number, the manager's id stays the same when another alert clears.
+        // The id is built from the manager's id and not from `number`, because `number` changes when another
+        // alert clears.
         let id = AlertId::new(&alert.kind.name(), &alert.subject);
         alert.common.id = id.with_detail(&status.cluster).with_detail(reported.id.as_str());
         alert.is_deliberate = reported.kind == AlertKind::HsmHeld;
@@ -70,8 +71,9 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
 
 /// Returns when the fault began, or 0 to date it from its detection.
 fn start_time(reported: &DetailedAlert) -> u64 {
-    // The manager gives only the last time at which a host connected or was lost. For a host that an operator
-    // has just deactivated, that would date the alert before the planned work.
+    // For `NoFailoverHost`, the manager gives only the last time at which a host connected or was lost. If an
+    // operator has just deactivated the host, that time would make the alert look older than the planned
+    // work.
     if reported.kind == AlertKind::NoFailoverHost { 0 } else { seconds(reported.since) }
 }
 
@@ -97,8 +99,9 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
     Alert { former_key: Some(without_kind.key), ..about.alert(kind, severity, &rule, &reported.text) }
 }
 
-/// The oldest managers send neither a kind nor an id. Their texts no longer change, and `alerts.json` has
-/// their alerts under the first words, without details, numbers and units of time.
+/// Returns the key in `alerts.json` for an alert of the oldest managers, which send neither a kind nor an id.
+/// The key is the first words of the text, without details, numbers and units of time. The texts of those
+/// managers no longer change.
 fn key_of_kindless_alert(text: &str) -> String {
     let without_details = text.split('(').next().unwrap_or_default();
     let words = without_details.split(|c: char| !c.is_alphabetic()).filter(|word| word.len() > 3);

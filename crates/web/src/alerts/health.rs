@@ -119,7 +119,8 @@ fn overload(server: &str, service: &str, wait_microseconds: f64) -> Alert {
         .with_command(format!("lctl get_param '*.*.{service}.threads_*' '*.*.{service}.nrs_policies'"))
 }
 
-/// It has its own key, so that a site that limits rates on purpose can mute it and still see an overload.
+/// The alert for a rate limit has its own key, so that a site that limits rates on purpose can mute it and
+/// still see an overload.
 fn rate_limit(server: &str, service: &str) -> Alert {
     let text =
         format!("an NRS policy delays requests to the service {service}, although its threads are idle");

@@ -34,12 +34,14 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 
 fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) -> bool {
     match fault.kind {
-        // A passive path or the disk of another server's target can reject reads by design.
+        // Ignore I/O errors on a device that no target of this server uses. A passive path or the disk of
+        // another server's target can reject reads by design.
         Kind::DiskError => !targets_of(site, name, fault).is_empty(),
-        // A client's programs hang because of a target, which has its own alert.
+        // Ignore hung threads on a client. They hang because of a target, which has its own alert.
         Kind::HungThreads => {
             let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
-            // An MDT's threads wait for an OST or another MDT that is failing over.
+            // Ignore hung threads during a failover, when an MDT's threads wait for the OST or MDT that is
+            // failing over.
             !server.targets.is_empty()
                 && !was_during_failover(site, &server.file_systems().collect(), logged_at)
         }
@@ -55,7 +57,8 @@ pub(super) fn was_during_failover(site: &Site, file_systems: &BTreeSet<&str>, lo
 
 /// Returns the end of the target's last failover, as far as it matters for a message from `logged_at`.
 fn end_of_failover(site: &Site, target: &Target, logged_at: u64) -> u64 {
-    // A gap in the readings does not explain a message from before the gap.
+    // A target without current readings counts as mounted for a message that was logged before its last
+    // reading.
     let was_mounted = match target.state {
         MountState::Mounted => true,
         MountState::Unknown => logged_at <= target.read_at,
@@ -122,7 +125,7 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
 struct Description {
     fault: Fault,
     severity: Severity,
-    /// Part of the stored keys.
+    /// Part of the keys under which the alert is stored, so it must not change.
     rule: &'static str,
     problem: &'static str,
     advice: &'static str,

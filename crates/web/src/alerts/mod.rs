@@ -87,7 +87,7 @@ impl AlertLedger {
         self.kept_after_restart.retain(|key, until| now < *until && !present.contains(key));
         let mut events = if is_complete { self.clear_all_except(&present, now) } else { Vec::new() };
 
-        // A mute ends at its time, and an acknowledgement with its alert.
+        // A mute ends at `muted_until`. An acknowledgement ends when its alert clears.
         self.silenced.retain(|key, silence| match silence.muted_until {
             Some(until) => now < until,
             None => self.raised.contains_key(key),

@@ -39,7 +39,8 @@ fn of_group(engines: &[&Engine]) -> Vec<Alert> {
             ConnectionState::Responding => {
                 found.extend(reported.map(|alert| convert(&about, alert, Some(address))))
             }
-            // Without an active engine, the alert for that already lists the lost ones.
+            // If no engine is active, the alert "no active policy engine" already lists the engines that do
+            // not respond.
             ConnectionState::Lost(why) if main.is_active() => found.push(standby_lost(&about, address, why)),
             ConnectionState::Lost(_) | ConnectionState::NotPolled => {}
         }
@@ -86,7 +87,8 @@ fn convert(about: &AlertSubject<'_>, alert: &PolicyAlert, standby_address: Optio
     let PolicyAlert { kind, severity, subject, text, started_ms, .. } = alert;
     let prefix = standby_address.map(|address| format!("on {address}, ")).unwrap_or_default();
 
-    // The text of an alert already has its fix. Its own command may have to run on another host.
+    // The text of an alert already includes the fix. The command that the engine suggests is not used,
+    // because it may have to run on another host.
     about
         .alert(
             fault(*kind),

@@ -20,7 +20,7 @@ pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
 }
 
 fn of_server(site: &Site, name: &str, server: &Server) -> Vec<Alert> {
-    // All other data of the server is outdated then.
+    // If the observer does not respond, all other data of the server is outdated.
     if let ConnectionState::Lost(why) = &server.connection {
         return vec![outage::observer_silent(site, name, server, why)];
     }

@@ -75,7 +75,7 @@ fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
         // A target that has moved to a server without an observer has no alert for being unmounted.
         MountState::Unmounted => running_unobserved_since(site, target)
             .is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS)),
-        // The symptom is then the only evidence of whether the target works.
+        // If the target's state is unknown, the symptom is the only evidence of whether the target works.
         MountState::Unknown => {
             site.is_complete() && !site.is_stopped_deliberately(target) && !awaits_start(site, target)
         }
@@ -90,7 +90,8 @@ fn mdts_should_serve_at(site: &Site, file_system: &str, time: u64) -> bool {
 fn server_of<'a>(site: &'a Site, target: &str) -> Option<&'a str> {
     let target = site.targets.get(target)?;
     if target.state == MountState::Unmounted {
-        // It has left its last observed server, so only a manager can know where it runs.
+        // The target has left the server on which it was last observed, so only a manager can know where it
+        // runs.
         return Some(site.group_of(target)?.location.as_ref()?.as_str());
     }
     Some(target.server.as_str()).filter(|server| !server.is_empty())
@@ -117,8 +118,8 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
     for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("network")) {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
-            // This is a setting, so it does not pass by itself. An OST that was removed stays deactivated
-            // forever, but is not mounted.
+            // A deactivation is a setting, so it does not end by itself. An OST that was removed stays
+            // deactivated forever, but is not mounted.
             if connection.is_deactivated {
                 if site.targets.get(target).is_some_and(|target| target.state == MountState::Mounted) {
                     found.push(deactivated_on_client(target, name).with_since(connection.since));

@@ -21,7 +21,8 @@ pub(crate) fn double_mounts(site: &Site) -> impl Iterator<Item = Alert> {
     servers.flat_map(|server| server.targets.values()).filter_map(|target| double_mount(site, target))
 }
 
-/// Returns an alert if the site has the target that a server reports as `one` on another server.
+/// Returns an alert if the target `one`, which a server reports as mounted, is also mounted on another
+/// server.
 fn double_mount(site: &Site, one: &Target) -> Option<Alert> {
     let other = site.targets.get(one.name())?;
     if other.server == one.server || other.state != MountState::Mounted {
@@ -155,7 +156,8 @@ fn manager_reports_running(site: &Site, target: &Target) -> bool {
         return true;
     }
 
-    // After a restart on the same server, the observer's last reading can also be older than the start.
+    // The manager's information is also newer if it has restarted the target on the same server after the
+    // observer's last reading.
     let Some(started) = mounting_resource(group, target).and_then(|resource| resource.on.get(host)) else {
         return false;
     };

@@ -64,7 +64,8 @@ fn can_show_in(record: &IncidentRecord, metrics: &MetricSet) -> bool {
     }
 }
 
-/// An incident of a whole file system involves all its targets, although it names none.
+/// Returns whether an incident involves a target of this `kind`. An incident of a whole file system involves
+/// all its targets, although it names none.
 fn involves_target_of(kind: ObjectKind, record: &IncidentRecord) -> bool {
     if record.targets.is_empty() {
         return record.cause.subsystem == Subsystem::Lustre

@@ -126,7 +126,8 @@ fn latest_values(all: &[Series<'_>], unit: Unit) -> Markup {
 /// Returns the series that have at least one value.
 fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let metrics = widget.metrics.members();
-    // Dashes can distinguish two metrics of an object, such as read and write. More metrics need the colors.
+    // With up to two metrics per object, such as read and write, the color can show the object and the dash
+    // pattern the metric. With more metrics, the color must show the metric.
     let is_colored_by_group = metrics.len() == 1 || (metrics.len() == 2 && groups.len() > 1);
 
     let mut all = Vec::new();

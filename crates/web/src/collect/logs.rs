@@ -101,7 +101,8 @@ pub(crate) async fn poll_forever(server: String, mut connection: Connection, wri
 }
 
 async fn poll_once(connection: &mut Connection, cursor: &str) -> io::Result<Response> {
-    // An observer lists its paths at `/`.
+    // Before the first poll, check that the observer serves logs. Its response for `/` lists the paths that
+    // it serves.
     if cursor.is_empty() && !String::from_utf8_lossy(&connection.fetch("/").await?).contains("/api/v1/logs") {
         return Err(io::Error::other("this version of the observer does not serve logs; upgrade it"));
     }

@@ -180,8 +180,8 @@ impl QueryCache {
             result = connection.fetch_slow(&path) => result.map_err(Arc::new),
         };
 
-        // A new revision refreshes the open pages. They show the time of a costly query, so even an equal
-        // reply changes them.
+        // A new revision refreshes the open pages. The pages show when a costly query was made, so they
+        // change even if its reply is the same as before.
         let revision = match &*cached {
             Some(previous) if !query.is_costly() && previous.shows_same_as(&body) => previous.revision,
             _ => self.revisions.fetch_add(1, Ordering::Relaxed) + 1,

@@ -98,8 +98,8 @@ async fn build_preview(request: &UserRequest, action: &Action) -> io::Result<Pre
     Ok(Preview { consequences: [hsm_effects, effects, rule_amount].concat(), fingerprint })
 }
 
-/// Has the engine count the rule's files. If it is too slow or too old for that, the last dry run gives the
-/// amount.
+/// Asks the engine to count the rule's files. If the engine is too slow, or its version cannot count them,
+/// the amount comes from the rule's last dry run.
 async fn amounts_of_rule_to_enable(request: &UserRequest, action: &Action) -> io::Result<Vec<String>> {
     let Some(rule) = action.rule_to_enable() else { return Ok(Vec::new()) };
     let mut reports = Reports::at(&request.app.apis, &action.address)?;
@@ -159,7 +159,8 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
     check_preview_is_current(request, action, reason).await?;
 
     // A stop would break running HSM requests, so the daemons first get a hold, which keeps them from
-    // dispatching more. It stays if requests are still running, so that a later attempt finds none.
+    // dispatching more. The hold stays if requests are still running, so that they have completed when the
+    // user tries again.
     let hsm_daemons = AffectedDaemons::of(request, action).await.map_err(SubmitError::Rejected)?;
     if action.stops_file_systems() {
         let obstacles = hsm_daemons.set_holds().await;
@@ -191,7 +192,8 @@ fn record_event(request: &UserRequest, action: &Action, reason: &str) {
     request.app.state.add_events([Event { file: action.file(), ..event.by(&request.user.name) }]);
 }
 
-/// The event has no path, because viewers read the history. The engine logs the path and the user.
+/// The event has no path, because users with the role viewer can read the history, but may not see paths. The
+/// engine logs the path and the user.
 fn record_undelete(request: &UserRequest, action: &Action, response: &serde_json::Value, reason: &str) {
     let summary = serde_json::from_value(response.clone()).map(|result| undelete::summary(&result));
     let text = format!("{} {reason}", summary.unwrap_or_default()).trim().to_owned();

@@ -72,7 +72,7 @@ pub(crate) async fn page(
 }
 
 async fn with_file_names(request: UserRequest, files_in: FilesFn) -> Result<UserRequest, ErrorPage> {
-    // Finding the visible rows can sort thousands.
+    // Finding the visible rows can require sorting thousands of rows.
     let permits = request.app.rendering_permits.clone();
     let (files, mut request) =
         run_blocking(permits, move || Ok((request.with_view(files_in), request))).await?;

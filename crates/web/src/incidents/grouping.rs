@@ -84,7 +84,7 @@ struct Grouping<'a> {
     groups: Vec<AlertGroup>,
     /// The index of the group that contains the first alert for each fault and object.
     group_indexes: HashMap<FaultOnObject<'a>, usize>,
-    /// The same for only the alerts at the root of a group.
+    /// Like `group_indexes`, but only for the alerts at the root of a group.
     root_indexes: HashMap<FaultOnObject<'a>, usize>,
 }
 
@@ -110,7 +110,8 @@ impl<'a> Grouping<'a> {
 
     fn group_of_cause(&self, alert: &'a Alert) -> Option<usize> {
         alert.kind.causes().iter().find_map(|&(cause, shared)| {
-            // An alert does not inherit the cause of a similar one, so it joins only one that has no cause.
+            // An alert can join another alert of the same kind only if that other alert is the root of its
+            // group. Otherwise it would inherit the other alert's cause.
             let indexes = if cause == alert.kind { &self.root_indexes } else { &self.group_indexes };
             objects(alert, shared)
                 .into_iter()

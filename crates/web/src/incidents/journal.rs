@@ -138,7 +138,7 @@ impl IncidentRecord {
     fn open_alert(&mut self, alert: &Alert, cause: &Alert) {
         let raised_text = match alert.steps.first() {
             Some(first) => Some(first.text.clone()),
-            // The steps of the cause already describe its effects.
+            // The timeline entries of the cause already describe its effects, so this alert adds none.
             None if !cause.steps.is_empty() => None,
             None => {
                 self.timeline.push(Step { at: alert.since(), text: alert.headline() });
@@ -211,8 +211,8 @@ impl IncidentJournal {
         Incidents { open: open.collect(), records: self.records.values().cloned().collect() }
     }
 
-    /// Returns whether a timeline or its end differs from that in `earlier`. Numbers in the text of an alert
-    /// change with every reading, which is no reason to write the file.
+    /// Returns whether a timeline or its end differs from that in `earlier`. The texts of alerts are not
+    /// compared: their numbers change with every reading, which is no reason to write the file.
     pub(crate) fn has_new_steps(&self, earlier: &Incidents) -> bool {
         self.records.len() != earlier.records.len()
             || self.records.values().zip(&earlier.records).any(|(record, earlier)| {
@@ -243,7 +243,8 @@ impl IncidentJournal {
         for index in order {
             let group = &groups[index];
             let sharing_an_alert = group.iter().filter_map(|alert| known.get(&alert.incident_key));
-            // A target's recovery is first reported when the alert for its outage has already cleared.
+            // A target's recovery continues the incident of its outage. The two share no alert, because the
+            // outage's alert has already cleared when the recovery is first reported.
             let recoveries = group.iter().filter(|alert| alert.kind == Fault::Recovery);
             let just_ended = recoveries.filter_map(|alert| outages_by_target.get(&alert.subject));
 

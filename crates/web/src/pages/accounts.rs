@@ -89,7 +89,7 @@ fn account_form(user: &User, account: &Account, fields: Markup) -> Markup {
 /// Renders the form that replaces the account's password or token.
 fn secret_form(user: &User, account: &Account) -> Markup {
     let fields = match account.login_method() {
-        // The other form checks the user's current password.
+        // Users change their own password on the page "Change password", which checks the current password.
         LoginMethod::Password if account.name == user.name => {
             return html! { p.card.stack { a.button href="/password" { "Change your password…" } } };
         }

@@ -192,7 +192,8 @@ fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<Target
         );
         let Ranking { total, rows } = past.average().unwrap_or_default();
 
-        // Each of the two histories omits the minutes in which its list was too short, so use the higher one.
+        // The actor's rates are in the history of the target and in that of the file system. Each history
+        // omits the minutes in which its list was too short to include them, so use the higher rates.
         let of_actor = match rows.first() {
             Some(own) if own.rates.operations > listed_rates.operations => own.rates,
             _ => *listed_rates,

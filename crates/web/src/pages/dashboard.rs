@@ -191,7 +191,8 @@ fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings)
         return state_without_incident(view.site, targets, findings);
     };
 
-    // Planned and then muted incidents are sorted last, so the first one describes all.
+    // Planned and then muted incidents are sorted last. If the first incident is planned or muted, so are all
+    // the others.
     let list_page = Url::new("/incidents").with("only", name);
     if worst.alerts.is_muted() {
         return html! { a href=(list_page) { (badge("plain", format!("{} muted", open.len()))) } };

@@ -50,8 +50,8 @@ fn shared(view: &View<'_>, page: &Page, revision: Option<u64>) -> Markup {
     }
 }
 
-/// A range with an end follows the user from page to page. This note keeps old charts from being read as
-/// live.
+/// A time range with a fixed end stays selected when the user opens another page. This note keeps old charts
+/// from being read as live.
 fn past_range_note(view: &View<'_>) -> Markup {
     html! {
         @if let Some(end) = chosen_range(view).number("to").filter(|end| *end < time::now()) {

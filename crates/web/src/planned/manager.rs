@@ -114,7 +114,8 @@ impl<'a> Cluster<'a> {
     fn recent_commands(&self) -> Vec<Downtime<'a>> {
         let mut found = Vec::new();
         for (index, event) in self.events.iter().enumerate() {
-            // A host's agent announces an orderly shutdown, so the manager records that event as its own.
+            // A host's agent announces an orderly shutdown. The resulting `Leaving` event names the manager
+            // as its author, but still counts as planned.
             let is_planned = !event.is_by_manager() || event.kind() == EventKind::Leaving;
             if is_planned && seconds(event.at) + MAX_COMMAND_AGE_SECONDS > self.now {
                 let later_events = &self.events[index + 1..];

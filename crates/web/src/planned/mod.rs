@@ -24,7 +24,8 @@ use crate::time::DAY;
 /// How long clients may have to wait for work that has no stated end. It is Lustre's default limit for one
 /// recovery (`OBD_RECOVERY_TIME_HARD`, lustre/include/obd_support.h).
 const MAX_INTERRUPTION_SECONDS: u64 = 900;
-/// The same for work that clients do not notice, such as the repair of a server whose targets run elsewhere.
+/// Like `MAX_INTERRUPTION_SECONDS`, for work that clients do not notice, such as the repair of a server whose
+/// targets run elsewhere.
 const MAX_OUT_OF_SERVICE_SECONDS: u64 = DAY;
 /// After a recovery or a boot, clients catch up and the observers' readings are renewed within this time.
 const CATCH_UP_SECONDS: u64 = 120;
@@ -34,11 +35,11 @@ const MAX_BACKDATING_SECONDS: u64 = 60;
 /// The planned work that explains an alert.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct Planned {
-    /// The work, for people.
+    /// A description of the work, for display.
     pub description: String,
     /// The Unix time by which the alert should have cleared.
     pub until: u64,
-    /// That time has passed, so the alert is treated like any other.
+    /// `until` has passed, so the alert is treated like any other.
     pub has_overrun: bool,
 }
 
@@ -107,7 +108,8 @@ fn default_deadline(alert: &Alert, site: &Site) -> u64 {
             .targets
             .iter()
             .any(|name| site.targets.get(name).is_none_or(|target| !site.is_stopped_deliberately(target))),
-        // Other movers take over from a drained one, or else a further alert is raised.
+        // An unavailable mover delays no client: other movers take over from a drained one. If none can, a
+        // separate alert is raised.
         _ => alert.kind != Fault::MoverUnavailable,
     };
 
@@ -160,7 +162,8 @@ impl Reach {
 
 impl Downtime<'_> {
     fn explains(&self, alert: &Alert, site: &Site) -> bool {
-        // An operator who reacts to a fault does not turn it into planned work.
+        // Work that began after the alert does not explain it. The operator may only be reacting to the
+        // fault.
         if self.began.is_some_and(|began| alert.since().saturating_add(MAX_BACKDATING_SECONDS) < began) {
             return false;
         }
@@ -183,7 +186,8 @@ impl Downtime<'_> {
         }
     }
 
-    /// An HA manager's alert also lists its resource group, which counts only if it has no known target.
+    /// Returns whether this downtime includes all targets of an alert. An HA manager's alert also lists its
+    /// resource group, which counts only if the alert lists no known target.
     fn has_all_targets_of(&self, alert: &Alert, site: &Site) -> bool {
         let mut known = alert.targets.iter().filter(|name| site.targets.contains_key(*name)).peekable();
         if known.peek().is_some() {

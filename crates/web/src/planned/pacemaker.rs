@@ -10,8 +10,8 @@ use crate::site::Site;
 use crate::site::report::{Pacemaker, PacemakerHost};
 use crate::site::target::{MountState, Target};
 
-/// How long a target may be unmounted for a move that no standby or maintenance explains. It is short,
-/// because Pacemaker may merely not have noticed that the target is gone.
+/// How long a target may be unmounted for a move that no standby or maintenance explains. The time is short,
+/// because the target may in fact have failed without Pacemaker noticing it yet.
 const MAX_UNEXPLAINED_UNMOUNT_SECONDS: u64 = 300;
 
 /// Returns one downtime for each cluster with nodes in standby or maintenance. It includes the cluster's

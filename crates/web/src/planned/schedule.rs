@@ -46,7 +46,7 @@ pub(crate) struct ScheduledWork {
 pub(crate) struct WorkForm<'a> {
     /// Names and node sets, separated by spaces or commas, or [`Self::WHOLE_SITE`].
     pub objects: &'a str,
-    /// Empty for now.
+    /// An empty string means that the work starts now.
     pub start: &'a str,
     pub duration: &'a str,
     pub note: &'a str,
@@ -75,7 +75,8 @@ pub(crate) enum ScheduleError {
 impl WorkForm<'_> {
     const WHOLE_SITE: &'static str = "*";
 
-    /// Rejects unknown names, because a typing error would otherwise be found by the pager.
+    /// Rejects unknown names. After a typing error, the alerts of the intended object would still send
+    /// notifications.
     fn objects(&self, site: &Site) -> Result<BTreeSet<String>, ScheduleError> {
         let mut objects = BTreeSet::new();
         if self.objects.trim() == Self::WHOLE_SITE {

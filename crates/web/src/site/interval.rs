@@ -9,7 +9,8 @@ use super::storage::Components;
 /// total.
 const SIGNIFICANT_REQUESTS: f64 = 3.0;
 const SIGNIFICANT_MICROSECONDS: f64 = 5e6;
-/// The same minimum for a disk, which one synchronous write of a probe must not reach.
+/// Like `SIGNIFICANT_REQUESTS`, for a disk. It must be higher than the number of disk requests that one
+/// synchronous write of a probe causes.
 const SIGNIFICANT_DISK_REQUESTS: u64 = 20;
 /// ZFS commits every 5 s by default (`zfs_txg_timeout`), and throttles writers so that it can keep up.
 const MAX_COMMIT_SECONDS: u64 = 40;
@@ -154,7 +155,8 @@ impl TargetInterval {
             period,
             reads: increase.timing(|name| name == "read"),
             writes: increase.timing(|name| name == "write"),
-            // An idle MDT also receives `statfs`, and the other three are slow by nature.
+            // Leave out `statfs`, which even an idle MDT receives, and `sync`, `read` and `write`, which are
+            // slow by nature.
             metadata: increase
                 .timing(|name| is_operation(name) && !["statfs", "sync", "read", "write"].contains(&name)),
             are_writes_stuck: pending.is_some_and(|(before, now)| before > 0 && now >= before)

@@ -133,8 +133,8 @@ impl Manager {
 /// Returns whether a group that ran on `host` was stopped by an operator's command. `events` are the events
 /// since the group started there.
 fn was_stopped_deliberately(events: &[DetailedEvent], group: &str, host: &HostId) -> bool {
-    // The manager records the stops of a larger command as its own. This tells whether such a command is the
-    // latest reason to stop the group.
+    // If a larger command, such as the stop of a file system, stops a group, the event names the manager as
+    // its author. `is_commanded` is whether such a command is the latest reason to stop the group.
     let mut is_commanded = false;
     for event in events {
         match event.kind() {

@@ -92,7 +92,8 @@ impl Site {
     pub(crate) fn outages(&self) -> Vec<Outage<'_>> {
         let mut outages = Vec::new();
         for (at, status) in self.clusters() {
-            // The last status of a manager that is down holds until the server's observer contradicts it.
+            // If a manager does not respond, a host that it last reported as down counts as down only while
+            // the host's observer does not respond either.
             let is_status_current = self.managers[at].connection == ConnectionState::Responding;
             for host in status.hosts.iter().filter(|host| is_down(host)) {
                 if is_status_current
@@ -103,7 +104,8 @@ impl Site {
             }
         }
 
-        // Where no manager can tell, a silent observer needs further evidence.
+        // For a server that no responding manager reports on, a silent observer alone does not prove an
+        // outage. `unmanaged_outage` looks for further evidence.
         for (name, server) in self.servers.iter().filter(|(_, server)| server.is_silent()) {
             let is_listed = outages.iter().any(|outage| is_same_host(outage.server, name));
             if !is_listed && self.managed_host(name).is_none() {

@@ -11,7 +11,8 @@ use super::{ConnectionState, Site};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Engine {
     pub address: String,
-    /// The first of the addresses that web.conf joins with this one.
+    /// Identifies the engines of one file system, which web.conf joins with `+`: the address of the first of
+    /// them.
     pub group: String,
     pub connection: ConnectionState,
     /// The last response. It is kept while the engine does not respond.

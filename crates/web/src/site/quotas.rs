@@ -111,8 +111,8 @@ impl Quota {
         Some(self.used as f64 / self.soft.or(self.hard)? as f64)
     }
 
-    /// Returns whether Lustre rejects writes. The `unusable` part of the hard limit counts as at most a fifth
-    /// of it.
+    /// Returns whether Lustre rejects writes. Writes fail from the hard limit minus `unusable`, which is
+    /// capped at a fifth of that limit.
     fn is_exhausted(self, unusable: u64, now: u64) -> bool {
         self.state(now) >= QuotaState::GraceExpired
             || self.hard.is_some_and(|hard| self.used >= hard - unusable.min(hard / 5))

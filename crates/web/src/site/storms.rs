@@ -20,10 +20,12 @@ use crate::metrics::{Aggregation, ObjectKind};
 const DEFAULT_MIN_RATE: u32 = 20_000;
 const MIN_SHARE: f32 = 0.5;
 /// A rise of an MDT's rate is attributed to a job if it lasts for this many readings, and the job has sent
-/// [`MIN_EXPLAINED_PART`] of the added operations. The rest allows for the error of the onset.
+/// [`MIN_EXPLAINED_PART`] of the added operations. That part is below 1, because the start of the rise is
+/// known only roughly.
 const MIN_LASTING_SAMPLES: usize = 2;
 const MIN_EXPLAINED_PART: f32 = 0.75;
-/// If a window contains less of a rise, any job could account for it.
+/// A window must cover at least this much of a rise of the MDT's rate. Otherwise any job could account for
+/// the rise.
 const MIN_OBSERVED_SECONDS: u64 = 20;
 /// A storm lasts until its rate or share falls below this fraction of the threshold.
 const CLEAR_FACTOR: f32 = 0.5;
@@ -149,7 +151,8 @@ impl Mdt {
         if let Some(previous_rate) = previous_rate
             && let Some(rise) = self.explained_rise(onset, &window.time, job_average - previous_rate)
         {
-            // After an earlier onset, the previous rate already contains a part of the rise.
+            // If the storm began before this window, `previous_rate` already contains a part of the rise, and
+            // must not be added.
             let rate_before_onset = if onset < window.time.start { 0.0 } else { previous_rate };
             rate = (rate_before_onset + rise).max(job_average);
         }
@@ -169,7 +172,7 @@ impl Mdt {
     /// minute later. Returns the lasting rise of the MDT's own rate, if the `increase` of the job's average
     /// accounts for it.
     fn explained_rise(&self, onset: u64, window: &Range<u64>, increase: f32) -> Option<f32> {
-        // The intervals next to the onset contain a part of the rise.
+        // Skip the intervals next to the onset, because they contain only a part of the rise.
         let (_, before) = self.rates.range(..onset).next_back()?;
         let after: Vec<_> = self.rates_in(onset..u64::MAX).skip(1).take(MIN_LASTING_SAMPLES).collect();
         let observed_seconds = window.end.saturating_sub(onset);

@@ -175,8 +175,8 @@ impl Target {
     }
 
     /// Returns since when a mounted target has been serving clients, or `None` during its recovery. The
-    /// result is 0 if neither a mount nor a recovery is known. A mount that no reading has shown delays
-    /// clients only if it had a recovery.
+    /// result is 0 if neither a mount nor a recovery is known. If the readings do not show when the target
+    /// was mounted, only the end of its recovery counts.
     pub(crate) fn serving_since(&self) -> Option<u64> {
         if self.recovery().is_some() {
             return None;

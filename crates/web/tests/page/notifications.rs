@@ -84,7 +84,7 @@ fn scheduled_work_survives_a_restart_and_notifies_only_when_it_ends() {
     assert_contains(&page.post("/planned", "objects=typo&duration=1h"), &["HTTP/2 400"]);
     assert_contains(&page.post("/planned", form), &["HTTP/2 303"]);
 
-    // The planned fault is the older one, so it would be sent no later than the other.
+    // The planned fault is the older one, so it would be sent no later than the unplanned fault.
     write(planned, 10);
     page.start(&config);
     page.wait_for_text("/api/v1/site", "\"planned\":true");

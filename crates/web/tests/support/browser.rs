@@ -12,8 +12,8 @@ use harness::{Process, Programs, TestDirectory, Value, json};
 use super::page::{PASSWORD, WebUi};
 use super::{logged, spawn, wait};
 
-/// Chromium without its user interface, which needs much less CPU time. Without it, the driver starts
-/// Chromium.
+/// Chromium without its user interface, which needs much less CPU time. If it is not installed, the driver
+/// starts the full Chromium.
 const HEADLESS_SHELL: &str = "/usr/bin/chromium-headless-shell";
 const SCRIPT_TIMEOUT: Duration = Duration::from_secs(120);
 const TAB: &str = "\u{e004}";

@@ -108,7 +108,7 @@ impl Incident {
         }
 
         // The first alerts are weaker: the kernel logs I/O errors before the RAID reports the disk, and the
-        // archive is paused for one mover before it is for all.
+        // archive is paused for one mover before it is paused for all movers.
         let key_part = match self {
             Self::FailingDisk => "sdc",
             Self::ArchiveFull => "critical",

@@ -58,7 +58,8 @@ impl JobFiles {
         lines: impl Fn(f64, LineFormat) -> String,
     ) {
         let target = service.file_name().unwrap().to_str().unwrap();
-        // The half operation keeps rounding errors from changing the counters after the storm has ended.
+        // Adding half an operation keeps rounding errors from changing the counters after the storm has
+        // ended.
         let storm_part = (self.storm_operations.floor() + 0.5) / operations.max(1.0);
         let ordinary = shares(target, jobs).map(|(job, nid, part)| (job, nid, part * (1.0 - storm_part)));
         let storm = (self.storm_operations > 0.0).then(|| (STORM_JOB, STORM_CLIENT.to_owned(), storm_part));

@@ -207,7 +207,8 @@ impl Target {
     fn write_disk_counters(&self, root: &Path) {
         let [_, _, count, microseconds] = self.counted;
         let wait_ms = 0.8 * microseconds / 1000.0;
-        // A healthy disk has none, or it would appear stalled whenever a busy machine delays the simulation.
+        // A healthy disk has no I/O in flight, or it would appear stalled whenever a busy machine delays the
+        // simulation.
         let in_flight = if matches!(self.fault, Some(Fault::Slow | Fault::Stalled)) { 64 } else { 0 };
         write(
             root.join(format!("sys/class/block/dm-{}/stat", self.device_number)),

@@ -135,8 +135,8 @@ impl WebUi {
         })
     }
 
-    /// Waits until the page at `path` contains `text`, and returns the page. Wait for a name, a state or a
-    /// value, and assert a sentence afterwards.
+    /// Waits until the page at `path` contains `text`, and returns the page. Pass a name, a state or a value
+    /// as `text`, and check whole sentences with assertions on the returned page.
     #[track_caller]
     pub fn wait_for_text(&self, path: &str, text: &str) -> String {
         self.wait_for_all(path, &[text])

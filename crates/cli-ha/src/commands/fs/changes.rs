@@ -145,8 +145,8 @@ async fn drain_hsm_and_stop(
             outcome
         }
 
-        // This ends the holds only if the command is known to have succeeded, and otherwise warns that they
-        // stay.
+        // `resume` ends the holds only if the command is known to have succeeded. Otherwise it warns that the
+        // holds stay.
         _ if afterwards == Afterwards::Restarted => hsm.resume(api, fsname, change_options, outcome).await,
         // The holds stay until the file system is started.
         Outcome::Done => Outcome::Done,

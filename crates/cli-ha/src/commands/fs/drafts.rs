@@ -88,7 +88,7 @@ pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcom
         return Ok(Outcome::Done);
     }
 
-    // A reload loads all files, so the operator also confirms the edits that were made before.
+    // A reload loads all files, so the operator also confirms earlier edits that have not been loaded yet.
     let file = PlannedFile::validated(config.as_deref(), &name, &draft)?;
     let earlier_changes = pending_changes(api).await?;
     for line in &earlier_changes {

@@ -32,7 +32,7 @@ const STATUS_PATH: &str = "/api/v1/hsm/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the daemon may wait for running requests before it responds.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long a hold is repeated after the connection to a daemon with standbys has failed.
+/// If the connection to a daemon with standbys fails, the request that sets a hold is retried for this long.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn print_notice(change_options: &ChangeOptions, text: &str) {
@@ -93,7 +93,8 @@ fn warn_if_locked_by_operator(status: &Status) {
     }
 }
 
-/// A daemon of an earlier release has no holds. A stop locks it instead.
+/// Returns false for a daemon of an earlier release, which has no holds. Before a file system stops, such a
+/// daemon is locked instead.
 fn supports_holds(status: &Status) -> bool {
     status.holds.is_some()
 }
@@ -182,7 +183,8 @@ impl HsmOptions {
         for daemon in candidates {
             match daemon.request::<Status>(Method::GET, STATUS_PATH, None, Duration::ZERO).await {
                 Ok(status) if wanted_fsnames.contains(&status.fsname) => {
-                    // A standby leads to the active daemon, which may have been found already.
+                    // A query to a standby is redirected to the active daemon, which may be in `found`
+                    // already.
                     found.retain(|(_, other)| other.failover.is_none() || other.fsname != status.fsname);
                     found.push((daemon, status));
                 }
@@ -193,7 +195,8 @@ impl HsmOptions {
             }
         }
 
-        // A standby does not report its file system, so it may belong to any for which no daemon was found.
+        // A standby does not report its file system. It may therefore belong to any file system for which no
+        // daemon was found.
         if found.is_empty()
             && let Some(error) = standby_errors.first()
         {
@@ -362,8 +365,8 @@ impl HsmOptions {
             }
         };
 
-        // A hold survives a restart, and the coordinator may be down because it could not mount the file
-        // system yet.
+        // The user needs a notice if no daemon was found: the daemon may be down because it could not mount
+        // the file system yet, and its hold survives a restart.
         if daemons.is_empty() && !self.no_hsm {
             print_notice(change_options, &format!("HSM: {NO_COORDINATOR}; {hint}"));
         }

@@ -121,7 +121,8 @@ async fn submit(api: &Api, verb: &str, request: CommandRequest) -> Result<Option
     let subject = request.about.clone();
     match request.post::<Accepted>(api).await {
         Ok(accepted) => Ok(accepted.command),
-        // A response that names the denied operation already has HALO's whole sentence.
+        // If the response names the denied operation, its error is already a complete message in HALO's
+        // wording.
         Err(Failure { error: ApiError::Refused { errors, .. }, denied_operation: Some(_), .. }) => {
             Err(fail(&errors.join("\n")))
         }

@@ -47,7 +47,7 @@ pub(crate) async fn run(api: &Api, power: &Power) -> Outcome {
             None => through_manager(api, name, power.action).await,
         };
 
-        // The wording is HALO's, which calls both `on` and `off` a fence.
+        // The wording is HALO's, which uses the word "fence" for both powering on and powering off.
         match is_on_afterwards {
             Ok(is_on) if is_query => say(&format!("{name} is {}", if is_on { "on" } else { "off" })),
             Ok(_) => print_unprefixed(&format!("{name} Fence: Success")),

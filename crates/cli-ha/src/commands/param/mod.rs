@@ -70,7 +70,7 @@ async fn diff(api: &Api, path: &str, json: bool) -> Result<Outcome, Outcome> {
     status.parameters.retain(|parameter| !parameter.differences.is_empty());
     print_json_or_text(&status, json, || output::param::differences(&status, columns()))?;
 
-    // Without a `method`, the MGS could not be queried, and nothing was compared.
+    // If `status.method` is `None`, the manager could not query the MGS and has compared nothing.
     let is_consistent = status.parameters.is_empty() && status.method.is_some();
     Ok(if is_consistent { Outcome::Done } else { Outcome::Failed })
 }

@@ -89,7 +89,7 @@ pub(super) fn hosts(cluster: &Cluster, secrets: &mut Secrets, report: &mut Repor
         let devices = devices_by_node.remove(node.name.as_str()).unwrap_or_default();
         let mut host = Host::named(&node.name);
 
-        // A host with uncertain levels gets no fencing at all.
+        // If the fencing levels of a host are uncertain, it gets no fencing at all.
         if let Some(topology) = topology {
             for level in complete_levels(node, &topology, &devices, report) {
                 let level =

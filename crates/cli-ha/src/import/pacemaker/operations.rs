@@ -276,7 +276,8 @@ fn failure_policy(
     let mut window = timeout.and_then(|text| duration(&object, "failure-timeout", text, report));
     let failures_per_host = migration_threshold(primitive, &object, report);
 
-    // Without a timeout Pacemaker counts a failure forever, but a window is limited.
+    // Without a failure timeout, Pacemaker counts a failure forever. The manager's `window` has an upper
+    // limit, so use that limit.
     if reaction == FailureReaction::StayStopped && window.is_none() {
         window = Some(MAX_WINDOW);
         report.warn(format!(

@@ -181,8 +181,8 @@ impl Condition {
     }
 }
 
-/// Evaluates `and` (`decisive` is false) or `or` (true). One decisive part is enough, even if others are
-/// undecidable.
+/// Evaluates an `and` (pass false as `decisive`) or an `or` (pass true) of the `parts`. If one part evaluates
+/// to `decisive`, that is the result, even if other parts are undecidable.
 fn combine(parts: &[Condition], decisive: bool, context: &Context<'_>) -> Result<bool, Undecidable> {
     let mut result = Ok(!decisive);
     for part in parts {

@@ -42,7 +42,7 @@ pub(super) fn findings(facts: &HsmFacts) -> Vec<Finding> {
         Service::NotInUse => Check::Daemon.not_checked("found no daemon for the file system", RUN_ELSEWHERE),
     };
 
-    // The other checks are listed, so that nobody takes them for passed.
+    // List the other checks as not checked, so that the user does not assume that they have passed.
     let how_to_check = if daemon.status == Status::Failed {
         "fix the daemon, then run `ctool doctor` again"
     } else {

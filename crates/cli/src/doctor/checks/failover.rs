@@ -16,7 +16,8 @@ pub(super) fn findings(failover: &Failover) -> Vec<Finding> {
         return alerts.into_iter().map(from_alert).collect();
     }
 
-    // Only a daemon that has just started can lack an active daemon or a standby without an alert.
+    // There is no alert at this point. If the active daemon or a healthy standby is missing nevertheless, the
+    // queried daemon has just started.
     let standbys: Vec<&str> =
         failover.standbys().filter(|standby| standby.healthy).map(|standby| standby.name.as_str()).collect();
     vec![match &failover.active {

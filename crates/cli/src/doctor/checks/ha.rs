@@ -13,8 +13,8 @@ use crate::doctor::facts::{ManagerStatus, Service};
 use crate::doctor::report::{Check, Finding, Status, merge_equal_findings};
 use crate::site::certificates::Issuer;
 
-/// An older result of a fence device is no evidence that the device works. The manager checks every 5 minutes
-/// by default.
+/// A power status that is older than this is no evidence that the device works. The manager checks every 5
+/// minutes by default.
 const MAX_POWER_STATUS_AGE: Duration = Duration::from_secs(3600);
 const QUERY_POWER: &str = "run `ctool ha power status HOST`";
 
@@ -56,7 +56,7 @@ pub(super) fn findings(
         ),
     };
 
-    // The other checks are listed, so that nobody takes them for passed.
+    // List the other checks as not checked, so that the user does not assume that they have passed.
     let skipped = |check: Check| check.not_checked("the manager's status is not available", how_to_check);
     vec![manager_finding, skipped(Check::Agents), skipped(Check::FenceDevices)]
 }
@@ -211,8 +211,8 @@ fn last_power_status(host: &HostStatus, now: SystemTime) -> Finding {
     }
 }
 
-/// Returns a finding for an agent whose certificate the doctor has not seen. The manager does not report its
-/// expiry.
+/// Returns a finding for an agent whose certificate the doctor has not seen. The manager does not report when
+/// that certificate expires.
 fn unchecked_agent_certificate(host: &HostStatus, hosts_with_certificate: &[&str]) -> Option<Finding> {
     let name = host.id.as_str();
     if hosts_with_certificate.iter().any(|other| is_same_host(other, name)) {

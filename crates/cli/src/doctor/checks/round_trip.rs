@@ -40,7 +40,7 @@ fn finding_of_steps(outcome: &Outcome) -> Finding {
             span(outcome.elapsed)
         )),
 
-        // These two errors say nothing about the site.
+        // The next two errors say nothing about the health of the site, so the result is "not checked".
         Err(StepError::Stopped) if outcome.interrupted => {
             check.not_checked(format!("interrupted while trying to {operation}"), "run the round trip again")
         }

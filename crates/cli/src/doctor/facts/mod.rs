@@ -75,7 +75,7 @@ pub(super) struct HsmFacts {
     /// `None` if the file system could not be determined.
     pub fsname: Option<String>,
     pub daemon: Service<DaemonStatus>,
-    /// Set if only a standby could be queried. `daemon` is then out of reach.
+    /// Set if only a standby could be queried. The status of the active daemon is then missing from `daemon`.
     pub standby: Option<StandbyStatus>,
     pub mdts: Result<Mdts, Unreadable>,
     pub mgs_logs: Result<MgsLogs, Unreadable>,
@@ -197,8 +197,8 @@ async fn query_site(options: &DoctorOptions) -> Result<Option<Site>> {
     Ok(Some(site))
 }
 
-/// Gathers the facts about the file system `fsname` or that of this host. Unless the command line selects
-/// one, those of the other listed daemons follow.
+/// Gathers the facts about the file system `fsname` or that of this host. Unless the command line selects a
+/// file system, the result also has the facts about the other daemons in `services.conf`.
 async fn gather_file_systems(
     options: &DoctorOptions,
     settings: &Settings,
@@ -226,7 +226,8 @@ async fn gather_file_systems(
     Ok(all)
 }
 
-/// Each of the two services is optional, but the host of `--server` must run one of them.
+/// Marks the services as down if the host of `--server` runs neither an HSM daemon nor an HA manager. Each of
+/// the two is optional, but the host must run at least one.
 fn mark_down_if_neither_runs(
     server: &str,
     daemon: &mut Service<DaemonStatus>,
@@ -334,7 +335,8 @@ fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certif
         }),
     }
 
-    // The argument only selects a pre-shared key, and has no effect on a configuration with certificates.
+    // The argument of `credentials` only selects a pre-shared key, and has no effect on a configuration with
+    // certificates.
     if options.includes(Part::Hsm)
         && let Ok(Some(Credentials::Certificate { authority, certificate, .. })) =
             settings.security.credentials(PskChoice::Anybody)

@@ -94,8 +94,8 @@ pub(super) async fn daemon(
     let socket = local_daemon.socket.clone().map_or_else(|| find_local_socket(settings, fsname), Ok);
     let configured_hosts = which_daemon::api_of_configured_hosts(local_daemon, certificate);
     Ok(match (socket, configured_hosts) {
-        // `if_not_served` is the state to report if the daemon does not offer the API. One that has a socket
-        // here must offer it.
+        // `if_not_served` is the state to report if the daemon does not offer the API. A daemon that has a
+        // socket on this host must offer the API.
         (Ok(socket), _) => {
             let if_not_served = None;
             query_daemon(
@@ -105,8 +105,8 @@ pub(super) async fn daemon(
             )
             .await
         }
-        // The configured hosts need not offer their API. If they do not, the result of the local search
-        // stays.
+        // The configured hosts need not offer their API. If they do not, report the result of the search for
+        // a local socket.
         (Err(local_result @ Service::CannotQuery(_)), Some(api)) => {
             query_daemon(&api, Some(local_result), options).await
         }
@@ -174,7 +174,8 @@ fn find_local_socket(settings: &Settings, fsname: Option<&str>) -> Result<PathBu
 /// daemons of other file systems on this host.
 fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Service<DaemonStatus> {
     let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
-    // Each daemon of another file system accounts for one unit. A further unit should have a socket too.
+    // Each daemon of another file system accounts for one unit. If more units are enabled, one of them lacks
+    // its socket.
     if units.len() > other_daemon_count {
         return Service::Down(format!(
             "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",
@@ -186,7 +187,8 @@ fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Serv
     if is_configured_elsewhere(settings) {
         return Service::CannotQuery(format!("the daemon is configured to run on {host}"));
     }
-    // The configuration names this host. If another daemon runs here, it may be meant for that one.
+    // The configuration names this host. If another daemon runs here, the configuration may belong to that
+    // daemon.
     if settings.server_set && other_daemon_count == 0 {
         return Service::Down(format!(
             "the daemon is configured to run on this host ({host}), but its socket is not in {DIRECTORY}"
@@ -243,7 +245,8 @@ pub(super) async fn policy_engines(
     engines
 }
 
-/// `--server` names a host without saying which of the two services it runs.
+/// Returns `NotInUse`, the state to report for a missing service, if `--server` is given without `--only`.
+/// The host may then run only the HSM daemon or only the HA manager.
 fn not_in_use_if_optional<T>(options: &DoctorOptions) -> Option<Service<T>> {
     if options.daemon.remote.server.is_some() && options.only.is_none() {
         Some(Service::NotInUse)

@@ -8,8 +8,8 @@ use crate::site::client::{Client, Endpoint};
 use crate::site::instance::State;
 use crate::site::{Group, Site};
 
-/// Returns the index of the listed daemons that serve `fsname`. Daemons that do not respond may be the right
-/// ones too.
+/// Returns the index in `site.hsm` of the group of daemons that serves `fsname`. If no group is known to
+/// serve it, returns the first group that has not reported its file system.
 pub(super) fn daemons_of(site: &Site, fsname: Option<&str>) -> Option<usize> {
     let served: Vec<Option<&str>> =
         site.hsm.iter().map(|group| group.status.as_ref().ok()?["fsname"].as_str()).collect();
@@ -17,7 +17,7 @@ pub(super) fn daemons_of(site: &Site, fsname: Option<&str>) -> Option<usize> {
     matching.or_else(|| served.iter().position(Option::is_none))
 }
 
-/// Returns the facts about a file system that this host has nothing to do with.
+/// Returns the facts about a file system that the doctor knows only from its daemons in `services.conf`.
 pub(super) async fn other_file_system(site: &Site, daemons: &Group) -> HsmFacts {
     let (daemon, standby) = services::listed_daemon(daemons);
     let mut facts = HsmFacts {
@@ -60,7 +60,7 @@ pub(super) async fn add_mdts_from_observers(site: &Site, facts: &mut HsmFacts) {
     let known = facts.mdts.iter().flat_map(|mdts| &mdts.remote);
     found.remote.extend(known.filter(|name| !found.local.contains_key(*name)).cloned());
     facts.mdts = Ok(found);
-    // The udev rules of this host are irrelevant to the MDSs.
+    // The MDSs are other hosts, so the udev rules of this host are irrelevant and must not cause a finding.
     facts.has_udev_rule = true;
 }
 

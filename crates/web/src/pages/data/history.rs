@@ -84,7 +84,8 @@ fn owner_form(view: &View<'_>, query: HistoryQuery) -> Markup {
     get_form(&view.url.without(&["id"]), fields)
 }
 
-/// A day without a survey, and an unknown allocation, leave a gap.
+/// Renders the chart. It has a gap for a day without a survey, and for a day whose allocated space is
+/// unknown.
 fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
     let last_day = days.last().map_or(0, day_number);
     let first_day = days.first().map_or(0, day_number).min(last_day.saturating_sub(MIN_CHART_DAYS - 1));

@@ -13,7 +13,8 @@ use crate::activity::history::{Place, overlap_seconds};
 use crate::activity::ranking::{Details, Ranking, Rates, Row};
 use crate::activity::{Actor, ActorKind, EMPTY_JOB_ID};
 
-/// How long a window is kept. By then, the other servers have reported the same minutes.
+/// How long a `Window` is kept. After this time, the other servers have reported their load for the same
+/// minutes.
 pub(crate) const KEPT_SECONDS: u64 = 200;
 
 /// The load between two readings of an observer.

@@ -6,12 +6,14 @@ use crate::site::interval::Period;
 const RAISE_AFTER_SECONDS: u64 = 15;
 /// A good interval ends a confirmed episode only this long after the last bad one.
 const CLEAR_AFTER_SECONDS: u64 = 30;
-/// Without any evidence, as on an idle target, an episode ends after these times. The first must exceed the
-/// time between two readings of an overloaded server, plus their delivery.
+/// Without any evidence, as on an idle target, a suspected episode ends after `SUSPICION_EXPIRY_SECONDS`, and
+/// a confirmed one after `CONFIRMED_EXPIRY_SECONDS`. The first must exceed the time between two readings of
+/// an overloaded server, plus the time to deliver a reading.
 const SUSPICION_EXPIRY_SECONDS: u64 = 70;
 const CONFIRMED_EXPIRY_SECONDS: u64 = 120;
 
-/// The period spans from the start of the first bad interval to the end of the last one.
+/// A series of bad intervals, which is first suspected and then confirmed. The `Period` spans from the start
+/// of the first bad interval to the end of the last one.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub(crate) enum Episode {
     #[default]
@@ -108,8 +110,8 @@ mod tests {
 
     #[test]
     fn hysteresis() {
-        // One character per interval: bad (x), good (.) or idle (_). The result is the number of the first
-        // one.
+        // One character per interval: bad (x), good (.) or idle (_). The result is the number of the interval
+        // in which the episode began.
         for (intervals, expected) in [
             ("x.x.x.", "------"),
             (".xx..x...", "--111111-"),

@@ -13,15 +13,17 @@ use crate::site::target::{Target, split_name};
 
 /// A slow step takes this many times as long as usual, and at least the time in [`Limits`].
 const HISTORY_FACTOR: f64 = 5.0;
-/// From either of these rates, a target's load can explain a longer probe.
+/// A target counts as busy if it reaches this rate or `BUSY_BYTES_PER_SECOND`. Its load can then explain a
+/// longer probe.
 const BUSY_REQUESTS_PER_SECOND: f64 = 10.0;
 const BUSY_BYTES_PER_SECOND: f64 = 1e6;
-/// A probe must start to fail this often, with successes in between. A failover causes one such start.
+/// A recurring failure is reported when a probe has started to fail this many times, with successes in
+/// between. A failover causes one such start.
 const MIN_FAILURE_STARTS: u32 = 3;
 /// Failures are forgotten after this time without a further one.
 const FAILURE_MEMORY_SECONDS: u64 = 90;
 
-/// The seconds from which each step of a probe can be slow.
+/// For each step of a probe, the minimum duration in seconds at which the step can count as slow.
 #[derive(Debug, Clone, Copy)]
 struct Limits {
     request: f64,
@@ -122,8 +124,8 @@ impl ProbeCheck {
         }
     }
 
-    /// The request comes first, because a slow network also delays the other steps. The open comes last,
-    /// because it is no evidence against an OST.
+    /// The status request is checked first, because a slow network also delays the other steps. The open is
+    /// checked last, because it is no evidence against an OST.
     fn find_slow_step(&self, timing: ProbeTiming, limits: Limits, factor: f64) -> Option<SlowProbe> {
         let steps = [
             (ProbeStep::Request, timing.request_seconds, self.usual_request.get(), limits.request),

@@ -10,7 +10,7 @@ use crate::site::target::Load;
 /// A slow target takes this many times as long as its peers, and [`HISTORY_FACTOR`] times as long as usual.
 const PEER_FACTOR: f64 = 10.0;
 const HISTORY_FACTOR: f64 = 5.0;
-/// A slowdown wakes nobody, so it begins at a lower factor.
+/// A slowdown sends no notification, so it begins at a lower factor than the alert for a slow target.
 pub(super) const SLOWDOWN_FACTOR: f64 = 3.0;
 /// Below this latency, a large factor can be the mere difference between a cache hit and a disk seek.
 const MIN_SLOW_MICROSECONDS: f64 = 50_000.0;
@@ -18,12 +18,13 @@ const MIN_SLOW_MICROSECONDS: f64 = 50_000.0;
 const VERY_SLOW_MICROSECONDS: f64 = 250_000.0;
 /// A slow target stays slow until its latency falls below this fraction of the threshold.
 const CLEAR_FACTOR: f64 = 0.5;
-/// The usual latency is known after the first number of intervals, and averages over the second (one hour).
+/// The usual latency is known after `MIN_HISTORY_INTERVALS`, and is an average over `MAX_HISTORY_INTERVALS`
+/// (one hour).
 const MIN_HISTORY_INTERVALS: u32 = 3;
 const MAX_HISTORY_INTERVALS: u32 = 360;
 /// The weight of the latest interval in the averages of [`Recent`], which cover about a minute.
 const RECENT_WEIGHT: f64 = 1.0 / 6.0;
-/// After a longer pause, the load before it says nothing about the current one.
+/// If a target was idle for longer than this, its earlier load says nothing about its current load.
 const MAX_RECENT_AGE_SECONDS: u64 = 120;
 /// The load has fallen if both its rates are below this fraction of the recent ones.
 const FALLEN_LOAD_FACTOR: f64 = 0.5;
@@ -71,7 +72,8 @@ impl Comparison {
         let by_peers =
             (peers * PEER_FACTOR).max(unusual.clamp(MIN_SLOW_MICROSECONDS, VERY_SLOW_MICROSECONDS));
 
-        // Peers that are just as slow excuse a target only as long as load can be the reason.
+        // A target is normally not called slow if its peers are just as slow, because load can be the reason.
+        // If its load has fallen, the comparison with its own history is sufficient.
         match by_history_alone {
             Some(threshold) if self.has_load_fallen => Some(threshold.min(by_peers)),
             _ => Some(by_peers),
@@ -111,7 +113,7 @@ pub(crate) struct Sample {
     pub period: Period,
     /// In microseconds.
     pub latency: f64,
-    /// Of the whole target, since its reads and writes delay each other.
+    /// The load of the whole target, since its reads and writes delay each other.
     pub load: Option<Load>,
 }
 

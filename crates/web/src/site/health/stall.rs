@@ -67,7 +67,8 @@ impl StallCheck {
     fn observe_silence(&mut self, target: &TargetInterval, mdts_send_statfs: bool) {
         let expects_statfs = mdts_send_statfs && self.statfs_intervals >= REGULAR_STATFS_INTERVALS;
         self.silence.observe(target.period, expects_statfs && !target.has_requests);
-        // Once `statfs` is expected, an interval without it keeps the count, so that a stall stays detected.
+        // Once `statfs` is expected, an interval without `statfs` does not reset `statfs_intervals`, so that
+        // a stall stays detected.
         if target.has_statfs {
             self.statfs_intervals = self.statfs_intervals.saturating_add(1);
         } else if !expects_statfs {

@@ -178,7 +178,8 @@ impl<'a> Reader<'a> {
             set.element.ignore("role");
             let kind = order_kind(set.element)?.unwrap_or(kind);
             let action = set.action();
-            // `Serialize` relates the members of any set, so `add_orders` must warn that it is left out.
+            // A `Serialize` order applies to the members of a set even if the set is not sequential. Call
+            // `add_orders` for it too, which warns that the order is not imported.
             if set.is_sequential || kind == OrderKind::Serialize {
                 for pair in set.members.windows(2) {
                     let first = OrderSide { action, resources: &pair[..1] };
@@ -241,7 +242,8 @@ impl<'a> Reader<'a> {
     /// Reads a colocation constraint, between two resources or with resource sets, and adds its pairs to the
     /// cluster. Rejects a colocation by a node attribute other than the name, and any role but `Started`.
     fn read_colocation(&mut self, constraint: &'a Element) -> Result<(), Rejection> {
-        // `influence` only decides whether a failing dependent moves its primary.
+        // `influence` only decides whether the failure of a dependent resource moves the resource that it is
+        // colocated with.
         constraint.ignore("influence");
 
         // `#uname` is the name of the node. Any other attribute can have the same value on several nodes.

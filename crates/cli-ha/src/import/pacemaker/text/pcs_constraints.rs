@@ -235,7 +235,8 @@ fn nested_set(heading: &Line) -> Result<(Element, Vec<String>), Unparsed> {
 fn depends_on_member_order(constraint: &Element, set_count: usize) -> bool {
     match constraint.name.as_str() {
         "rsc_order" => constraint.peek("kind") != Some("Serialize"),
-        // Only the first and the last member of a set are kept apart from the neighboring sets.
+        // A negative colocation keeps only the first and the last member of a set apart from the neighboring
+        // sets, so the order of the members matters.
         "rsc_colocation" => {
             set_count > 1 && constraint.peek("score").is_some_and(|score| score.starts_with('-'))
         }
