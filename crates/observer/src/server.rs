@@ -81,8 +81,7 @@ impl LogService {
 
         let cursor = query.and_then(|query| Cursor::parse(query.strip_prefix("after=")?));
         if query.is_some() && cursor.is_none() {
-            let text = "the query must be after=CURSOR, where CURSOR is the cursor from an earlier \
-                 response";
+            let text = "the query must be after=CURSOR, where CURSOR is the cursor from an earlier response";
             return json_error(StatusCode::BAD_REQUEST, text);
         }
         response(StatusCode::OK, "application/json", logs.json_after(cursor).await)

@@ -42,9 +42,7 @@ pub(crate) fn counted_amounts(preview: &RulePreview) -> Vec<String> {
     )];
     lines.extend(preview.notes.iter().map(|note| format!("Note: {note}.")));
     if !preview.complete {
-        lines.push(
-            "The index may be missing files or recent changes, so the rule may act on more files.".to_owned(),
-        );
+        lines.push("The index may be incomplete or outdated, so the rule may act on more files.".to_owned());
     }
     lines
 }

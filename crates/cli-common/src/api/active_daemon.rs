@@ -292,7 +292,8 @@ impl Daemons {
             biased;
             result = work => result,
             name = wait_for_successor(daemon, &others), if !others.is_empty() => {
-                Err(ApiError::Lost(format!("the daemon does not respond, and {} has taken over", one_line(&name))))
+                let cause = format!("the daemon does not respond, and {} has taken over", one_line(&name));
+                Err(ApiError::Lost(cause))
             }
         }
     }

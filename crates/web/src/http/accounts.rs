@@ -106,8 +106,8 @@ fn apply_form(request: &UserRequest) -> Result<Option<String>, FormError> {
             Ok(None)
         }
         "password" if name == request.user.name => Err(invalid(
-            "to change your own password, use the page \"Change password\", which checks your \
-                 current password",
+            "to change your own password, use the page \"Change password\", which checks your current \
+             password",
         )),
         "password" => replace_secret(request, name, LoginMethod::Password),
         "token" => replace_secret(request, name, LoginMethod::Token),

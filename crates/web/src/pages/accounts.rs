@@ -114,7 +114,8 @@ fn removal_fields(account: &Account, proxy_role: Option<Role>) -> Markup {
         }
         @if let Some(role) = proxy_role {
             p.warning {
-                "If the reverse proxy still accepts this user, the user keeps access with the role " (role) "."
+                "If the reverse proxy still accepts this user, the user keeps access with the role "
+                (role) "."
             }
         }
         button.primary.danger name="do" value="remove" { "Remove account" }

@@ -277,8 +277,8 @@ impl HsmOptions {
             print_notice(
                 change_options,
                 &format!(
-                    "ctool will not drain any HSM work, although the \
-                 manager may: {NO_COORDINATOR}"
+                    "ctool will not drain any HSM work, because {NO_COORDINATOR}; the manager still \
+                     drains the HSM daemons in its own configuration"
                 ),
             );
         }
@@ -354,8 +354,7 @@ impl HsmOptions {
         change_options: &ChangeOptions,
     ) -> Outcome {
         let hint = format!(
-            "if the stop of a file system has put HSM work on hold, that work stays held until \
-                 the next {}",
+            "if the stop of a file system has put HSM work on hold, that work stays held until the next {}",
             start_command(fsname)
         );
         let daemons = match self.find_daemons(manager, fsname).await {

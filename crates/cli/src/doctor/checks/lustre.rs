@@ -305,8 +305,7 @@ impl MdtChecks<'_> {
         if registered <= 1 + failed_daemons {
             return Check::Copytools.warning(
                 format!(
-                    "the clients {clients} are registered as copytools; one of them may be a failed \
-                     daemon"
+                    "the clients {clients} are registered as copytools; one of them may be a failed daemon"
                 ),
                 "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
             );

@@ -44,10 +44,7 @@ async fn test(url: &str, fsname: &str, timeout: Duration) -> BucketReport {
 
     match tokio::time::timeout(timeout, mover.output()).await {
         Ok(Ok(output)) => serde_json::from_slice(&output.stdout).unwrap_or_else(|_| {
-            BucketReport::NotStarted(format!(
-                "this version of {MOVER} cannot test S3 \
-                 buckets"
-            ))
+            BucketReport::NotStarted(format!("this version of {MOVER} cannot test S3 buckets"))
         }),
         Ok(Err(error)) => BucketReport::NotStarted(format!("cannot run {MOVER}: {error}")),
         Err(_) => BucketReport::Failed(format!("the test did not finish within {}", span(timeout))),

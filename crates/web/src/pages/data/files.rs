@@ -93,7 +93,7 @@ fn amounts(preview: &RulePreview) -> Markup {
             }
             @if !preview.notes.is_empty() { ul { @for note in &preview.notes { li { (message(note)) } } } }
             @if !preview.complete {
-                p { (badge("warning", "incomplete")) "The index may be missing files or recent changes." }
+                p { (badge("warning", "incomplete")) "The index may be incomplete or outdated." }
             }
         }
     }

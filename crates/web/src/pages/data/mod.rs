@@ -138,8 +138,8 @@ fn numbers(headline: &Headline) -> Markup {
             @if !headline.complete {
                 p {
                     (badge("warning", "incomplete"))
-                    "These numbers and the usage tables come from an index that may be missing files or \
-                     recent changes."
+                    "These numbers and the usage tables come from an index that may be incomplete or \
+                     outdated."
                 }
             }
         }

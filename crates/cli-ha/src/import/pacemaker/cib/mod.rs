@@ -89,8 +89,7 @@ impl<'a> Reader<'a> {
                     self.reject(
                         element,
                         cause,
-                        "write `fencing` by hand for each host that has no \
-                         `fencing` in the result",
+                        "write `fencing` by hand for each host that has no `fencing` in the result",
                     );
                 }
             }
