@@ -19,9 +19,10 @@ const MAX_QUEUED: u32 = 100_000;
 const DAEMON_HOSTS: [usize; 2] = [0, 1];
 const REDIS_HOSTS: [usize; 3] = [2, 3, 4];
 const MOVER_HOST: usize = 5;
-/// The mounts of the movers. The daemons use the ones before them.
+/// The mount numbers of the movers. The daemons use the mounts with lower numbers.
 const MOVER_MOUNTS: [usize; 2] = [3, 4];
-/// Without a limit, the movers would take the whole queue.
+/// The number of requests that each mover runs at a time. Without a limit, the movers would take the whole
+/// queue.
 const RUNNING_PER_MOVER: usize = 4;
 /// The data of the queued requests, which the gate pauses.
 const QUEUED: &str = "queue";
@@ -108,7 +109,8 @@ impl<'bed> Cluster<'bed> {
     fn start(bed: &'bed Testbed, queued: u32) -> Result<Self, String> {
         let lan = Lan::start(bed, MOVER_HOST + 1)?;
         let mut settings = RedisGroupSettings::new(REDIS_HOSTS.map(|host| lan.redis_node(host)).into());
-        // A busy redis must not be replaced. This time is not part of any result.
+        // Give Sentinel a long timeout, so that it does not replace a redis that is only busy. This time is
+        // not part of any result.
         settings.down_after = Duration::from_secs(3);
         let redis = RedisGroup::start(bed, settings);
         let node = |host| FailoverNode {

@@ -9,8 +9,8 @@ use crate::load::{self, MoverLoad};
 use crate::server::Store;
 use crate::table::Line;
 
-/// The result of one pass: daemon CPU per request in microseconds, requests queued per second, and the drain
-/// time.
+/// The result of one pass: daemon CPU per request in microseconds, requests queued per second, and the time
+/// to complete them all.
 struct Pass {
     cpu: f64,
     queue: f64,

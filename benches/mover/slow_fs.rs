@@ -76,7 +76,8 @@ impl SlowFileSystem {
 
 impl Drop for SlowFileSystem {
     fn drop(&mut self) {
-        // The server's end would unmount it too, but only after the directory should have been deleted.
+        // Unmount now. The exit of the FUSE server would also unmount, but too late for the deletion of the
+        // directory.
         let _ = Command::new("fusermount3").arg("-uz").arg(&self.mount_point).status();
     }
 }

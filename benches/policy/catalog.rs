@@ -56,7 +56,7 @@ pub fn write_and_read(engine: &Engine, rows: u64) {
     });
 }
 
-/// Has all files in one directory. Their names have `+` in place of each slash.
+/// A store for catalogs that keeps all files in one directory. Their names have `+` in place of each slash.
 struct Directory(TempDir);
 
 impl CatalogStore for Directory {

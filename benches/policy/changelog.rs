@@ -8,14 +8,14 @@ use harness::Random;
 
 use crate::synthetic::Synthetic;
 
-/// As in the engine's reader of the changelog device.
+/// The number of records in a batch, as in the engine's reader of the changelog device.
 pub const BATCH_RECORDS: u64 = 32_768;
 const CL_CREATE: u32 = 1;
 /// `CLF_VERSION | CLF_JOBID`.
 const FLAGS: u16 = 0x5000;
 const NAME: &[u8] = b"output-000000000000.dat";
 
-/// Each record names a random file, so the reader can merge almost none.
+/// A generated changelog. Each record names a random file, so the reader can merge almost no records.
 pub struct Generated<'a> {
     files: &'a Synthetic,
     seed: u64,

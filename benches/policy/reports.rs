@@ -17,7 +17,7 @@ use crate::synthetic::NOW;
 const POLICY: &str = "mount: /mnt/lustre\nchangelog_user: none\nrules: [{name: archive, action: archive}]";
 const DAY_SECONDS: i64 = 86_400;
 
-/// Shows the time for which the ages of the synthetic files are made.
+/// A clock that always returns the time from which the ages of the synthetic files are counted.
 struct FixedClock;
 
 impl Clock for FixedClock {
@@ -53,7 +53,7 @@ pub fn survey_and_load(engine: &Engine, rows: u64) {
     println!("  loading a year of history: {seconds:.3} s for {bytes} bytes and {owner_days} rows");
 }
 
-/// Returns the size of the year's documents.
+/// Stores the users' usage for each day of a year, and returns the total size of those documents.
 fn copy_users_to_each_day(index: &dyn Index) -> usize {
     let days = DailyUsage::kept_days(NOW);
     let key = |day: i64| format!("history/user/{}", day % days.clone().count() as i64);

@@ -21,7 +21,7 @@ const RUN_SEQUENCE: u64 = FIRST_SEQUENCE - 1;
 /// The clients create files in turn, like a parallel job, so the files of a directory are far apart in the
 /// index.
 const CLIENTS: u32 = 500;
-/// As in the engine's walker.
+/// The number of entries in a batch, as in the engine's walker.
 const BATCH_ENTRIES: usize = 16_384;
 
 /// An entry of the tree `project-N/run-N/output-N.dat`.

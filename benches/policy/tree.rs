@@ -40,7 +40,7 @@ pub fn create(directory: &Path, files: u32) -> PathBuf {
 }
 
 pub struct PosixTree {
-    /// Takes the place of Lustre's open by FID.
+    /// The path of each directory. It replaces Lustre's open by FID.
     directories: Mutex<HashMap<Fid, PathBuf>>,
 }
 

@@ -24,7 +24,7 @@ const REFRESHED_FILES: u32 = 100_000;
 const DRAINED_BATCHES: u64 = 30;
 const CROWD_MDTS: u32 = 8;
 const CROWD_RULES: usize = 100;
-/// As in the engine.
+/// The same polling interval as in the engine.
 const TURN_POLL_INTERVAL: Duration = Duration::from_millis(100);
 
 const RULES: [(&str, &str); 3] = [

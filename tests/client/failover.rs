@@ -267,7 +267,8 @@ fn commands_follow_two_real_daemons() {
     };
     let events = spawn("events", "hsm events --json");
     let mut drain = spawn("drain", "mover drain m1 --wait");
-    // The drain can precede the subscription. Its event is then not replayed, but its alert is.
+    // The drain can happen before the subscription. The stream then lacks the drain's event, but has its
+    // alert.
     bed.wait("the stream shows the drain", || {
         has_event(&events, |event| event["alert"]["kind"] == "drained")
     });

@@ -34,7 +34,7 @@ fn a_guess_that_is_not_run_exits_with_2_and_sends_nothing() {
         ("ctool config check", "ctool ha validate"),
         ("ctool fence oss1", "ctool ha fence"),
         ("ctool resume oss1", "ctool ha activate"),
-        // The errors of real commands are not replaced.
+        // A command that exists keeps its own error message.
         ("ctool file remove --bad", "'--bad'"),
         ("ctool hsm resume 2 --bad", "'--bad'"),
         ("coordinatool-client hsm pause", "'pause'"),

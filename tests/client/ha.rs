@@ -282,7 +282,7 @@ fn a_question_stays_out_of_the_json_and_ctrl_c_ends_it() {
     assert_eq!(child.wait_with_output().unwrap().stdout, b"");
 }
 
-/// Otherwise the stop would be submitted without draining HSM work.
+/// If the dry run fails and the stop were submitted anyway, the stop would not drain HSM work.
 #[test]
 fn a_stop_whose_dry_run_fails_is_not_submitted() {
     let manager = Manager::start(|request, before| match (request.method.as_str(), before) {

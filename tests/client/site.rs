@@ -107,7 +107,7 @@ impl Node<'_> {
     fn start_observer(&self, address: IpAddr) -> Process {
         for (name, text) in printed::parameters() {
             let directory = if name.contains("stats") { "kernel/debug" } else { "fs" };
-            // No client has read from an OST during the capture.
+            // Add a read counter, because no client read from an OST during the capture.
             let text =
                 text.replace("\nwrite_bytes ", "\nread_bytes 1 samples [bytes] 9 9 9 81\nwrite_bytes ");
             self.write(&format!("root/sys/{directory}/lustre/{}", printed::path(&name).display()), &text);

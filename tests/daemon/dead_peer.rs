@@ -46,8 +46,8 @@ fn connect_from(source: Ipv4Addr, port: u16) -> Peer {
     Peer::on(socket.into())
 }
 
-/// The C server uses no TCP keepalive, so a half-open connection blocks the mover's id (defect 15) and the
-/// reconnecting mover retries forever.
+/// The C server uses no TCP keepalive, so a half-open connection blocks the mover's id and the reconnecting
+/// mover retries forever.
 #[test]
 fn unreachable_mover_can_reconnect_with_the_same_id() {
     if !in_own_network() {

@@ -17,8 +17,8 @@ fn others_are_served(daemon: &Daemon) {
     assert!(reply.starts_with(r#"{"command": "status""#), "{reply}");
 }
 
-/// One client that sends half a JSON object freezes the whole C server (4.9 d) for as long as it stays
-/// connected. So does a single space, a trailing newline, a top-level `3` or a slow writer.
+/// One client that sends half a JSON object freezes the whole C server for as long as it stays connected. So
+/// does a single space, a trailing newline, a top-level `3` or a slow writer.
 #[test]
 fn partial_or_empty_message_does_not_block_other_peers() {
     let daemon = Setup::default().start();

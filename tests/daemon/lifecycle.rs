@@ -45,8 +45,7 @@ fn signals_stop_the_daemon_cleanly() {
     }
 }
 
-/// The C server erases the assignments on SIGTERM, so running requests are dispatched to another mover (4.9
-/// h).
+/// The C server erases the assignments on SIGTERM, so running requests are dispatched to another mover.
 #[test]
 fn clean_restart_keeps_queue_order_and_assignments() {
     let daemon = Setup::stored().start();

@@ -116,8 +116,8 @@ fn session_1_protocol_and_status() {
     );
 }
 
-/// Replays `t2-nonutf8-dup-partial`. The C server drops the duplicate of a running request. If the mover then
-/// fails the request, it is lost until the MDT times it out (4.9 b).
+/// Replays `t2-nonutf8-dup-partial`. The C server drops the duplicate of a running request. If the mover
+/// then fails the request, it is lost until the MDT times it out.
 #[test]
 fn session_2_duplicate_of_a_running_request_is_not_lost() {
     let daemon = Setup::default().start();
@@ -132,7 +132,7 @@ fn session_2_duplicate_of_a_running_request_is_not_lost() {
     assert_eq!(daemon.status()["running_restore"], serde_json::Value::Null);
 }
 
-/// In the C server, QUEUE does not wake waiting movers (defect 23).
+/// In the C server, QUEUE does not wake waiting movers.
 #[test]
 fn a_queue_command_wakes_a_waiting_mover() {
     let daemon = Setup::default().start();

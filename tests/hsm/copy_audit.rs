@@ -108,7 +108,7 @@ fn a_run_stops_at_an_unavailable_archive_and_resumes_with_its_findings() {
     fs::rename(path("unmounted"), path("c")).unwrap();
     assert!(run(&bed, &format!("{verify} --checksum"), "", 1).contains("other options"));
 
-    // The first run has passed this file.
+    // Delete the copy of a file that the first run has already checked.
     fs::remove_file(copy_of(&bed, "a", 2)).unwrap();
     let resumed = run(&bed, &verify, "", 1);
     assert!(resumed.contains("degraded: tests0/file.0") && resumed.contains("6 files good"));

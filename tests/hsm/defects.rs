@@ -46,7 +46,7 @@ fn without_lustre<'bed>(bed: &'bed Testbed, settings: &Settings) -> Daemon<'bed>
     Daemon::start_with(bed, settings, &["--lustre", "none", "--fsname", "testfs0"])
 }
 
-/// C 4.9 a and peer 33: "done cookie truncated to 32 bits by C movers (`si`): cookies >= 2^32, or >= 2^31
+/// In the C version: "done cookie truncated to 32 bits by C movers (`si`): cookies >= 2^32, or >= 2^31
 /// sign-extended: request stays running for ever". C movers are still in use, so the daemon must match their
 /// truncated cookies.
 #[test]
@@ -73,8 +73,8 @@ fn truncated_cookies_of_c_movers() {
     assert_eq!(known(&daemon.status()), 0, "all requests must be complete: {}", daemon.status());
 }
 
-/// C 4.9 d and peer 12: "one client sending half a JSON object freezes the whole server"; the same with one space, a
-/// trailing newline, a top-level `3`, and a client that does not read its replies.
+/// In the C version: "one client sending half a JSON object freezes the whole server"; the same with one
+/// space, a trailing newline, a top-level `3`, and a client that does not read its replies.
 #[test]
 fn one_peer_does_not_stop_the_others() {
     let bed = Testbed::start("half");
@@ -101,8 +101,8 @@ fn one_peer_does_not_stop_the_others() {
     drop(hostile);
 }
 
-/// Peer 2: "SIGPIPE kills the server: client pipelines requests and closes; a client of verbose status that
-/// does not read closes". The replies in this test are larger than the socket buffers.
+/// In the C version: "SIGPIPE kills the server: client pipelines requests and closes; a client of verbose
+/// status that does not read closes". The replies in this test are larger than the socket buffers.
 #[test]
 fn peers_that_close_do_not_kill_the_server() {
     let bed = Testbed::start("pipe");
@@ -126,8 +126,8 @@ fn peers_that_close_do_not_kill_the_server() {
     daemon.stop();
 }
 
-/// C 4.9 h and peer 20: "SIGTERM erases coordinatool_assigned: after a clean restart running requests may be given to
-/// another mover before the first one reconnects".
+/// In the C version: "SIGTERM erases coordinatool_assigned: after a clean restart running requests may be
+/// given to another mover before the first one reconnects".
 #[test]
 fn assignments_survive_a_clean_stop() {
     let bed = Testbed::start("assigned");
@@ -168,8 +168,8 @@ fn assignments_survive(bed: &Testbed, end: impl Fn(&mut Daemon<'_>)) {
     assert!(begun(&first).is_disjoint(&begun(&second)), "no request may be dispatched twice");
 }
 
-/// Peer 3: "reconnect with running batch requests writes to a freed client", and peer 7: "SIGABRT: mover reconnects while
-/// a cancel is pending".
+/// In the C version: "reconnect with running batch requests writes to a freed client", and "SIGABRT: mover
+/// reconnects while a cancel is pending".
 #[test]
 fn reconnects_with_batches_and_cancels() {
     let bed = Testbed::start("reconnect");
@@ -223,7 +223,8 @@ fn reconnects_with_batches_and_cancels() {
     }
 }
 
-/// Peer 18: "QUEUE is acknowledged before redis has it: kill -9 at once leaves 0 of 1000, 0 of 10000".
+/// In the C version: "QUEUE is acknowledged before redis has it: kill -9 at once leaves 0 of 1000, 0 of
+/// 10000".
 #[test]
 fn queue_is_durable_when_it_is_acknowledged() {
     let bed = Testbed::start("durable");
@@ -242,7 +243,7 @@ fn queue_is_durable_when_it_is_acknowledged() {
     }
 }
 
-/// Peer 21: "order lost at restart".
+/// In the C version: "order lost at restart".
 #[test]
 fn order_survives_a_restart() {
     let bed = Testbed::start("order");
@@ -258,7 +259,7 @@ fn order_survives_a_restart() {
     assert_eq!(given, numbers);
 }
 
-/// Peer 26: "reconnect loses `current_*` (mover gets twice its max, counter -16)".
+/// In the C version: "reconnect loses `current_*` (mover gets twice its max, counter -16)".
 #[test]
 fn limits_hold_across_reconnects() {
     let bed = Testbed::start("limits");
@@ -285,7 +286,8 @@ fn limits_hold_across_reconnects() {
     files.check_each_done_once("ARCHIVE");
 }
 
-/// Peer 27: "`done` without ownership check closes others' work, counter 4294967295, lock-and-quit never quits".
+/// In the C version: "`done` without ownership check closes others' work, counter 4294967295, lock-and-quit
+/// never quits".
 #[test]
 fn done_counts_from_the_owner_only() {
     let bed = Testbed::start("owner");
@@ -322,7 +324,8 @@ fn done_counts_from_the_owner_only() {
     assert!(daemon.wait_end().success());
 }
 
-/// Peer 23: "QUEUE and disconnects wake nobody"; c) "through QUEUE: never delivered: QUEUE does not wake waiting movers".
+/// In the C version: "QUEUE and disconnects wake nobody", and "through QUEUE: never delivered: QUEUE does
+/// not wake waiting movers".
 #[test]
 fn queue_disconnect_and_unlock_wake_waiting_movers() {
     let bed = Testbed::start("wake");
@@ -359,7 +362,8 @@ fn queue_disconnect_and_unlock_wake_waiting_movers() {
     assert_eq!(work_in(&waiting.receive()).len(), 1, "unlocking must wake the mover");
 }
 
-/// Peer 24: "batch timer not armed": with slices of 1 s and more tags than slots, "84,000 of 100,000 never received".
+/// In the C version: "batch timer not armed": with slices of 1 s and more tags than slots, "84,000 of
+/// 100,000 never received".
 #[test]
 fn batch_slots_pass_to_waiting_tags() {
     let bed = Testbed::start("slots");
@@ -381,7 +385,7 @@ fn batch_slots_pass_to_waiting_tags() {
     assert_eq!(order.len(), 4, "each tag must be dispatched as one batch: {order:?}");
 }
 
-/// Peer 28: "a mover of archive 2 starves behind 150 requests of archive 1".
+/// In the C version: "a mover of archive 2 starves behind 150 requests of archive 1".
 #[test]
 fn other_archives_do_not_block_a_mover() {
     let bed = Testbed::start("archives");
@@ -396,9 +400,9 @@ fn other_archives_do_not_block_a_mover() {
     daemon.wait_known(150);
 }
 
-/// C 4.9 k: "same cookie with another dfid is queued twice". After a restart, an MDT redelivers a restore
-/// that has begun, with its volatile file as the dfid. Different MDTs can also issue the same cookie, so the
-/// cookie alone is not a unique key.
+/// In the C version: "same cookie with another dfid is queued twice". After a restart, an MDT redelivers a
+/// restore that has begun, with its volatile file as the dfid. Different MDTs can also issue the same
+/// cookie, so the cookie alone is not a unique key.
 #[test]
 fn requests_are_keyed_by_cookie_and_fid() {
     let bed = Testbed::start("keys");
@@ -434,9 +438,9 @@ fn one_running_request_per_file() {
     assert_eq!(work_in(&answers[1])[0]["hai_data"], "second");
 }
 
-/// Peer 15: "no keepalive: a half-open mover blocks its own id". A mover whose host is cut off stops
-/// responding. When it reconnects with the same id, the daemon must accept it within seconds instead of
-/// returning EEXIST (17) forever.
+/// In the C version: "no keepalive: a half-open mover blocks its own id". A mover whose host is cut off
+/// stops responding. When it reconnects with the same id, the daemon must accept it within seconds instead
+/// of returning EEXIST (17) forever.
 #[test]
 fn a_cut_off_mover_does_not_block_its_id() {
     let mut bed = Testbed::start("half-open");
@@ -477,8 +481,8 @@ fn queue(daemon: &Daemon<'_>, items: &[Value]) {
     assert_eq!(answer, json!({"command": "queue", "enqueued": items.len()}));
 }
 
-/// Peer 25: "batch slots given to any connection, even a status client". Here a status client is the first
-/// and only connection. Both tags must wait for movers, and no status client may be assigned one.
+/// In the C version: "batch slots given to any connection, even a status client". Here a status client is
+/// the first and only connection. Both tags must wait for movers, and no status client may be assigned one.
 #[test]
 fn only_movers_get_batch_slots() {
     let bed = Testbed::start("status-slot");
@@ -497,7 +501,7 @@ fn only_movers_get_batch_slots() {
     }
 }
 
-/// Peer 29: "an item larger than max_bytes blocks its mover".
+/// In the C version: "an item larger than max_bytes blocks its mover".
 #[test]
 fn a_large_item_does_not_block_small_ones() {
     let bed = Testbed::start("large");
@@ -512,8 +516,8 @@ fn a_large_item_does_not_block_small_ones() {
     assert_eq!(larger[0]["hai_fid"], item(1, "")["hai_fid"], "a larger buffer must receive the large item");
 }
 
-/// C 4.9, peer 30: "re-hash of an already hashed `_ch` value when a request is rescheduled (grouping=7 -> 8, another
-/// mover)", and "trailing NUL (robinhood) changes the hash".
+/// In the C version: "re-hash of an already hashed `_ch` value when a request is rescheduled (grouping=7 ->
+/// 8, another mover)", and "trailing NUL (robinhood) changes the hash".
 #[test]
 fn values_are_hashed_once_and_without_their_padding() {
     let bed = Testbed::start("rehash");
@@ -537,8 +541,8 @@ fn values_are_hashed_once_and_without_their_padding() {
     }
 }
 
-/// C 4.9 i, peer 31: "cancel of a queued request leaks pending_* and pending_cancel/done_cancel never move"; and "`cancel
-/// [fid]` (no newline)" in reporting files.
+/// In the C version: "cancel of a queued request leaks pending_* and pending_cancel/done_cancel never move";
+/// and "`cancel [fid]` (no newline)" in reporting files.
 #[test]
 fn cancels_of_queued_requests_are_counted_and_reported() {
     let bed = Testbed::start("cancels");
@@ -575,8 +579,8 @@ fn cancels_of_queued_requests_are_counted_and_reported() {
     });
 }
 
-/// C 4.9 l: "duplicates are logged enqueued"; and `ehlo` with a bad archive id is "answered with `\"command\": \"done\"`", so
-/// that C clients loop.
+/// In the C version: "duplicates are logged enqueued"; and `ehlo` with a bad archive id is "answered with
+/// `\"command\": \"done\"`", so that C clients loop.
 #[test]
 fn duplicates_and_bad_archive_ids_are_reported_correctly() {
     let bed = Testbed::start("says");

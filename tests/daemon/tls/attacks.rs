@@ -204,7 +204,8 @@ fn silent_tls_peer_is_disconnected() {
     let hello = TcpStream::connect(("127.0.0.1", port)).unwrap();
     hello.set_read_timeout(Some(WAIT_LIMIT)).unwrap();
     assert_eq!((&hello).read(&mut [0; 64]).unwrap(), 0);
-    // One thread runs all handshakes, so it has logged the timeout when it completes the next one.
+    // One thread runs all handshakes. Once it has completed another handshake, it has also logged the
+    // timeout.
     poll(WAIT_LIMIT, || status(port, &site.key("psk")).ok()).expect("another peer is served");
 
     let log = stop_and_read_log(daemon);

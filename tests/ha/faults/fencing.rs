@@ -97,7 +97,7 @@ fn a_fence_agent_prints_too_much() {
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
 }
 
-/// The next level fences the host.
+/// If a fence agent is not installed, the next fencing level fences the host.
 #[test]
 fn a_fence_agent_is_not_installed() {
     let mut cluster = with_levels(&[("fence_gone", "5s"), ("fence_test", "5s")]);
@@ -159,7 +159,7 @@ fn a_device_reports_a_live_host_as_off() {
     assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// The other level is still trusted.
+/// If one fence device reports a live host as off, the device of the other level is still trusted.
 #[test]
 fn one_of_two_devices_reports_a_live_host_as_off() {
     let mut cluster = Cluster::new(Shape::pair().set("fence_monitor_interval", "1s"));
@@ -242,7 +242,7 @@ fn a_host_has_no_fence_device() {
     assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// The host is fenced only once.
+/// If an operator fences a host that is already being fenced, the host is fenced only once.
 #[test]
 fn an_operator_fences_a_host_that_is_being_fenced() {
     let mut cluster = at_home();

@@ -57,7 +57,8 @@ fn running_requests_finish_before_a_stop_and_queued_ones_resume_after_the_start(
     rustix::process::kill_process(rustix::process::Pid::from_child(&stop), Signal::INT).unwrap();
     assert_eq!((stop.wait().unwrap().code(), is_locked()), (Some(130), false));
 
-    // So does a stop that fails. It cannot stop an unmanaged MDT, and waits until it is cancelled.
+    // A stop that fails also unlocks the daemon. This stop cannot stop the unmanaged MDT, and waits until it
+    // is cancelled.
     cluster.run_client(&format!("unmanage {FSNAME}-MDT0000"));
     let unmanage = cluster.status().commands[0].id;
     let stop = line("stop") + " --yes --hsm-wait 1s";

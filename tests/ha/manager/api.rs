@@ -63,7 +63,7 @@ fn responses_have_the_right_status_codes() {
 #[test]
 fn errors_have_a_kind() {
     let cluster = Cluster::start(Shape::pair());
-    // While h0 is being unfenced at the start, a reset is not a conflict.
+    // Wait for the startup to end, because a reset is not a conflict while h0 is still being unfenced.
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
     for (path, body, kind) in [
         ("/api/v1/ha/no/such/route", "{}", "unknown_path"),

@@ -13,7 +13,7 @@ fn tar(cluster: &Cluster, operation: &str) {
     let mut tar = Command::new("tar");
     tar.args([operation, "--file", BACKUP]).args(FILES).current_dir(cluster.directory());
 
-    // The exit code is 1 if the running manager has appended to its state meanwhile.
+    // tar exits with 1 if the running manager has appended to its state meanwhile.
     let status = tar.status().unwrap();
     assert!(matches!(status.code(), Some(0 | 1)), "{status}");
 }
@@ -66,7 +66,7 @@ fn a_management_node_is_restored_from_an_outdated_backup() {
         assert!(!status.group("g0").managed, "the decision in the backup must be in force");
         assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (operations, Vec::new()));
 
-        // The restored manager fails over.
+        // The restored manager can fail a group over.
         cluster.command("groups/g0/manage").unwrap();
         cluster.power_off("h0");
         cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);

@@ -171,7 +171,8 @@ fn a_planned_move_is_sent_only_to_a_receiver_that_asks_for_failovers() {
     cluster.command("groups/g0/move").unwrap();
     wait_notified(&cluster, "explicit", "Failover", "g0");
 
-    // Events are sent in order, so the move would arrive no later than this fencing.
+    // Events are sent in order, so a notification about the move would arrive no later than the one about
+    // this fencing.
     cluster.command("hosts/h2/fence").unwrap();
     wait_notified(&cluster, "default", "Fencing", "h2");
     assert!(!was_notified(&cluster, "default", "Failover", "g0"), "{}", recorded(&cluster, "default"));

@@ -58,7 +58,8 @@ impl<'bed> FailoverGroup<'bed> {
     pub fn configure_daemon(&self, node: usize, settings: &Settings) {
         let directory = self.directory(node);
         std::fs::create_dir_all(&directory).expect("cannot create the daemon's directory");
-        // On loopback, a daemon could bind every address of the list.
+        // On loopback, list only the daemon's own address in `host`, because it could bind every address of
+        // the list.
         let address = self.address(node);
         let hosts = if address.ip().is_loopback() { address.ip().to_string() } else { self.hosts() };
         let base = Settings::new()

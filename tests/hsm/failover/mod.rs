@@ -13,7 +13,7 @@ use harness::{FailoverGroup, FileSet, Gate, Mover, MoverSettings, Redis, Setting
 const A: usize = 0;
 /// Its standby.
 const B: usize = 1;
-/// The daemons use the mounts before this one.
+/// The mount number of the first mover. The daemons use the mounts with lower numbers.
 const MOVER_MOUNT: usize = 3;
 /// `max_archive` of each mover.
 const RUNNING_PER_MOVER: usize = 3;

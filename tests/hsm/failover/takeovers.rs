@@ -67,7 +67,8 @@ fn a_resumed_daemon_sends_nothing_and_deregisters() {
     let redis = Redis::start(&bed);
     let mut group = FailoverGroup::local(&bed, 2);
     group.configure(&settings(&redis));
-    // Otherwise B would inherit the hold of the first term, and wait for the C mover.
+    // Without `settle_ms 0`, B would inherit the first term's wait for movers, and would wait for the C
+    // mover.
     group.configure_daemon(A, &settings(&redis).line("settle_ms 0"));
     group.start();
     let mut c_mover = Peer::connect(group.address(A)).unwrap();
@@ -94,14 +95,15 @@ fn a_resumed_daemon_sends_nothing_and_deregisters() {
     assert_eq!(group.wait_active(B), epoch, "A must not disturb the term of B");
 }
 
-/// After lost writes, the successor would wait `settle_ms` for the mover that is gone.
+/// If redis has lost no writes, the successor does not wait `settle_ms` for a mover that is gone.
 #[test]
 fn an_intact_redis_holds_no_request_after_a_kill() {
     let bed = Testbed::start("fo-intact");
     let redis = Redis::start(&bed);
     let mut group = FailoverGroup::local(&bed, 2);
     group.configure(&settings(&redis));
-    // The first term cannot know that redis has lost nothing, and B would inherit its unfinished hold.
+    // The first term cannot know that redis has lost nothing, so it waits `settle_ms`. Turn that off,
+    // because B would inherit the rest of the wait.
     group.configure_daemon(A, &settings(&redis).line("settle_ms 0"));
     group.start();
     let gate = Gate::closed_for_all(&bed, "gone");
@@ -178,7 +180,8 @@ fn a_single_daemon_is_upgraded_by_a_restart() {
 fn threads_and_descriptors_do_not_grow_with_the_number_of_terms() {
     /// A leak of one thread or descriptor per term exceeds the tolerance.
     const ROUNDS: u32 = 8;
-    /// For idle threads of the runtime's pool, and connections that are being replaced.
+    /// The number of additional threads or descriptors that is accepted: idle threads of the runtime's pool,
+    /// and connections that are being replaced.
     const TOLERANCE: usize = 3;
     let bed = Testbed::start("fo-leaks");
     let redis = Redis::start(&bed);

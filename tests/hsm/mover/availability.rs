@@ -28,7 +28,7 @@ fn a_restore_waits_for_an_unmounted_archive_while_another_archive_works() {
     files.part(1..2).archive(&Request::archive(2));
     files.part(1..2).wait_archived();
     assert!(reader.is_blocked() && bed.alerts("copy_missing").is_empty());
-    // This fails unless the mount point is still empty.
+    // The rename fails if the mover has written anything to the empty mount point.
     fs::rename(&away, &one).unwrap();
     reader.finish().unwrap();
     files.check_contents();

@@ -132,7 +132,7 @@ fn a_remove_spares_a_file_that_was_released_after_its_dispatch() {
     files.check_contents();
 }
 
-/// This is the state after a mover died between deleting the copy and reporting it.
+/// A remove finds no copy if an earlier mover died after deleting the copy and before reporting that.
 #[test]
 fn a_remove_that_finds_no_copy_prevents_a_release() {
     let bed = Testbed::start("native-lost");

@@ -39,7 +39,7 @@ fn a_restore_uses_the_trash_and_rejects_other_bytes() {
     files.release();
     let fids = files.fids();
 
-    // This is what a remove does that takes effect after the last archive.
+    // Move the copy to the trash, as a delayed remove does if it takes effect after the last archive.
     let copy = copy_path(mover.archive(), &fids[0]);
     let groups = mover.archive().join(".coordinatool/trash").read_dir().unwrap();
     let mut trashes = groups.map(|group| group.unwrap().path().join(copy.file_name().unwrap()));

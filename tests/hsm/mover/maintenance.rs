@@ -23,7 +23,7 @@ fn an_imported_tree_can_be_read_and_existing_files_are_not_replaced() {
     run(&bed, &settings, &["--dry-run", "--import", "old", target.to_str().unwrap()]).unwrap();
     assert!(!target.exists());
 
-    // This is what a killed import leaves.
+    // Create the unfinished file that a killed import leaves behind.
     fs::create_dir_all(target.join("old/run")).unwrap();
     File::options().write(true).create_new(true).mode(0o1600).open(target.join("old/run/result")).unwrap();
     assert_eq!(import("old", target.to_str().unwrap()).unwrap(), "1 imported, 0 failed\n");

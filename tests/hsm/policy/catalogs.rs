@@ -60,7 +60,7 @@ fn a_destination_that_takes_no_catalog_holds_up_no_rule() {
     let (_daemon, _mover) = start_hsm(&bed);
     let _first = archived_files(&bed, 1);
 
-    // Permissions would not stop root.
+    // Block the catalog directory with a file, because permissions would not stop root.
     let obstacle = bed.directory().join("archive/.coordinatool/catalog");
     fs::write(&obstacle, "").unwrap();
     let rules = "catalog_interval: 1s\nrules: [{name: archive, action: archive, quiet: 0s, every: 1s}]";

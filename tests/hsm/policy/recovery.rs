@@ -143,7 +143,7 @@ fn the_journal_keeps_deleted_files_when_the_index_is_lost() {
     });
     engine.process().kill();
     fs::remove_dir_all(engine.state_dir()).unwrap();
-    // Otherwise the new index would learn of the deletion from the changelog.
+    // Turn off changelogs, or the new index would learn of the deletion from them.
     engine.write_policy(&format!("changelog_user: none\nmigrate_hsm_allowed: false\n{}", remove_after("1s")));
     engine.spawn();
     engine.wait_scanned();

@@ -1,4 +1,4 @@
-//! Redis evicts single keys while the stamp stays intact.
+//! Redis evicts single keys, but keeps the key that identifies the daemon's last transaction.
 
 use harness::{ASSIGNED, REQUESTS, Redis, Settings};
 

@@ -36,7 +36,8 @@ pub fn violations(ledger: &[Entry], journal: &[Step], killed: &BTreeSet<u32>) ->
         }
     }
     for entry in ledger {
-        // A killed mover may have deleted the copy already, or takes the volatile file of a restore with it.
+        // A request may fail if its mover was killed: the mover may have deleted the copy already, and the
+        // volatile file of a restore disappears with its process.
         let may_fail = entry.action != "ARCHIVE"
             && killed
                 .iter()

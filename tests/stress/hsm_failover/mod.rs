@@ -61,7 +61,7 @@ impl Run<'_> {
         self.site.close_gate();
         let removes = self.site.running_removes();
         self.users.remove_slowly();
-        // Under load, a daemon can start a new term and hold removes again, so this wait may be in vain.
+        // Limit the wait, because under load a daemon can start a new term and hold removes again.
         let limit = Instant::now() + SLOW_REQUEST_TIME / 2;
         self.work_until("a remove is running", |run| {
             run.site.running_removes() > removes || limit < Instant::now()
@@ -100,7 +100,8 @@ fn random_faults_lose_no_request_and_repeat_no_remove() {
     run.users.wind_down();
     let deadline = Instant::now() + wait_limit();
     run.work_until("all requests have completed", |run| {
-        // The ledger is large. It also has the requests that an MDT has not sent yet.
+        // Read the ledger only when all else is idle, because it is large. Only the ledger has the requests
+        // that an MDT has not sent yet.
         let is_idle = run.users.are_finished() && bed.lustre().no_active_requests();
         (is_idle && bed.lustre().ledger().iter().all(Entry::has_ended)) || deadline < Instant::now()
     });

@@ -13,7 +13,7 @@ pub const DAEMON_HOSTS: [usize; 2] = [0, 1];
 pub const REDIS_HOSTS: [usize; 3] = [2, 3, 4];
 pub const MOVER_HOSTS: [usize; 2] = [5, 6];
 pub const HOSTS: usize = 7;
-/// The daemons use the mounts before this one.
+/// The mount number of the first mover. The daemons use the mounts with lower numbers.
 const FIRST_MOVER_MOUNT: usize = 3;
 
 /// Short times, so that a fault of a few seconds has consequences. Removes are held for 7 seconds.

@@ -34,8 +34,7 @@ fn mover_with_running_requests(daemon: &Daemon, count_of: u32) -> Peer {
     victim
 }
 
-/// In the C server, any peer's `done` completes any mover's request, and a counter wraps to 4294967295 (peer
-/// 27).
+/// In the C server, any peer's `done` completes any mover's request, and a counter wraps to 4294967295.
 #[test]
 fn other_peers_cannot_complete_or_claim_a_live_movers_requests() {
     let daemon = Setup::stored().start();

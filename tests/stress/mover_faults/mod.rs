@@ -84,7 +84,8 @@ fn random_faults_never_restore_wrong_data_or_lose_a_copy() {
         let mover = |mount| MoverSettings::new(&bed, &format!("mover{mount}"), mount).native().root("");
         // Archive 3 has both destinations.
         assert!(mover(1).archives(&[3]).argument("--adopt").command(&bed).status().unwrap().success());
-        // The limits make requests last long enough to meet a fault, and compete for buffers.
+        // The bandwidth limit makes requests last long enough to meet a fault, and the memory limit makes
+        // them compete for buffers.
         let movers =
             [1, 2].map(|mount| mover(mount).argument("--bandwidth=40M").argument("--memory=32M").start(&bed));
         let files =

@@ -9,7 +9,7 @@ use super::proxy::Fault;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ColdClass {
     Glacier,
-    /// Has no tier `Expedited`.
+    /// Glacier Deep Archive, which has no recall tier `Expedited`.
     DeepArchive,
     /// The first archive tier of Intelligent-Tiering, which accepts no `Days`.
     TieredArchive,

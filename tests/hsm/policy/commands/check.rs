@@ -89,7 +89,7 @@ fn a_probe_finds_an_mdt_without_a_user_and_a_mask_that_omits_records() {
         engine.has_alert("changelog_mask") && engine.has_alert("changelog_silent")
     });
 
-    // A new user is probed at once.
+    // The engine probes a new changelog user at once.
     lustre.set_param("mdd.*.changelog_mask", "+RENME +HSM").unwrap();
     lustre.register_changelog_user(1, None).unwrap();
     assert_eq!(errors_on_client(&bed, &engine), "[]");

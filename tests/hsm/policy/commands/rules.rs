@@ -54,7 +54,7 @@ fn a_rule_is_previewed_explained_enabled_and_run() {
     site.run("policy enable typo", 3);
     assert!(site.run("policy status", 0).lines().next().unwrap().contains("current copy"));
 
-    // The preview would show the edited rule, which the engine has not loaded.
+    // Edit the rule without a reload. A preview would now show a rule that the engine has not loaded.
     fs::write(
         site.engine.policy_path(),
         fs::read_to_string(site.engine.policy_path()).unwrap().replace("3B", "4B"),

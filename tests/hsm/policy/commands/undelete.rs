@@ -242,7 +242,7 @@ fn a_killed_undelete_is_completed_by_the_next() {
     }
     site.archive();
     fs::remove_dir_all(site.path("t")).unwrap();
-    // This is the state of a directory before it gets its attributes.
+    // Create a directory as an undelete leaves it before the directory gets its attributes.
     fs::create_dir(site.path("t")).unwrap();
     fs::set_permissions(site.path("t"), Permissions::from_mode(0o1700)).unwrap();
 

@@ -39,7 +39,7 @@ rules:
   - {name: archive, action: archive, archive_id: 4, quiet: 1s, every: 1s}
   - {name: make-space, action: release, every: 5s, watermark: {high: 70%, low: 40%}}";
 
-/// Small enough to reach the watermark by hand.
+/// The size of an OST. It is small enough that a person can fill it to the watermark by hand.
 const OST_BYTES: u64 = 50 << 20;
 
 /// Starts the site and runs a shell until the user exits.

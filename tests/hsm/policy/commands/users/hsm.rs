@@ -103,7 +103,7 @@ fn users_explain_what_they_may_open_and_cancel_what_they_own() {
     assert_eq!(waiting(), 2);
     assert!(node.site._daemon.log().contains(&format!("event=\"user_cancel\" uid={BOB}")));
 
-    // Root uses the API.
+    // Root cancels through the daemon's API, not through the port for users.
     node.site.run("file cancel -r bob", 0);
     assert_eq!(waiting(), 1);
 }

@@ -22,8 +22,8 @@ use rustix::fs::{XattrFlags, setxattr};
 
 use super::Site;
 
-// The services must know their users, so these are the accounts `news` and `uucp`, which every Debian has.
-// Each has a group with the same id.
+// The uids of the test's users. The services must be able to look them up, so they are those of the accounts
+// `news` and `uucp`, which every Debian has. Each has a group with the same id.
 const ALICE: u32 = 9;
 const BOB: u32 = 10;
 const ROOT: u32 = 0;
@@ -67,7 +67,7 @@ impl<'a> LoginNode<'a> {
         fs::create_dir_all(directory.join("destination1").join(MARKER)).unwrap();
         let files =
             format!("tls_ca {top}/tls/ca.crt\ntls_cert {top}/tls/server.crt\ntls_key {top}/tls/server.key");
-        // With the two `-v` of the harness, the daemon logs at its default level.
+        // `verbose error` and the two `-v` that the harness passes add up to the daemon's default log level.
         let settings = Settings::new().line(format!(
             "destination 1 {top}/destination1\nuser_listen {address}:5130\n{files}\nverbose error"
         ));
