@@ -20,7 +20,7 @@ const WRITEBACK_TIME: Duration = Duration::from_secs(60);
 /// The bytes in the blocks of a file.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum Allocation {
-    /// An earlier version of the engine has read the file.
+    /// The file was indexed by an earlier version of the engine, which stored no block counts.
     #[default]
     Unknown,
     /// The file was read so soon after a change that the OSTs may have lacked some of its data.
@@ -29,8 +29,8 @@ pub enum Allocation {
 }
 
 impl Allocation {
-    /// Judges the MDT's lazy blocks. Returns `None` if only the OSTs can tell a sparse or compressed file
-    /// from an outdated number.
+    /// Derives the allocation from the MDT's lazy block count. Returns `None` if the count is far below the
+    /// size: only the OSTs can then show whether the file is sparse or compressed, or the count is outdated.
     pub fn from_lazy_blocks(lazy_bytes: u64, size: u64) -> Option<Self> {
         if size.saturating_sub(lazy_bytes) > MAX_ASSUMED_BYTES {
             return None;
@@ -38,7 +38,7 @@ impl Allocation {
         Some(Self::Final(lazy_bytes.max(size)))
     }
 
-    /// Judges the number that the OSTs have just reported for `file`.
+    /// Derives the allocation from the number of bytes that the OSTs have just reported for `file`.
     pub fn from_osts(bytes: u64, file: &Attributes, now: Timestamp) -> Self {
         if bytes < file.size && file.may_await_writeback(now) {
             Self::Provisional(bytes)

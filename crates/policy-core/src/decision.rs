@@ -24,7 +24,8 @@ pub enum Verdict {
     Ineligible(Reason),
     /// The quiet time or grace period ends at this time.
     NotBefore(Timestamp),
-    /// The result depends on an unknown attribute. The index nominates such a file, but no action is taken.
+    /// The result depends on an unknown attribute. Such a file becomes a candidate, but no action is taken
+    /// while the result stays unknown.
     Unknown,
     /// The rule acts on the file now.
     Eligible,
@@ -79,8 +80,8 @@ pub enum Reason {
     #[error("the directory is not empty")]
     NotEmpty,
     #[error(
-        "the file belongs to root or is in a user's sticky directory, so its owner must be allowed to write \
-         to it and to its directory"
+        "the file belongs to root or is in a user's sticky directory, and its owner may not write to the \
+         file or to its directory"
     )]
     OwnerCannotRemove,
 }
@@ -103,7 +104,8 @@ impl Decider<'_> {
         Ok(self.under_indexed_name(entry, paths.of(entry, index)?))
     }
 
-    /// Combines the indexed name with any unknown other names, as [`Self::decide_from_lustre`] does.
+    /// Decides for the one name that the index has. If the file has further names, which are unknown here,
+    /// their effect is the same as in [`Self::decide_from_lustre`].
     fn under_indexed_name(&self, entry: &Entry, path: Option<&[u8]>) -> Verdict {
         let verdict = self.living(&FileView { name: Some(&entry.name), path, ..FileView::indexed(entry) });
         match self.rule.action {
@@ -113,8 +115,8 @@ impl Decider<'_> {
         }
     }
 
-    /// Decides from the file itself. One name is enough to get a file archived, or to protect it from every
-    /// other action.
+    /// Decides from the file itself. A file with several names is archived if any name matches. Every other
+    /// action needs all names to match.
     pub fn decide_from_lustre(&self, file: &Details) -> Verdict {
         let under = |path| self.living(&FileView::at(path, &file.attributes, Some(&file.xattrs)));
         let verdicts = file.paths.iter().flatten().map(|path| under(Some(path.as_slice())));
@@ -188,7 +190,8 @@ impl Decider<'_> {
             | Action::Evacuate { quiet, .. }
             | Action::Migrate { quiet, .. } => quiet,
         };
-        // Programs such as `tar` set an old mtime, but cannot set the ctime.
+        // The quiet time counts from the ctime. Programs such as `tar` set an old mtime, but cannot set the
+        // ctime.
         self.delayed(self.selects(file), file.attributes.ctime.plus(quiet))
     }
 

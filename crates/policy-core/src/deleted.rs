@@ -54,8 +54,8 @@ pub enum Accuracy {
     NeverRead,
 }
 
-/// Returns the key for the record of a name that a file lost while it had others. The key is the file's FID
-/// with a version, a field that Lustre leaves at zero.
+/// Returns the key for the record of a deleted hard link, whose file still had other names. The key is the
+/// file's FID with a version, a field that Lustre leaves at zero.
 pub fn other_name_key(fid: Fid, unlink: Position) -> Fid {
     let mixed = unlink.time.0 ^ (unlink.time.0 >> 32) ^ unlink.index.wrapping_mul(0x9e37_79b9);
     Fid { ver: (mixed as u32).max(1), ..fid }

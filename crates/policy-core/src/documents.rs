@@ -49,8 +49,8 @@ pub struct Cursor {
     /// All records from before this time have been read.
     #[serde(rename = "drained")]
     pub read_to_end_at: Uptime,
-    /// A value of `read_to_end_at` after which the reader found the log intact. A purge can look like the end
-    /// of the log.
+    /// A value of `read_to_end_at` after which the reader found the log intact. That check is needed because
+    /// a log whose records were purged can look like one that was read to its end.
     #[serde(rename = "confirmed")]
     pub verified_until: Uptime,
     /// A time just after the latest record that has been read.
@@ -59,8 +59,8 @@ pub struct Cursor {
     /// No record from this time up to `position` is missing. `None` if no record has followed the last gap.
     #[serde(rename = "complete_since")]
     pub gapless_since: Option<RecordTime>,
-    /// Counts the events after which records may be missing. The first record is one, because the user may
-    /// have been registered only just before it.
+    /// Counts the events after which records may be missing. The first record counts as such an event,
+    /// because the changelog user may have been registered only just before it.
     #[serde(rename = "gaps")]
     pub gap_count: u64,
     /// The cause of the last gap other than a first record.
@@ -126,7 +126,7 @@ pub struct IndexerState {
     pub names_kept_since: RecordTime,
     /// The next value of `names_kept_since`, and the uptime at which a reader had reached that time.
     pub next_names_cutoff: Option<(RecordTime, Uptime)>,
-    /// When a deleted file last had to wait because a directory above it was unreadable.
+    /// When a deleted file last had to wait for its path because a directory above it was unreadable.
     pub last_unreadable_directory: Option<Uptime>,
     pub running_scan: Option<Scan>,
     pub completed_scan: Option<Scan>,
@@ -168,7 +168,8 @@ pub struct Scan {
     /// The number of the last request for a scan when this scan started.
     pub requests: u64,
     pub entries: u64,
-    /// Present once all directories are listed. Rows up to this FID that the scan missed have been checked.
+    /// Present once all directories are listed. The scan then looks up the rows that it has not seen in any
+    /// directory, and has done so up to this FID.
     #[serde(rename = "swept")]
     pub checked_up_to: Option<Fid>,
 }
@@ -228,7 +229,7 @@ pub struct RuleState {
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
     /// since.
     pub full_osts: BTreeSet<OstIndex>,
-    /// The rule leaves these full OSTs alone.
+    /// Full OSTs that the rule skips, because an earlier run freed no space on them.
     pub unfreed: Vec<UnfreedSpace>,
     pub blocked: Option<Blocked>,
     pub current: Option<RunReport>,
@@ -268,7 +269,7 @@ pub struct UnfreedSpace {
 pub enum Blocked {
     #[error("the index may be incomplete until a scan has finished")]
     IndexIncomplete,
-    #[error("the system clock has jumped; check it, then run the rule or wait for an hour")]
+    #[error("the system clock has jumped; check it, then use `ctool policy run` or wait for an hour")]
     ClockJump,
     #[error("the clock of this host is more than five minutes ahead of that of an MDS; synchronize them")]
     ClockAhead,

@@ -224,7 +224,8 @@ pub struct Row {
     pub entry: Entry,
     /// The last scan that had started when the entry was read from Lustre.
     pub scan: ScanNumber,
-    /// Present if [`Attributes::lacks_copy`]. Unlike the ctime, further writes do not advance it.
+    /// Since when the data has had no copy. Present if [`Attributes::lacks_copy`]. Unlike the ctime, further
+    /// writes do not advance it.
     pub lacks_copy_since: Option<Timestamp>,
 }
 

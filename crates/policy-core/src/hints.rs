@@ -107,7 +107,7 @@ impl Hints {
 fn check_hint(hint: &str) -> Result<(), HintsError> {
     let name = hint.split_once('=').map_or(hint, |(name, _)| name);
     if name.contains('{') {
-        // Otherwise users could choose the name of a hint.
+        // A placeholder may not be in the name of a hint, because users could then choose that name.
         Err(HintsError::PlaceholderInName { name: name.to_owned() })
     } else if name.is_empty() || name.contains(char::is_whitespace) || hint.contains(char::is_control) {
         Err(HintsError::InvalidHint { hint: hint.to_owned() })

@@ -18,7 +18,7 @@ pub struct Layout {
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Mirror {
     pub id: MirrorId,
-    /// A component has missed a write, or the components do not cover the whole file.
+    /// A component of the mirror has missed a write, or its components do not cover the whole file.
     pub stale: bool,
     /// The owner has excluded the mirror from resyncs, to keep it as a snapshot.
     pub nosync: bool,

@@ -10,7 +10,8 @@ use crate::time::{MAX_CLOCK_STEP, Timestamp};
 pub(crate) struct MdtClock {
     /// The start of the current pass over the changelog.
     pass_started: Mono,
-    /// The start of the last pass that reached the end. All further records were written later.
+    /// The start of the last pass that reached the end of the log. All unread records were written after this
+    /// time.
     read_until: Option<Mono>,
     /// At this moment, the MDT's clock showed at most this time.
     upper_bound: Option<(Mono, Timestamp)>,

@@ -49,7 +49,8 @@ fn adjust_mirrors(pools: &[Option<String>], drop_others: bool, layout: &Layout) 
     unassigned.get(wanted_anywhere).map(|extra| Operation::DropMirror(extra.id))
 }
 
-/// Returns the mirrors of which any one can go, because the others are fresh and cover `pools`.
+/// Returns the surplus mirrors. Any single one of them can be dropped, because the remaining mirrors are in
+/// sync and cover `pools`.
 pub(crate) fn surplus_mirrors<'a>(
     pools: &[Option<String>],
     layout: &'a Layout,
@@ -60,7 +61,7 @@ pub(crate) fn surplus_mirrors<'a>(
     })
 }
 
-/// Returns whether each element of `pools` can have one of the mirrors to itself.
+/// Returns whether each element of `pools` can be assigned a different mirror.
 fn cover(mut mirrors: Vec<&Mirror>, pools: &[Option<String>]) -> bool {
     if mirrors.len() < pools.len() {
         return false;

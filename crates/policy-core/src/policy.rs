@@ -18,8 +18,8 @@ pub struct Policy {
     pub migrate_hsm_allowed: MdtSetting,
 }
 
-/// What the policy file states about a parameter of the MDTs. Reading the parameter would not show its past
-/// values.
+/// What the policy file states about a parameter of the MDTs. The engine does not read the parameter itself,
+/// because its past values matter too.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum MdtSetting {
     Unknown,
@@ -97,14 +97,15 @@ pub struct Watermark {
 #[derive(Debug, Clone, PartialEq)]
 pub struct Limits {
     pub max_files: usize,
-    /// A run takes no further file once it has reached this size.
+    /// A run takes no further file once the files that it has taken add up to this size.
     pub max_bytes: u64,
-    /// Relative to the files in the index, including the deleted ones for a remove rule.
+    /// The percentage of files that a run may take. It is relative to all files in the index, including the
+    /// deleted ones for a remove rule.
     pub max_share_percent: f64,
     /// A run stops when at least `min_errors` and more than `max_error_percent` of its actions have failed.
     pub min_errors: u64,
     pub max_error_percent: f64,
-    /// The number of unfinished requests or operations.
+    /// The maximum number of unfinished requests or operations.
     pub parallel: usize,
 }
 

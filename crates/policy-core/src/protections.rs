@@ -1,4 +1,5 @@
-//! Finds the protections of a policy that protect nothing, because their path or pool does not exist.
+//! Finds the conditions of a policy that are meant to protect files, but name a path or pool that does not
+//! exist.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -64,7 +65,7 @@ fn protections(policy: &Policy) -> Vec<(Option<&str>, &Predicate)> {
             leaves.extend(leaves_that_favor(&exemption.when, true));
         }
 
-        // A remove rule protects its files from the later ones that have a shorter grace period.
+        // A remove rule protects its files from later remove rules that have a shorter grace period.
         if let Action::Remove { grace } = rule.action {
             let mut later = policy.rules.iter().skip_while(|other| other.name != rule.name);
             if later.any(|other| matches!(other.action, Action::Remove { grace: other } if other < grace)) {

@@ -140,7 +140,10 @@ impl Reader {
 
     /// Makes the next pass read the whole log, because this one has found `records` in place of `expected`.
     fn restart_after_gap(&mut self, expected: Position, records: &[Record], now: Timestamp) {
-        self.record_gap(now, format!("the last record read, {}, was purged or replaced", expected.index));
+        self.record_gap(
+            now,
+            format!("the last record that was read (number {}) was purged or replaced", expected.index),
+        );
         self.cursor.position = None;
         self.pass_started = None;
         self.first_end = None;
@@ -153,7 +156,8 @@ impl Reader {
     /// Records that all changes from before the start of this pass have been read.
     fn finish_pass(&mut self) {
         self.cursor.read_to_end_at = self.pass_started.take().unwrap_or_default();
-        // Without any record, the next pass has nothing to confirm.
+        // No record has been read yet, so the next pass has no record to look for, and this pass needs no
+        // confirmation.
         if self.cursor.position.is_none() {
             self.cursor.verified_until = self.cursor.read_to_end_at;
         }
@@ -166,7 +170,8 @@ impl Reader {
     fn enqueue_records(&mut self, records: &[Record], now: Timestamp, transaction: &mut Transaction) {
         for record in records {
             self.advance_cursor(record.position, now);
-            // A purged file is judged by the name that its user knew, and not by the one in the quarantine.
+            // Rules must see a purged file under its original name, so its name in the quarantine is not
+            // stored.
             for lost in
                 record.lost_names.iter().filter(|lost| !batch::is_file_name(&lost.link.name, lost.fid))
             {
@@ -196,9 +201,10 @@ impl Reader {
                 self.cursor.user_lost = false;
             }
             Some(previous) if previous.index.checked_add(1) == Some(position.index) => {}
-            Some(previous) => {
-                self.record_gap(now, format!("record {} follows {}", position.index, previous.index))
-            }
+            Some(previous) => self.record_gap(
+                now,
+                format!("record {} directly follows record {}", position.index, previous.index),
+            ),
         }
 
         // After a gap, the log can repeat older records. The missing ones are later than those already

@@ -12,14 +12,14 @@ pub const MAX_LISTED_FILES: usize = 100;
 /// The files that a rule would take according to the index, whether or not the rule is enabled.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct RulePreview {
-    /// The start of the count.
+    /// When the preview started.
     pub time: Timestamp,
     /// If false, the index may lack files or changes.
     pub complete: bool,
     pub matching: Amount,
     /// The part of the matching files that the rule's limits and watermark allow.
     pub next_run: Amount,
-    /// The run that would start at the watermark, if that is not reached.
+    /// While usage is below the high watermark: the amount that a run would take once usage reaches it.
     pub at_watermark: Option<Amount>,
     /// Sentences for people, such as the present usage and the files that still have to wait.
     pub notes: Vec<String>,
@@ -29,7 +29,8 @@ pub struct RulePreview {
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct NamedFile {
-    /// The FID if the path is unknown. A path with control characters or invalid UTF-8 is quoted and escaped.
+    /// The file's path, or its FID if the path is unknown. A path with control characters or invalid UTF-8 is
+    /// quoted and escaped.
     pub path: String,
     pub size: u64,
 }

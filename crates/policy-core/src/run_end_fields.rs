@@ -21,7 +21,7 @@ pub(crate) struct Fields {
 enum Detail {
     AboveWatermark,
     SpaceNotFreed,
-    /// From a later version.
+    /// A detail that only a later version knows.
     #[serde(other)]
     Unknown,
 }

@@ -72,8 +72,8 @@ impl Undeleted {
 fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     let Some(reference) = file.reference else { return false };
     match copy.record {
-        // Each archive has its own generation. With that of the reference, another checksum is a damaged
-        // record.
+        // Each archive request gives its copy a new generation. If the generation equals that of the
+        // reference but the checksum differs, the checksum record is damaged, and the version is the same.
         CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
@@ -168,7 +168,7 @@ pub enum Refusal {
     StillExists,
     #[error("devices, FIFOs and sockets are not recreated")]
     Special,
-    #[error("the quarantine has ended, and the file is being deleted")]
+    #[error("the quarantine period has ended, and the file is being deleted")]
     QuarantineEnded,
     #[error("the record of the file changed meanwhile; try again")]
     Changed,
@@ -315,8 +315,8 @@ impl Undeleter<'_> {
         self.import_and_publish(file, copy, placeholder, &hidden_path, path)
     }
 
-    /// Undoes a start whose copy has not moved. Otherwise a damaged copy would hide all other versions of the
-    /// path.
+    /// Undoes the start of an undelete if the copy has not moved to the new FID. Otherwise a damaged copy
+    /// would hide all other versions of the path.
     fn undo_unless_copy_has_moved(
         &self,
         file: &Deleted,
@@ -348,7 +348,7 @@ impl Undeleter<'_> {
         let names = match self.file_system.inspect(&[placeholder], &[]).pop().transpose()? {
             Some(Lookup::Found(details)) => details.paths,
             Some(Lookup::Gone) => {
-                // The unfinished file was deleted. Return its copy, and start again.
+                // The unfinished file was deleted. Move its copy back to the old FID, and start again.
                 if let Some(copy) = moved_copy {
                     self.archives.rebind(copy.archive, placeholder, file.fid, &file.attributes)?;
                 }
@@ -363,7 +363,8 @@ impl Undeleter<'_> {
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
         let Some(copy) = unmoved_copy.or(moved_copy) else { return Ok(Undeleted::Refused(Refusal::NoCopy)) };
 
-        // The copy of a recovered file's origin never moves. Both FIDs find it.
+        // The copy that a recovered file's origin xattr names never moves. It is found through both the old
+        // and the new FID.
         let uses_origin = file.attributes.origin().is_some() && unmoved_copy == moved_copy;
 
         match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {

@@ -18,7 +18,7 @@ pub(crate) enum Error {
     Version(i64),
     #[error("it has an older format; restart coordinatool-policy to upgrade it")]
     NotUpgraded,
-    #[error("only the active engine may do that")]
+    #[error("only the active engine may make this change")]
     NotActive,
     #[error("another connection holds the engine's lock")]
     Locked,

@@ -190,7 +190,7 @@ impl Stored for Row {
         self.scan.0.write(output);
         self.lacks_copy_since.write(output);
 
-        // A row omits the fields at its end that have their defaults.
+        // A stored row omits its last fields if they have their default values.
         let attributes = &self.entry.attributes;
         if attributes.allocation != Allocation::Unknown {
             attributes.saved_xattrs.write(output);

@@ -1,7 +1,7 @@
 //! The table of the notices of purge rules.
 //!
-//! The table has no part in the version of the index, because an older engine can ignore it. Each value
-//! starts with the version of its own format.
+//! Adding this table did not change the version of the index, because an older engine can ignore it. Each
+//! value starts with the version of its own format.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::Transaction;
@@ -27,7 +27,7 @@ pub(crate) const CREATE: Dialects = Dialects {
         CREATE INDEX IF NOT EXISTS notices_by_owner ON notices (owner, fid);",
 };
 
-/// A command can open an index on which only an older engine has run.
+/// Returns whether the table exists. It is missing if only an older engine has run on this index.
 pub(crate) fn has_table(connection: &mut dyn Connection) -> Result<bool> {
     let sql = connection.choose(Dialects {
         sqlite: "SELECT count(*) FROM sqlite_schema WHERE name = 'notices'",

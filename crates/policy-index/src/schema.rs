@@ -92,7 +92,8 @@ pub(crate) fn check(connection: &mut dyn Connection) -> Result {
     }
 }
 
-/// Fails while an older engine uses the index, because it could not read what a command writes.
+/// Fails while an older engine uses the index, because that engine could not read what a command of this
+/// version writes.
 pub(crate) fn check_upgraded(connection: &mut dyn Connection) -> Result {
     if version(connection)? < VERSION { Err(Error::NotUpgraded) } else { Ok(()) }
 }

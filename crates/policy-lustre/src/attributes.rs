@@ -108,7 +108,8 @@ fn allocation(dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> Allocation {
         return allocation;
     }
 
-    // No rule depends on the blocks, so a file on a lost OST must not become unreadable for their sake.
+    // No rule depends on the blocks, so a file on a lost OST must not count as unreadable only because its
+    // blocks are unknown.
     let stat = statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW);
     stat.ok()
         .and_then(|stat| allocated_bytes(&stat))

@@ -61,8 +61,9 @@ impl Lustre {
             FileType::Directory => {
                 let layout = self.directory_layout(&entry, &dir_entry)?;
 
-                // A new or deleted entry changes the times of its directory without a record of their own. In
-                // a striped directory it changes those of one stripe, and only `stat` merges them.
+                // A new or deleted entry changes the times of its directory without a changelog record for
+                // that directory. In a striped directory it changes those of one stripe, and only `stat`
+                // merges them.
                 entry.attributes.mtime = info.attributes.mtime;
                 entry.attributes.ctime = info.attributes.ctime;
                 if !layout.striping.is_empty() {

@@ -15,7 +15,7 @@ use crate::formats::changelog::split_record;
 
 /// Holds the 1024 typical records that the kernel reads ahead.
 const BUFFER_BYTES: usize = 256 << 10;
-/// Each batch costs the reader one durable commit.
+/// The number of records that are read at once. Each batch costs the reader one durable commit.
 const BATCH_RECORDS: usize = 32_768;
 
 /// Parses the first record, and returns it with the bytes that follow it.

@@ -151,7 +151,7 @@ impl Lustre {
     ) -> Vec<Result<Lookup<T>>> {
         let attempt = |fid| match self.info(fid)? {
             None => Ok(Lookup::Gone),
-            // This includes the volatile files of restores and migrations.
+            // Files without links include the volatile files of restores and migrations.
             Some(info) if info.attributes.links == 0 => Ok(Lookup::Unlinked),
             Some(info) => read(info),
         };

@@ -26,7 +26,7 @@ pub(crate) const LIST_DIRECTORY: &str = ".coordinatool-purge";
 const DRAFT_PREFIX: &str = ".draft-";
 const MARKER_PREFIX: &str = ".marker-";
 const TOP_MODE: Mode = Mode::from_bits_retain(0o755);
-/// Users cannot see who else has a list.
+/// The mode of a rule's directory. Users cannot list it, so they cannot see who else has a list.
 const RULE_MODE: Mode = Mode::from_bits_retain(0o711);
 
 #[derive(Debug, Clone, Copy)]
@@ -113,7 +113,7 @@ impl ListFiles<'_> {
 
     pub fn publish(&self, draft: &Draft) -> Result<()> {
         self.write_list(draft, |directory| {
-            // The owner comes last, because the owner's quota may be used up.
+            // Set the owner last, because the owner's quota may be used up.
             let file = open_draft(directory, draft, OFlags::APPEND)?;
             file.sync_all()?;
             fchmod(&file, Mode::RUSR)?;
@@ -152,7 +152,7 @@ impl ListFiles<'_> {
             mkdirat(&top, rule, RULE_MODE)?;
         }
 
-        // The umask, or an administrator, may have closed the way to the lists.
+        // The umask, or an administrator, may have set modes that keep users from reaching their lists.
         let directory = open_below(&top, rule)?;
         ensure_mode(&top, TOP_MODE)?;
         ensure_mode(&directory, RULE_MODE)?;

@@ -35,11 +35,12 @@ impl Lustre {
         let Some(info) = self.info(fid)?.filter(|info| info.attributes.links > 0) else { return Ok(None) };
         let paths = self.paths(&info)?;
 
-        // An exact size keeps the OSTs from being asked for it.
+        // Mark the size as exact, so that the OSTs are not queried for it.
         let dir_entry = self.entry_by_fid(fid)?;
         let mut attributes = self.full_attributes(&dir_entry, FileInfo { is_exact: true, ..info })?;
 
-        // The file is about to be replaced, so the index's limit would destroy the other xattrs.
+        // The index keeps only a limited size of xattrs. Read all of them here, because the file is about to
+        // be replaced and the rest would be lost.
         if attributes.saved_xattrs.is_incomplete {
             let names = dir_entry.xattr_names()?;
             attributes.saved_xattrs = saved_xattrs::read_up_to(&dir_entry, &names, usize::MAX)?;
@@ -67,7 +68,7 @@ impl Tree for FilesOnOsts<'_> {
             return Ok(None);
         };
 
-        // Such a file must not pass for an intact one.
+        // A file whose layout cannot be parsed must not be mistaken for an intact one.
         let attributes = info.attributes;
         if attributes.layout.is_none() {
             return Err(unknown_format("the layout"));

@@ -17,7 +17,7 @@ const OVERFLOWING_LINKS: usize = 16;
 
 /// Creates a file in the engine's state directory, and returns a time that the MDS has recorded for it.
 pub(crate) fn read(directory: &OwnedFd) -> io::Result<Timestamp> {
-    // The file of the last reading has stayed, so that a full MDT has an inode for this one.
+    // The file from the previous reading was kept, so that even a full MDT has a free inode for the new file.
     remove(directory, FILE)?;
     symlinkat(".", directory, FILE)?;
 

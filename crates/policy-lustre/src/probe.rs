@@ -32,7 +32,7 @@ const RENAMED_LINK: &str = "renamed";
 const SYMBOLIC_LINK: &str = "symlink";
 const SUBDIRECTORY: &str = "directory";
 
-/// Each has its own directory, so that their probes can overlap.
+/// Who runs a probe. Each prober has its own directory, so that their probes can overlap.
 #[derive(Debug, Clone, Copy)]
 pub enum Prober {
     Engine,

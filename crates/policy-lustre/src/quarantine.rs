@@ -80,7 +80,7 @@ impl Quarantine for Lustre {
         })?;
 
         let result = self.fill(batch, &top, fids, record).or_cannot(|| format!("prepare the batch {batch}"));
-        // A sweep removes the batch if this fails too.
+        // If this cleanup fails too, a later sweep of the quarantine removes the batch.
         if result.is_err()
             && let Err(error) = self.unprotect(batch).and_then(|()| self.remove_if_empty(batch))
         {
@@ -154,7 +154,7 @@ impl Quarantine for Lustre {
                 return Ok(());
             }
 
-            // The record goes last, because another engine can still add a file.
+            // Delete the batch's record last, because another engine can still add a file.
             self.for_each(&names_with_prefix(&top, MDT_PREFIX)?, |name| {
                 unlinkat(open_below(&top, name)?, TEST_LINK, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
                 Ok(unlinkat(&top, name, AtFlags::REMOVEDIR)?)
@@ -196,7 +196,9 @@ impl Quarantine for Lustre {
         self.for_each_in_batch(batch, fids, "check", |fid, name| {
             let Some(name) = name else { return Ok(None) };
             match name.info().none_on_errno(Errno::NOENT)? {
-                Some(info) if info.fid != fid => Err(io::Error::other("its name leads to another file")),
+                Some(info) if info.fid != fid => {
+                    Err(io::Error::other("its name now belongs to another file"))
+                }
                 info => Ok(info.map(|info| info.attributes)),
             }
         })
@@ -261,13 +263,17 @@ impl Lustre {
         close_to_removals(directory)?;
         set_append_only(directory, true)?;
 
-        // The flag is the second barrier. It also stops a removal whose file has just got another owner.
+        // The append-only flag is the second protection of the batch, besides its mode. It also stops a
+        // removal if the file has just got another owner.
         symlinkat(".", directory, TEST_LINK)?;
         let test_link = DirectoryEntry::new(directory.as_fd(), TEST_LINK.to_bytes())?.info()?.fid;
         match removal::remove(&self.mount, &[test_link])?.pop() {
             Some(Err(Errno::PERM)) => Ok(()),
             Some(Err(errno)) => Err(errno.into()),
-            _ => Err(io::Error::other("the MDT removes names from an append-only directory")),
+            _ => Err(io::Error::other(
+                "the MDT allows names to be removed from an append-only directory, so it cannot protect the \
+                 quarantine",
+            )),
         }
     }
 

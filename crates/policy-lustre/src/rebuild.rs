@@ -97,7 +97,8 @@ impl Lustre {
     /// Completes the file that an interrupted [`Rebuilder::create`] has left at `path`. Returns whether there
     /// was one.
     pub fn resume_interrupted_creation(&self, path: &[u8], attributes: &Attributes) -> Result<bool> {
-        // Nothing shows for whom an unfinished file was made, so a user must not become its owner.
+        // An unfinished file does not show for which user it was created, so an ordinary user's undelete must
+        // not take it over.
         if self.user.is_some() {
             return Ok(false);
         }
@@ -198,7 +199,8 @@ pub(crate) fn resume_creation(dir_entry: &DirectoryEntry<'_>, attributes: &Attri
         FileType::Directory if is_ours => DIRECTORY_FLAGS,
         FileType::File if is_ours && found.size == 0 && attributes.size == 0 => OFlags::NONBLOCK,
         FileType::Special if is_ours => return finish_node(dir_entry, attributes).map(|()| true),
-        // A symbolic link has no mode that could mark it. It gets its owner last.
+        // A symbolic link has no mode that could mark it as unfinished. It gets its owner last, so the owner
+        // marks it instead.
         FileType::Symlink
             if found.uid == geteuid().as_raw()
                 && (found.uid, found.gid, found.mtime)
@@ -217,7 +219,8 @@ pub(crate) fn resume_creation(dir_entry: &DirectoryEntry<'_>, attributes: &Attri
     finish(&file, attributes).map(|()| true)
 }
 
-/// An unfinished file gets its owner before its mode.
+/// Returns whether an unfinished file can belong to `uid`. A file gets its final owner before its mode, so it
+/// can have that owner while it is unfinished.
 fn may_own_unfinished(uid: u32, wanted: &Attributes) -> bool {
     [geteuid().as_raw(), wanted.uid].contains(&uid)
 }
@@ -265,7 +268,8 @@ pub(crate) fn finish(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> 
     Ok(fs::fchmod(file, restored_mode(attributes)?)?)
 }
 
-/// A file loses its set-id bits, because its content may not be the version that was given them.
+/// A file loses its setuid and setgid bits, because its content may not be the version on which they were
+/// set.
 pub(crate) fn restored_mode(attributes: &Attributes) -> io::Result<Mode> {
     let permissions = match saved_xattrs::access_acl(attributes)? {
         Some(acl) => attributes.permissions & 0o7000 | acl.mode(),

@@ -160,7 +160,8 @@ impl OpenDirectory<'_> {
 
     fn set_default_layouts(&self, layout: &DirectoryLayout) -> DefaultLayouts {
         let mut results = Vec::new();
-        // A catalog has the released default if it was written during a recovery.
+        // A catalog that was written during a recovery can hold the temporary default layout `released`,
+        // which must not be set again.
         if !layout.default_file_layout.is_empty()
             && !released_layout::is_released(&layout.default_file_layout)
         {
@@ -205,7 +206,7 @@ impl OpenDirectory<'_> {
             attributes::mark_no_archive(file)?;
         }
 
-        // The origin has the size of the copy.
+        // The origin xattr already records the size of the copy.
         let import = rebuild::prepare_import(file, *fid, wanted, self.inherited_acls)?;
         if *has_released_layout {
             import_with_layout(file, import)
@@ -355,7 +356,7 @@ impl TargetDirectory for OpenDirectory<'_> {
             if let Some(layout) = &wanted.directory {
                 layouts = self.set_default_layouts(layout);
 
-                // `rebuild::finish` leaves a project that is right as it is.
+                // `rebuild::finish` does not change a project that is already correct.
                 if let Some(project) = wanted.attributes.project
                     && (project != 0 || layout.passes_on_project)
                 {

@@ -19,14 +19,14 @@ const MAX_XATTR_LIST_BYTES: usize = 64 << 10;
 const SHARDS: usize = 256;
 
 /// The number of threads that are filling each directory. A lock is held during requests to the MDT, so the
-/// directories are spread over many.
+/// directories are spread over many locks.
 static FILLERS: [Mutex<BTreeMap<Fid, usize>>; SHARDS] = [const { Mutex::new(BTreeMap::new()) }; SHARDS];
 
 fn fillers_of(directory: Fid) -> &'static Mutex<BTreeMap<Fid, usize>> {
     &FILLERS[directory.oid as usize % SHARDS]
 }
 
-/// The directory has the released default until all these values for it are dropped.
+/// A guard. The directory keeps the released layout as its default until all its guards are dropped.
 pub(crate) struct ReleasedDefault {
     directory: OwnedFd,
     fid: Fid,

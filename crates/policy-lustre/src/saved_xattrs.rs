@@ -40,13 +40,14 @@ fn is_acl(name: &str) -> bool {
     name == ACCESS_ACL || name == DEFAULT_ACL
 }
 
-/// Like the set-id bits, `security.capability` is left out: the copy may not be the version that was given
-/// it.
+/// Returns whether undelete restores this xattr. Like the setuid and setgid bits, `security.capability` is
+/// left out, because the copy may not be the version on which it was set.
 pub fn is_restored_by_undelete(name: &str) -> bool {
     match name.split_once('.') {
         // Since 2.16, Lustre sets `user.job` on each new file.
         Some(("user", rest)) => rest != "job",
-        // The origin names a copy by another FID than the file's, so it stays valid for a new inode.
+        // The origin xattr is kept. It names a copy by another FID than the file's own, so it stays valid for
+        // a new inode.
         Some(("trusted", _)) => {
             name == ORIGIN || !INTERNAL_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
         }
@@ -146,7 +147,7 @@ pub(crate) fn restore_acl_at(path: &str, attributes: &Attributes) -> io::Result<
 
 fn set(file: impl AsFd, name: &str, value: &[u8]) -> io::Result<()> {
     match fsetxattr(file, name, value, XattrFlags::empty()) {
-        // A client without SELinux can set no label, which must not cost the file.
+        // A client without SELinux cannot set a label. The file must still come back.
         Err(Errno::OPNOTSUPP) if name == SELINUX_LABEL => Ok(()),
         result => {
             result.map_err(|errno| io::Error::other(format!("cannot set the attribute {name:?}: {errno}")))

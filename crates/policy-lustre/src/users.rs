@@ -18,8 +18,9 @@ impl Lustre {
             .or_cannot(|| format!("read the permissions of {}", self.mount_point().display()))
     }
 
-    /// Returns a client that reads and creates by path only where `user` may. It checks the very directory
-    /// that it then uses, so a rename in between gains nothing. Calls by FID are not checked.
+    /// Returns a client that reads and creates by path only where `user` may. It checks the same open
+    /// directory that it then uses, so a rename in between cannot bypass the check. Calls by FID are not
+    /// checked.
     pub fn acting_for(mut self, user: User) -> Self {
         self.user = Some(Arc::new(user));
         self

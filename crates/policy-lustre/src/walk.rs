@@ -18,7 +18,7 @@ use rustix::fs::{Dir, DirEntry};
 
 use crate::errors::{IoResultExt, quoted};
 
-/// Each batch costs the sink one durable commit.
+/// The number of entries in a batch. Each batch costs the sink one durable commit.
 const BATCH_ENTRIES: usize = if cfg!(test) { 100 } else { 16_384 };
 /// The number of names that a thread takes from a directory at a time.
 const CHUNK_NAMES: usize = 64;

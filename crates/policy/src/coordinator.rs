@@ -55,8 +55,8 @@ impl DaemonClient {
         };
 
         Ok(Self {
-            // Do not wait for a standby daemon. A runner repeats its step, and shows the reason in the
-            // meantime.
+            // Do not wait for a standby daemon. The rule's worker repeats its step, and shows the reason in
+            // the meantime.
             api: api.with_takeover_timeout(Duration::ZERO),
             runtime: coordinatool_system::runtime().context("cannot create the client of the HSM daemon")?,
             fsname: fsname.to_owned(),
@@ -69,7 +69,8 @@ impl DaemonClient {
         self.runtime.block_on(request).map_err(|failure| Error::Coordinator(describe(failure)))
     }
 
-    /// FIDs are unique only within one file system.
+    /// Fails if the daemon serves another file system. FIDs are unique only within one file system, so its
+    /// replies would be about other files.
     fn check_fsname(&self, served: &str) -> Result<()> {
         if served == self.fsname {
             return Ok(());
@@ -86,8 +87,8 @@ impl Coordinator for DaemonClient {
         let workload: Workload = self.get("/api/v1/hsm/workload")?;
         self.check_fsname(&workload.fsname)?;
         if workload.history_size == 0 {
-            let text =
-                "the HSM daemon keeps no results of requests; remove `history_size 0` from coordinatool.conf";
+            let text = "the HSM daemon does not keep the results of requests; remove `history_size 0` from \
+                 coordinatool.conf";
             return Err(Error::Coordinator(text.to_owned()));
         }
         let Workload { queued, running, .. } = workload;

@@ -18,7 +18,7 @@ use coordinatool_system::files::read_whole;
 use nix::unistd::{Group, User};
 
 pub(crate) const NO_ATIME_WARNING: &str = "this client is mounted with `noatime` or read-only, so it \
-    records no reads, and a purge rule takes the files that are only read here for unused ones; mount all \
+    records no reads, and a purge rule treats files as unused if only this client reads them; mount all \
     clients with `relatime` or `atime`";
 
 /// The users and groups of this host's name service.

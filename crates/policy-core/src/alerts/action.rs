@@ -34,7 +34,7 @@ pub enum SuggestedAction {
         rule: String,
     },
     ResumeAllRules,
-    /// Also stands for an action of a newer version.
+    /// An unknown action from a newer version is also read as this one.
     #[serde(other)]
     ShowPolicyStatus,
 }

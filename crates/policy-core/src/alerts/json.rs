@@ -1,5 +1,5 @@
-//! An alert in the status: the common alert, and the fields that the engine had before it in the same JSON
-//! object.
+//! An alert in the status. Its JSON object has the fields of the common alert type, and also the fields that
+//! older engines sent.
 
 use coordinatool_base::alert::{AlertId, Severity as Level};
 use schemars::JsonSchema;

@@ -61,7 +61,7 @@ pub enum AlertKind {
     QuarantineFailed,
     QuarantineNotEmptied,
     UnpurgeableFiles,
-    /// A kind of a newer version.
+    /// An alert kind that only a newer version knows.
     #[serde(other)]
     Unknown,
 }
@@ -203,7 +203,8 @@ fn empty_protection(protection: &EmptyProtection) -> PolicyAlert {
 }
 
 fn incomplete_mask(fault: &ChangelogFault) -> Option<PolicyAlert> {
-    // `changelog_alert` ranks a probe without any record among the other signs of a missing user.
+    // This alert is only about missing types of records. `changelog_alert` handles a probe that found no
+    // record at all, as a sign of a missing changelog user.
     let MissingRecords::Types(types) = &fault.missing else { return None };
 
     let action = SuggestedAction::AddChangelogTypes { mdt: fault.mdt.clone(), types: types.clone() };
@@ -233,8 +234,8 @@ fn changelog_alert(
 
     if changelog.user_lost {
         let text = format!(
-            "{mdt} has dropped the changelog user {user}, or its changelog was cleared by hand, so no copies \
-             are removed; {}",
+            "{mdt} has dropped the changelog user {user}, or its changelog was cleared by hand, so no \
+             archive copies of deleted files are removed; {}",
             changelog_user_advice(mdt, user)
         );
         return Some(AlertKind::ChangelogUserLost.critical(mdt, text, list_changelog_users));
@@ -362,8 +363,8 @@ fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
 }
 
 fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
-    // Failed files are deferred, so a later run that attempts nothing does not show that the fault has
-    // passed.
+    // Look at the last run that attempted a file. Failed files are retried only after a delay, so a later run
+    // that attempts nothing does not show that the fault has passed.
     let mut runs = rule.state.history.iter();
     let run = runs.find(|run| run.done.files > 0 || run.failed > 0)?;
     let is_outdated = rule.state.last.as_ref()?.started.since(run.ended?) > MAX_DEFERRAL;
@@ -388,8 +389,9 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
 
     if let Some(error) = &purge.list_error {
         let text = format!(
-            "rule {name} cannot publish a list, so its new files get no notice and are not purged: \
-             {error}; fix the cause, then run `ctool policy run {name}`"
+            "rule {name} cannot publish a list of files to purge, so newly selected files are neither \
+             announced to their owners nor purged: {error}; fix the cause, then run `ctool policy run \
+             {name}`"
         );
         let action = SuggestedAction::RunRule { rule: name.clone() };
         alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
@@ -402,7 +404,7 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
     }
     if let Some(fid) = &purge.unpurgeable_example {
         let text = format!(
-            "rule {name} cannot purge {} of sufficient age; `ctool policy explain {fid}` shows the reason \
+            "rule {name} cannot purge {} whose age suffices; `ctool policy explain {fid}` shows the reason \
              for one of them",
             count(purge.unpurgeable.files, "file")
         );
@@ -471,9 +473,9 @@ fn space_not_freed(rule: &RuleStatus) -> Option<PolicyAlert> {
     let osts = rule.state.unfreed.iter().flat_map(|space| &space.osts);
     let osts: Vec<_> = osts.map(|ost| format!("OST{:04x}", ost.0)).collect();
     let text = format!(
-        "rule {name} has stopped taking files from {}, because that freed no space; destroy the snapshots \
-         that keep the data, or check that the MDTs can reach the OSTs; the rule continues when the usage \
-         falls, or after `ctool policy run {name}`",
+        "rule {name} has stopped taking files from {}, because their usage did not fall; destroy the \
+         snapshots that keep the data, or check that the MDTs can reach the OSTs; the rule continues when \
+         the usage falls, or after `ctool policy run {name}`",
         osts.join(", ")
     );
     Some(AlertKind::SpaceNotFreed.critical(name, text, None))

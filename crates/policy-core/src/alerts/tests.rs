@@ -125,7 +125,7 @@ fn ordinary_waiting_raises_no_alert() {
     for (reason, expected) in [
         (Blocked::IndexIncomplete, ""),
         (Blocked::SlotsReserved, ""),
-        (Blocked::ClockJump, "clock_jump: run the rule"),
+        (Blocked::ClockJump, "clock_jump: `ctool policy run`"),
         (Blocked::ArchivePaused, "rule_blocked: ctool status"),
         (Blocked::Error("no such pool".into()), "rule_blocked: no such pool"),
     ] {

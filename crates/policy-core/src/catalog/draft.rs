@@ -15,7 +15,8 @@ use crate::{Fid, documents};
 
 /// The FIDs of a layer are sorted in memory.
 const MAX_CHANGES_PER_LAYER: usize = 1 << 20;
-/// With more failures, a server is down. The previous catalog is then better than one without hard links.
+/// With more unreadable entries than this, a server is probably down, and the catalog fails. The previous
+/// catalog is then better than a new one that lacks hard links.
 const MAX_UNREADABLE_ENTRIES: usize = 1000;
 
 #[derive(Debug)]
@@ -29,7 +30,7 @@ pub(super) struct Draft {
     pub partial: Vec<Fid>,
     first_position: BatchId,
     earlier_layers: usize,
-    /// Includes the empty ones, which `layers` lacks.
+    /// The number of finished layers. It includes the empty ones, which are not stored in `layers`.
     finished_layers: usize,
     unreadable: usize,
     layer: LayerWriter,
@@ -52,7 +53,7 @@ enum Phase {
 }
 
 impl Draft {
-    /// The caller must already keep the queue from being trimmed.
+    /// Starts a full catalog. The caller must already have stopped the trimming of the queue of changes.
     pub(super) fn full(id: CatalogId, current_until: Timestamp, ports: Ports<'_>) -> Result<Self> {
         // The rows already have the changes that are queued now.
         let mut position = BatchId::default();
@@ -105,7 +106,7 @@ impl Draft {
         }
     }
 
-    /// Writes the next entries. The index must have every change from before `current_until`.
+    /// Writes the next entries. The index must already contain every change from before `current_until`.
     pub(super) fn advance(&mut self, current_until: Option<Timestamp>, ports: Ports<'_>) -> Result<()> {
         self.phase = match std::mem::replace(&mut self.phase, Phase::Done) {
             Phase::AllRows { after } => self.add_rows(after, ports)?,
@@ -142,7 +143,9 @@ impl Draft {
     fn read_queue(&mut self, ports: Ports<'_>) -> Result<Phase> {
         let batches = ports.index.peek_after(Queue::Catalog, self.position, MAX_CHANGES_PER_LAYER)?;
         if has_lost_changes_after(self.first_position, ports)? {
-            return Err(Error::Archive("the queue of changes has overflowed during the catalog".to_owned()));
+            return Err(Error::Archive(
+                "the queue of changes overflowed while the catalog was being written".to_owned(),
+            ));
         }
 
         self.position = batches.last().map_or(self.position, |batch| batch.id);

@@ -15,15 +15,15 @@ const MAX_LINK_TARGET_BYTES: usize = 4095;
 pub struct CatalogEntry {
     /// The FID in the file system that the catalog describes. The file's copy is stored under it.
     pub fid: Fid,
-    /// The root has none, and any other directory has one. A file can have fewer than `attributes.links`,
-    /// because Lustre records only as many names as fit in 4096 bytes.
+    /// The names of the entry. The root has none, and any other directory has one. A file can have fewer
+    /// names here than `attributes.links`, because Lustre records only as many names as fit in 4096 bytes.
     pub names: Vec<Link>,
     /// `restored` is not stored. The size of a file can be the MDT's estimate.
     pub attributes: Attributes,
     pub directory: Option<DirectoryLayout>,
     pub special: Option<SpecialFile>,
-    /// Lustre could not be asked for what the index lacks: further names, `directory`, `special` and large
-    /// xattrs.
+    /// True if the details that the index lacks could not be read from Lustre: further names, `directory`,
+    /// `special` and large xattrs.
     pub is_partial: bool,
 }
 

@@ -1,4 +1,4 @@
-//! Finds the time up to which the index has every change of the file system.
+//! Finds the time up to which the index contains every change of the file system.
 
 use crate::documents::{self, Cursors, IndexerState, MdtIndex};
 use crate::ports::{Clock, Index, Result};
@@ -20,7 +20,8 @@ pub(super) struct Freshness {
 
 impl Freshness {
     pub(super) fn update(&mut self, mdts: &[MdtIndex], index: &dyn Index, clock: &dyn Clock) -> Result<()> {
-        // The time is read first. Any uptime above the one that is read next is thus stored after this time.
+        // Read the clock before the uptime. Any higher uptime that the indexer stores is then certain to be
+        // later than `now`.
         let now = clock.now().into();
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         let cursors = Cursors::load(index, mdts)?;
@@ -33,7 +34,8 @@ impl Freshness {
             return Ok(());
         }
 
-        // The scan that is needed can take hours, and ends with a later time than one that is noted now.
+        // An incomplete index needs a scan, which can take hours. Do not note a time now: a time noted after
+        // the scan is more recent.
         if !self.is_complete {
             self.awaited = None;
             return Ok(());

@@ -76,7 +76,8 @@ pub struct CatalogId {
     pub series: u32,
     /// Zero for the full catalog.
     pub number: u32,
-    /// Keeps an engine that has been replaced from overwriting a catalog of its successor.
+    /// A random number. It keeps an engine that has been replaced from overwriting a catalog of its
+    /// successor.
     pub nonce: u64,
 }
 
@@ -93,12 +94,14 @@ impl CatalogId {
         file.strip_prefix(MANIFESTS)?.strip_suffix(MANIFEST_SUFFIX)?.parse().ok()
     }
 
-    /// The empty file that shows that the manifest of this full catalog can appear at any time.
+    /// Returns the name of the *seal*, an empty file. It shows that the manifest of this full catalog may
+    /// still be stored at any time.
     pub(super) fn seal_file(self) -> String {
         format!("{}{:016x}{SEAL_SUFFIX}", self.source.series_directory(self.series), self.nonce)
     }
 
-    /// The empty file that withdraws all series of the source before that of `self`.
+    /// Returns the name of the *expiry mark*, an empty file. It withdraws all series of this source that are
+    /// older than the series of `self`.
     pub(super) fn expiry_file(self) -> String {
         format!("{MANIFESTS}{self}{EXPIRY_SUFFIX}")
     }

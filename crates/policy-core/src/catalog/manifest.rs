@@ -55,7 +55,7 @@ impl Manifest {
         let compressed = store.get(&file)?.ok_or_else(|| Damage::Missing.in_file(&file))?;
         let json = decompress(&compressed).map_err(|damage| damage.in_file(&file))?;
 
-        // A later format can have any other fields.
+        // Read only the version first, because a later format can have entirely different fields.
         let unparsable = |error| Damage::syntax(error).in_file(&file);
         let Versioned { version } = serde_json::from_slice(&json).map_err(unparsable)?;
         if version > VERSION {

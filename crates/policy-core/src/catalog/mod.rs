@@ -62,7 +62,7 @@ pub enum Damage {
     InvalidEntry(Fid),
     #[error("the entry {0} is out of order")]
     Unordered(Fid),
-    #[error("it has another number of entries than its manifest states")]
+    #[error("its number of entries differs from the one in its manifest")]
     EntryCount,
 }
 

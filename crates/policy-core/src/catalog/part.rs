@@ -20,7 +20,7 @@ const MAX_LINE_BYTES: u64 = 16 << 20;
 /// Higher levels take several times as long, and save a few bytes per file.
 const COMPRESSION_LEVEL: u32 = 3;
 
-/// What a layer states about one FID.
+/// The line that a layer has for one FID.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Item {
     Present(Box<CatalogEntry>),

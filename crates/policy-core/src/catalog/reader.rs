@@ -15,7 +15,7 @@ pub(super) const MAX_LAYERS: usize = 2048;
 #[derive(Debug, Clone)]
 pub struct Catalog {
     manifest: Manifest,
-    /// Those of the whole series up to this catalog, the oldest first.
+    /// The layers of the whole series up to this catalog, the oldest first.
     layers: Vec<Layer>,
 }
 
@@ -97,7 +97,7 @@ impl Catalog {
 
 pub struct Entries<'a> {
     layers: Vec<LayerReader<'a>>,
-    /// One per layer.
+    /// The next item of each layer.
     next_items: Vec<Option<Item>>,
     /// The lowest FID comes first, and among equal FIDs the latest layer.
     order: BinaryHeap<(Reverse<Fid>, usize)>,

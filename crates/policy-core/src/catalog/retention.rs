@@ -56,7 +56,7 @@ impl Retention {
         Ok(Expiry { mark, files })
     }
 
-    /// Returns the series that has the state of `keep` ago, or `None` if all must be kept.
+    /// Returns the series that describes the file system as it was `keep` ago, or `None` if all must be kept.
     ///
     /// Both the age and the number of the later series must suffice. By age alone, a clock that is ahead
     /// would delete the history. By number alone, a burst of full catalogs would.

@@ -18,7 +18,8 @@ pub struct CatalogState {
     /// When the engine first had to write catalogs to the destination.
     pub since: Option<Timestamp>,
     pub last: Option<Published>,
-    /// The catalog whose manifest was about to be stored. Only the destination can show whether it was.
+    /// The catalog whose manifest was about to be stored. Only the destination can show whether it was
+    /// stored.
     pub pending: Option<Published>,
     pub is_writing_full: bool,
     /// Why the last attempt has failed.
@@ -34,11 +35,12 @@ pub struct Published {
     pub current_until: Timestamp,
     /// The last batch of [`Queue::Catalog`] whose changes the catalog has.
     pub position: BatchId,
-    /// If the index has another value, an older engine has run since, and has queued no changes.
+    /// The value of `queues_for_catalogs_since` when this catalog was written. If the index now has another
+    /// value, an older version of the engine has run since, and has not queued its changes.
     pub queue_since: Option<Timestamp>,
     /// When the full catalog of the series was written.
     pub series_written: Timestamp,
-    /// The sums over the series.
+    /// The number of layers in the whole series. `bytes` is also a sum over the series.
     pub layers: usize,
     pub bytes: u64,
 }
@@ -48,7 +50,8 @@ impl CatalogState {
         format!("catalog/{destination}")
     }
 
-    /// Returns the last batch that no further catalog needs. `None` stands for all.
+    /// Returns the last batch of the queue that this destination no longer needs. `None` means that it needs
+    /// no batch at all.
     fn consumed_until(&self) -> Option<BatchId> {
         if self.is_writing_full {
             return Some(BatchId::default());
@@ -68,8 +71,8 @@ impl QueueState {
     pub(super) const KEY: &str = "catalog queue";
 }
 
-/// Deletes the oldest batches of [`Queue::Catalog`] that the catalogs of all `destinations` have. It must
-/// also run if there are no destinations, because the indexer always fills the queue.
+/// Deletes the oldest batches of [`Queue::Catalog`] that are already in the catalogs of all `destinations`.
+/// It must also run if there are no destinations, because the indexer always fills the queue.
 pub fn trim_queue(destinations: &[String], index: &dyn Index) -> Result<Step> {
     // The batches are read before the states. A full catalog that starts later finds their changes in the
     // rows.

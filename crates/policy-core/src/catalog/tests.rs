@@ -125,7 +125,8 @@ fn no_change_of_a_byte_changes_the_tree_unnoticed() {
             let mut flipped = content.clone();
             flipped[position] ^= 0x10;
             damaged.put(name, &flipped).unwrap();
-            // The header of a gzip file has fields without a meaning.
+            // Damage can go unnoticed in the unused fields of a gzip header, but must then not change the
+            // result.
             assert!(paths(&damaged, id(1, 0)).ok().is_none_or(|paths| paths == expected));
 
             damaged.put(name, &content[..position]).unwrap();

@@ -49,7 +49,7 @@ type Unplaced = FxHashMap<Fid, Vec<CatalogEntry>>;
 const ROOT: usize = 0;
 /// Each MDT takes its FIDs from ranges of this many sequences (`LUSTRE_SEQ_SUPER_WIDTH`).
 const SEQUENCES_PER_MDT: u64 = 1 << 30;
-/// Each range gets a reader, which holds a part of each layer in memory.
+/// The limit on ranges of FIDs. Each range gets a reader, which holds a part of each layer in memory.
 const MAX_RANGES: usize = 64;
 
 impl Tree {
@@ -156,7 +156,7 @@ impl Tree {
         tree.place_descendants(ROOT, &mut unplaced);
 
         // The directories whose parent is missing come first, so that the trees below them stay whole. What
-        // is left then is a cycle, or hangs from one.
+        // is left then is a cycle, or lies below a cycle.
         let mut groups: Vec<Fid> = unplaced.keys().copied().collect();
         groups.sort_unstable_by_key(|parent| (parents.contains_key(parent), *parent));
         for parent in groups {
@@ -178,7 +178,7 @@ impl Tree {
             let mut children =
                 if fid.is_zero() { Vec::new() } else { unplaced.remove(&fid).unwrap_or_default() };
 
-            // Of two directories with the same name, the one that changed last has taken it from the other.
+            // Of two directories with the same name, the one that changed last keeps the name.
             children.sort_by(|one, other| name_order(one).cmp(&name_order(other)));
             let mut previous_name = Vec::new();
             for child in children {

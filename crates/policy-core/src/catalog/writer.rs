@@ -34,10 +34,12 @@ use crate::units::DAY;
 
 /// The usual value of [`Settings::full_interval`].
 pub const FULL_INTERVAL: Duration = DAY;
-/// A series of this length gets a successor. It can continue until that is written.
+/// When a series has this many layers, a new full catalog is due. The series can continue until that catalog
+/// is written.
 const LONG_SERIES: usize = MAX_LAYERS / 2;
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// A full catalog is expensive, and can fail near its end each time.
+/// The longest delay before a failed full catalog is tried again. It is long, because a full catalog is
+/// expensive and can fail near its end each time.
 const MAX_FULL_RETRY_DELAY: Duration = Duration::from_secs(1800);
 const DELETIONS_PER_STEP: usize = 64;
 
@@ -48,7 +50,7 @@ pub struct Settings {
     pub fsname: String,
     /// See [`crate::indexer::Settings::file_system`].
     pub identity: String,
-    /// The MDTs that have a reader. Empty in scan-only mode.
+    /// The MDTs that have a changelog reader. Empty in scan-only mode.
     pub mdts: Vec<MdtIndex>,
     /// The time from the end of a catalog to the start of the next.
     pub interval: Duration,
@@ -80,9 +82,9 @@ pub struct Writer {
     full_retry_delay: Duration,
     full: Option<Draft>,
     incremental: Option<Draft>,
-    /// The expired series have not been looked for since the start or the last full catalog.
+    /// True if the writer has not looked for expired series since its start, or since the last full catalog.
     may_have_expired_series: bool,
-    /// The next file is the last.
+    /// The files to delete, in reverse order: the last element is deleted next.
     to_delete: Vec<String>,
 }
 
@@ -120,7 +122,7 @@ impl Writer {
 
         match self.work(ports) {
             Err(error @ (Error::Archive(_) | Error::Lustre(_))) => {
-                // The text names a file, and so differs for each attempt.
+                // Log only the first error. Its text names a file, so it differs for each attempt.
                 let error = error.to_string();
                 if self.state.error.is_none() {
                     tracing::warn!("cannot write the catalog to {}: {error}", self.settings.destination);
@@ -135,7 +137,7 @@ impl Writer {
         }
     }
 
-    /// A draft that fails is not put back.
+    /// Does the work of one step. A catalog whose draft fails is abandoned.
     fn work(&mut self, ports: Ports<'_>) -> Result<Step> {
         let is_due = ports.clock.now().mono >= self.next_catalog;
         // After a start, a complete index catches up within seconds. Waiting for that gives the first catalog
@@ -181,11 +183,13 @@ impl Writer {
             }
         }
 
-        // Without a base, the next check comes soon, because the index may then allow a full catalog.
+        // Without a previous catalog to build on, check again soon, because the index may then allow a full
+        // catalog.
         let now = ports.clock.now();
         self.next_catalog = now.mono + self.settings.interval.min(MAX_RETRY_DELAY);
 
-        // An index with a known gap can lack much that the previous series has.
+        // A full catalog needs a complete index. After a changelog gap, the index can lack many files that
+        // the previous series has.
         let is_full_due = base.is_none_or(|base| self.needs_successor(base, now.into()));
         if is_full_due && can_start_full && self.full.is_none() && now.mono >= self.next_full_attempt {
             // An outdated listing must not make the parts of the last catalog look like leftovers.
@@ -196,7 +200,8 @@ impl Writer {
         Ok(Step::Busy)
     }
 
-    /// Finds out whether the manifest was stored that a crash or an error has interrupted.
+    /// Finds out whether a manifest was stored, after a crash or an error interrupted the attempt to store
+    /// it.
     fn resolve_pending(&mut self, catalogs: &[CatalogId], ports: Ports<'_>) -> Result<()> {
         let Some(pending) = self.state.pending.take() else { return Ok(()) };
         if catalogs.contains(&pending.id) {
@@ -226,7 +231,7 @@ impl Writer {
         let parts = ports.destination.list(&source.series_directory(series))?;
         let bytes = parts.iter().fold(0, |sum: u64, part| sum.saturating_add(part.bytes));
         if numbers.len() <= number as usize || bytes < last.bytes {
-            // The check is repeated until a full catalog has succeeded.
+            // This check is repeated until a full catalog has succeeded, so avoid repeating the warning.
             if self.full.is_none() && self.state.error.is_none() {
                 tracing::warn!("the catalog {} in {} has lost files", last.id, self.settings.destination);
             }
@@ -236,20 +241,23 @@ impl Writer {
     }
 
     fn needs_successor(&self, last: Published, now: Timestamp) -> bool {
-        // The series can have been started by a clock that was ahead.
+        // Use the absolute difference, because the clock may have been ahead when the series started.
         let age = now.since(last.series_written).max(last.series_written.since(now));
         age >= self.settings.full_interval || last.layers.max(last.id.number as usize) >= LONG_SERIES
     }
 
-    /// No catalog has the number `series` or a higher one. The first such series without a seal is used, and
-    /// its parts are left over from attempts that can no longer be published.
+    /// Starts a full catalog. No catalog has the series number `series` or a higher one. The new catalog
+    /// takes the first such number whose directory has no seal. Any parts in that directory are left over
+    /// from attempts that can no longer be published.
     fn start_full(&mut self, source: SourceId, mut series: u32, ports: Ports<'_>) -> Result<()> {
         let leftovers = loop {
             let files = ports.destination.list(&source.series_directory(series))?;
             if !files.iter().any(|file| file.name.ends_with(SEAL_SUFFIX)) {
                 break files;
             }
-            series = series.checked_add(1).ok_or_else(|| Error::Archive("no series is unused".to_owned()))?;
+            series = series
+                .checked_add(1)
+                .ok_or_else(|| Error::Archive("all numbers for a series of catalogs are used".to_owned()))?;
         };
 
         self.state.is_writing_full = true;
@@ -282,8 +290,8 @@ impl Writer {
         Ok(None)
     }
 
-    /// Stores the manifest. The state names the catalog before that, so that the series can continue after a
-    /// crash.
+    /// Stores the manifest. The catalog is first recorded as pending in the index, so that the series can
+    /// continue after a crash.
     fn publish(&mut self, draft: Draft, ports: Ports<'_>) -> Result<()> {
         let Draft { id, layers, position, current_until, partial, .. } = draft;
         let written = ports.clock.now().into();

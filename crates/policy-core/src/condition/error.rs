@@ -75,7 +75,7 @@ pub enum PatternError {
     ReversedRange,
     #[error("a `[` has no `]`; write `\\[` for the character itself")]
     UnclosedClass,
-    #[error("named classes are not supported; use a range such as [0-9]")]
+    #[error("named character classes are not supported; use a range such as [0-9]")]
     NamedClass,
     #[error("`[...]` accepts only ASCII characters")]
     NonAsciiClass,
@@ -83,9 +83,9 @@ pub enum PatternError {
     FinalBackslash,
     #[error("braces are not expanded; use `in (...)`, or `\\{{` for the character")]
     Braces,
-    #[error("no file has this name")]
+    #[error("no file can have this name")]
     ImpossibleName,
-    #[error("a name contains no slash; use `path`")]
+    #[error("a name cannot contain a slash; use `path`")]
     SlashInName,
     #[error("`==` does not match the files in a directory; use `path under`")]
     EqualsDirectory,

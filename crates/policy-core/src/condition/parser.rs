@@ -230,7 +230,7 @@ fn operators(attribute: Attribute) -> &'static str {
 fn allows(attribute: Attribute, comparison: Comparison) -> bool {
     match attribute {
         Attribute::Number(_) | Attribute::Ost => true,
-        // An age is equal to a duration for only one second.
+        // `==` is not allowed for an age, because it would be true for only one second.
         Attribute::Age(_) => comparison != Comparison::Equal,
         _ => comparison == Comparison::Equal,
     }
@@ -267,7 +267,7 @@ pub(crate) fn ost_index(value: &str) -> Result<u32> {
     Ok(parse_number(value, 0..=u16::MAX)?.into())
 }
 
-/// In the age of a file, `6m` more often means months than minutes.
+/// Parses an age. `6m` is rejected, because for the age of a file it more often means months than minutes.
 fn age(value: &str) -> Result<Duration> {
     let age = parse_duration(value)?;
     if may_mean_months(value) {
@@ -276,7 +276,7 @@ fn age(value: &str) -> Result<Duration> {
     Ok(age)
 }
 
-/// An owner or a group can also be a name.
+/// Parses a number. An owner or a group can also be given by name.
 fn number(quantity: Quantity, value: &str, context: &Context<'_>) -> Result<u64> {
     if quantity == Quantity::Size {
         return Ok(parse_size(value)?);

@@ -17,7 +17,7 @@ pub(super) enum InvalidValue {
     ChangelogUser(String),
     #[error("expected an MDT's decimal index or name, such as 10 or MDT000a")]
     Mdt,
-    /// It does not repeat the text, which could be a URL with a password.
+    /// An invalid path. The message does not quote the value, which could be a URL with a password.
     #[error("expected an absolute path without `..`")]
     Path,
     #[error("`{0}` is not HOST:PORT ([ADDRESS]:PORT for IPv6)")]

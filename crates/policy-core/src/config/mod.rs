@@ -142,7 +142,8 @@ pub fn parse(text: &str, accounts: &dyn Accounts) -> Result<Parsed, Vec<Problem>
 }
 
 /// Parses only the settings, so that the changelogs can be drained and files undeleted whatever is wrong with
-/// the rules. The policy has no rules at all, because each of them can protect files from another.
+/// the rules. Even the valid rules are dropped, because an invalid rule may have been meant to protect files
+/// from them.
 pub fn parse_without_rules(text: &str) -> Result<Config, Vec<Problem>> {
     let errors = reader::Errors::default();
     let root = coordinatool_yaml::parse(text, 0)

@@ -71,7 +71,7 @@ impl<'a> Field<'a> {
             self.error("the list is empty");
             return None;
         }
-        // The first pass does not stop at an error.
+        // Parse all elements before collecting the results, so that the error of each one is recorded.
         let values: Vec<_> = fields.into_iter().map(|field| field.parse(&parser)).collect();
         values.into_iter().collect()
     }

@@ -16,7 +16,7 @@ use crate::layout::{OstIndex, parse_pool_name};
 use crate::policy::{Action, Limits, Policy, Rule, Watermark};
 use crate::units::{DAY, HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
 
-/// Each rule has a thread, and reads the whole index in each run.
+/// The number of rules is limited, because each rule has a thread and reads the whole index in each run.
 pub(crate) const MAX_RULES: usize = 100;
 pub(super) const MAX_NAME_BYTES: usize = 64;
 /// A run keeps its candidates in memory: 40 bytes each while it selects them, and about 13 afterwards.
@@ -74,7 +74,7 @@ const KINDS: Keywords<Kind> = Keywords {
 impl Kind {
     fn default_limits(self) -> Limits {
         Limits {
-            // A purge rule runs only once a day.
+            // A purge rule gets the highest limit, because by default it runs only once a day.
             max_files: if self == Self::Purge { MAX_FILES } else { DEFAULT_MAX_FILES },
             max_bytes: u64::MAX,
             max_share_percent: match self {
@@ -206,7 +206,10 @@ fn migration_pool(rule: Field<'_>) -> Option<String> {
         && let Some(source) = watermark.required("pool", "the pool that the files leave")
         && source.node.text() == Some(&pool)
     {
-        source.error("the watermark's pool is the one that the files leave, not their destination");
+        source.error(
+            "`watermark.pool` and `pool` are the same; set `watermark.pool` to the pool to empty, and \
+             `pool` to the pool to fill",
+        );
     }
     Some(pool)
 }
@@ -302,7 +305,8 @@ fn exclusion(field: Option<Field<'_>>, context: &Context<'_>) -> Condition {
     Condition::any(conditions.unwrap_or_default())
 }
 
-/// Names appear unescaped in commands, URLs and the labels of metrics.
+/// Parses the name of a rule. Only a few characters are allowed, because names appear unescaped in commands,
+/// URLs and the labels of metrics.
 fn parse_name(text: &str, taken: &mut BTreeSet<String>) -> Result<String, InvalidValue> {
     let is_valid = text.len() <= MAX_NAME_BYTES
         && text.starts_with(|c: char| c.is_ascii_alphanumeric())

@@ -72,8 +72,8 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let mount = file.required("mount", "the mount point of the Lustre client");
     let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
 
-    // Undelete needs the record of a deleted file for at least as long as its copy is kept. A
-    // quarantine lasts longer while its rule is paused.
+    // Undelete needs the record of a deleted file for at least as long as its copy is kept. The quarantine
+    // gets a margin, because it lasts longer while its rule is paused.
     let policy = read_policy(file, &mount, rule_reading);
     let default_keep_deleted = match rule_reading {
         Rules::Read(_) => longest_grace(&policy).max(longest_quarantine(&policy) + 30 * DAY),

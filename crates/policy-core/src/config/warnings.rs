@@ -65,8 +65,8 @@ fn setting_warning(config: &Config, key: &str) -> Option<String> {
             "without a changelog, new files are found only when you run `ctool policy scan`"
         }
         "keep_deleted" if config.keep_deleted < longest_grace(&config.policy) => {
-            "this is shorter than a grace period, so an undeleted tree can lack symbolic links and empty \
-             files"
+            "this is shorter than the `grace` of a remove rule, so an undeleted tree can lack symbolic \
+             links and empty files"
         }
         _ => return None,
     };
@@ -107,16 +107,17 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
 }
 
 /// Returns warnings about a very short grace period, and about cases in which a remove rule can never act.
-/// Such a rule acts only on certain knowledge, and less is known about a deleted file than about a living
-/// one.
+/// Such a rule acts only if its condition is certain to be true, and less is known about a deleted file than
+/// about a living one.
 fn remove_rule_warnings(config: &Config, rule: &Rule, grace: Duration) -> Vec<String> {
     let policy = &config.policy;
     let has_no_changelog = config.changelog_user == ChangelogUser::None;
     let mut messages = Vec::new();
     if has_no_changelog && policy.migrate_hsm_allowed != MdtSetting::Off {
         messages.push(
-            "it never acts, because only a changelog tells a deletion from a move to another MDT; set \
-             `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such moves"
+            "it never acts, because only a changelog can distinguish a deletion from a move to another MDT; \
+             set `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such \
+             moves"
                 .to_owned(),
         );
     }
@@ -156,7 +157,8 @@ fn tests_path_or_name(condition: &Condition) -> bool {
         .any(|leaf| matches!(leaf, Predicate::Path(_) | Predicate::Name(_) | Predicate::NameIgnoringCase(_)))
 }
 
-/// Compares the conditions by their form, so it misses cases such as `size > 1` before `size > 2`.
+/// Returns whether `earlier` matches all files of `later`. It compares the conditions by their form, so it
+/// misses cases such as `size > 1` before `size > 2`.
 fn shadows(earlier: &Rule, later: &Rule) -> bool {
     let texts = |parts: &[Condition]| BTreeSet::from_iter(parts.iter().map(Condition::to_string));
     texts(earlier.when.requirements()).is_subset(&texts(later.when.requirements()))

@@ -191,7 +191,8 @@ fn mark_outdated_attributes(record: &mut Deleted, changes: &[Change]) {
     for change in changes {
         match change {
             Change::Dirtied(_) => file.hsm.flags = (file.hsm.flags | HS_DIRTY) & !HS_RELEASED,
-            // Lustre marks only files with a copy as dirty.
+            // A file that was indexed as empty may have received data. Lustre marks only files with a copy as
+            // dirty, so set the flag here.
             Change::Written(_) if file.size == 0 && record.accuracy != Accuracy::NeverRead => {
                 file.hsm.flags |= HS_DIRTY
             }
@@ -204,7 +205,7 @@ fn mark_outdated_attributes(record: &mut Deleted, changes: &[Change]) {
 
 /// Returns the state of a vanished file's copy according to the changelog, if it has a record of the cause.
 pub(super) fn copy_state_from_changelog(changes: &[Change]) -> Option<CopyState> {
-    // A migration sorts last, and takes precedence.
+    // A migration to another MDT sorts last among the changes, so this reverse search prefers it.
     changes.iter().rev().find_map(|change| match change {
         Change::Migrated { new, .. } => Some(CopyState::Migrated(*new)),
         Change::LastLinkRemoved { had_copy: true, .. } => Some(CopyState::Kept),
@@ -225,8 +226,8 @@ fn initial_copy_state(
         return Ok(CopyState::Absent);
     }
 
-    // Without its changelog record, a move to another MDT looks like a deletion next to an identical new
-    // file.
+    // Without its changelog record, a move to another MDT looks like a deletion followed by an identical new
+    // file at the same path.
     let successor = path.map(|path| file_system.entry_at(path)).transpose()?.flatten().filter(|entry| {
         let new = &entry.attributes;
         new.hsm.may_have_copy() && new.size == old.size && new.mtime == old.mtime
@@ -234,16 +235,18 @@ fn initial_copy_state(
     Ok(successor.map_or(CopyState::Kept, |entry| CopyState::Migrated(entry.fid)))
 }
 
-/// An MDT that crashes can lose a deletion after the engine has recorded it. When the file is deleted again,
-/// it needs a new record with a new grace period. So does a file that has come back from the quarantine, and
-/// whose record has stood for one of its names since.
+/// Deletes the earlier record of a file that has been deleted a second time, because the file needs a new
+/// record with a new grace period. This happens if an MDT has lost the first deletion in a crash. It also
+/// happens if the file has come back from the quarantine, and its record has since stood for one of its
+/// names.
 fn delete_outdated_record(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
     if let Some(earlier) = earlier
         && (matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
             || [CopyState::HardLinkOf(earlier.fid), CopyState::Undeleted(earlier.fid)]
                 .contains(&earlier.copy))
     {
-        // This fails if the record is a new one, from an engine that has taken over.
+        // The empty commit fails if another engine has taken over. The record could then be a new one of that
+        // engine, and must not be deleted.
         index.commit(&Transaction::default())?;
         index.drop_record_if_copy_state_is(earlier.fid, earlier.copy)?;
     }

@@ -12,8 +12,8 @@ use crate::time::{RecordTime, Timestamp};
 
 /// Former names are deleted only this often, because that takes a pass over all of them.
 const RETENTION: Duration = Duration::from_secs(600);
-/// A file or directory that cannot be read needs them later. The limit keeps a lasting fault from filling the
-/// index.
+/// How long former names are kept while a file or directory cannot be read, because its retry needs them. The
+/// limit keeps a lasting fault from filling the index.
 const RETENTION_DURING_ERRORS: Duration = Duration::from_secs(86_400);
 
 /// The former names of some files, each list with the oldest first.

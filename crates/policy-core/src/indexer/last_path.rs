@@ -25,7 +25,8 @@ pub(super) type Directories = FxHashMap<Fid, Option<Directory>>;
 #[derive(Debug)]
 pub(super) enum Resolution {
     Found(LastPath),
-    /// This directory needs a first pass, because it has had none or has new records.
+    /// This directory must be looked up in Lustre, because it has not been looked up yet, or has new
+    /// changelog records since its lookup.
     NeedsLookup(Fid),
     /// A directory could not be looked up.
     Unreadable,
@@ -62,8 +63,8 @@ impl Changelogs {
                 Self::All => true,
             };
 
-            // An idle MDT has no record that could prove anything. It counts only if it is needed, or if it
-            // is known to have lost records.
+            // The changelog of an idle MDT has no record that could prove the absence of a gap. It fails the
+            // test only if the path depends on it, or if it is known to have lost records.
             let may_be_idle = match cursor.gapless_since {
                 Some(_) => cursor.last_gap.is_none(),
                 None => !cursor.user_lost,
@@ -77,7 +78,8 @@ impl Changelogs {
 enum Parent<'a> {
     Root,
     Named(&'a Link),
-    /// It adds no name to the path, because it is a stripe of this directory, or had this FID at that time.
+    /// The parent adds no name to the path. It is a stripe of the directory with this FID, or it had this FID
+    /// at that time.
     SameAs(Fid),
     /// Like `SameAs`, but the only evidence is the index.
     ProbablyStripeOf(Fid),
@@ -88,7 +90,8 @@ enum Parent<'a> {
 
 pub(super) struct Resolver<'a> {
     pub names: &'a FormerNames,
-    /// The names as the first pass saw them. Only for these have all earlier records of all MDTs arrived.
+    /// The former names that were known in the first pass. Only for these is it certain that all earlier
+    /// changelog records of all MDTs have been read.
     pub first_pass_names: &'a FormerNames,
     pub directories: &'a Directories,
     pub index: &'a dyn Index,
@@ -118,8 +121,8 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
-            // A rename that the first pass did not have can be later than its lookups, so they must be
-            // repeated.
+            // A rename that was unknown in the first pass may have happened after that pass looked up the
+            // directories, so the lookups must be repeated.
             let former = self.names.name_at(link.parent, unlink.until);
             if former != self.first_pass_names.name_at(link.parent, unlink.until) {
                 return Ok(Resolution::NeedsLookup(link.parent));
@@ -175,7 +178,8 @@ impl Resolver<'_> {
     /// Like [`Self::identify_parent`], for a deleted directory that has no changelog record after the unlink.
     fn identify_deleted_parent(&self, child: Fid, link: &Link) -> Result<Parent<'_>> {
         Ok(match self.names.of(link.parent).last() {
-            // A directory outlives its entries, even if the clock of its MDT is behind.
+            // A directory is removed after its entries, so its removal counts as later than the unlink, even
+            // if the clock of its MDT is behind.
             Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => Parent::Named(&last.lost.link),
             Some(_) => Parent::Unknown,
             // A directory that is gone without any record may have been a stripe.

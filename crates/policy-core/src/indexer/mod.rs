@@ -32,7 +32,7 @@ const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 pub struct Settings {
     /// A text that differs between any two file systems, even if they have the same name.
     pub file_system: String,
-    /// The MDTs that have a reader. Empty in scan-only mode.
+    /// The MDTs that have a changelog reader. Empty in scan-only mode.
     pub mdts: Vec<MdtIndex>,
     /// The time from the end of a scan to the start of the next.
     pub scan_interval: Option<Duration>,
@@ -170,9 +170,9 @@ impl IndexerState {
         }
         Err(Error::Index(format!(
             "the index belongs to the file system with the identity {0}, but the mounted one has \
-             {identity}; mount the right file system; if its directory .coordinatool-policy was deleted, \
-             keep the index and run `ln -sfn {0} MOUNT/.coordinatool-policy/identity`; only a new file \
-             system needs a new index",
+             {identity}; mount the right file system. If it is the right one and its directory \
+             .coordinatool-policy was deleted, keep the index and run `ln -sfn {0} \
+             MOUNT/.coordinatool-policy/identity`. Only a new file system needs a new index",
             self.file_system
         )))
     }

@@ -36,8 +36,8 @@ impl Indexer {
             match lookup {
                 Err(error) => failed.push((changes, error)),
                 Ok(Lookup::Found(mut entry)) => {
-                    // Lustre does not store the time of a restore. Without a new one, `add` keeps that of the
-                    // old row.
+                    // Lustre does not store the time of a restore. Without a new restore, `add` keeps the
+                    // time from the old row.
                     entry.attributes.restored =
                         if changes.contains(&Change::Restored(fid)) { Some(now) } else { None };
                     rows.add(entry, row.as_ref());

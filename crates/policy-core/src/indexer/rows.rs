@@ -49,7 +49,7 @@ impl NewRows {
             self.changed.push(entry.fid);
         }
 
-        // A new name changes the times of the directories.
+        // A new or changed name changes the times of the old and the new parent directory.
         if previous.is_none_or(|old| (old.parent, &old.name) != (entry.parent, &entry.name)) {
             self.changed.push(entry.parent);
             self.changed.extend(previous.map(|old| old.parent));
@@ -73,7 +73,7 @@ impl NewRows {
     }
 }
 
-/// A catalog has everything of an entry but its blocks.
+/// Returns whether two entries differ in a catalog, which stores all fields except the block count.
 fn differs_in_catalog(old: &Entry, new: &Entry) -> bool {
     if old.attributes.allocation == new.attributes.allocation {
         return old != new;

@@ -70,7 +70,8 @@ impl Indexer {
             scan.entries += entries.len() as u64;
         }
 
-        // During the first scan, files have no history that is worth a query.
+        // During the first scan, the previous row of a file holds nothing worth a query, so only those of
+        // directories are read.
         let is_first_scan = self.state.completed_scan.is_none();
         let needs_previous =
             |entry: &Entry| !is_first_scan || entry.attributes.file_type == FileType::Directory;

@@ -69,8 +69,8 @@ pub enum NameLoss {
     DirectoryRemoved,
     /// The name now leads to a new FID on another MDT.
     Migrated,
-    /// The other half of a migration: the file did not exist yet, and the parent of the link is its earlier
-    /// FID.
+    /// Recorded for the new FID of a file that has moved to another MDT. That FID did not exist before, and
+    /// the link's `parent` field holds the file's earlier FID.
     Predecessor,
 }
 

@@ -25,7 +25,8 @@ pub struct Load {
 }
 
 impl Load {
-    /// An unspecified archive could be any of the paused ones.
+    /// Returns whether requests for `archive` must wait. An unspecified archive counts as paused if any
+    /// archive is paused.
     pub fn is_paused(&self, archive: ArchiveId) -> bool {
         self.paused_archives.iter().any(|paused| *paused == archive || archive == ArchiveId::UNSPECIFIED)
     }
@@ -68,7 +69,8 @@ pub struct Completion {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum RequestResult {
-    /// This includes an archive that was not needed, and a remove that found no copy.
+    /// The request has succeeded. This includes an archive request that was not needed, and a remove request
+    /// that found no copy.
     Succeeded,
     Failed(String),
     /// The MDT no longer has the request. The daemon has submitted a new one if the file still needs it.

@@ -41,7 +41,8 @@ pub enum Lookup<T> {
     Found(T),
     /// The file has no name that users see, but a process still has it open, or it is in the quarantine.
     Unlinked,
-    /// The MDT returned ENOENT for the FID. Nothing else, such as a missing mount, may produce this result.
+    /// The MDT returned ENOENT for the FID. No other cause may produce this result; in particular, a missing
+    /// mount must be an error.
     Gone,
     /// The file belongs to Lustre or to coordinatool. Listings omit these files.
     Internal,

@@ -140,7 +140,7 @@ pub enum Queue {
     FailedChanges,
     /// Directories that could not be listed completely.
     FailedDirectories,
-    /// Files that have lost a name whose path is not determined yet.
+    /// Files that have lost a name, and for which the path of that name is not determined yet.
     PathSearches,
     /// Files whose entries the next catalogs must have. Only [`crate::catalog`] consumes this queue.
     Catalog,

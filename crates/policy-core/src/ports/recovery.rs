@@ -18,8 +18,8 @@ pub trait OldCopies {
     /// Prepares the archive for a new file that is about to become a released file with this copy.
     fn attach(&self, copy: &OldCopy, placeholder: Fid) -> Result<()>;
 
-    /// Returns whether a file from an earlier run has what [`Self::attach`] would give it. A rehearsal gives
-    /// less.
+    /// Returns whether a file from an earlier run has what [`Self::attach`] would give it. A file from a
+    /// rehearsal does not, because it has no copy of its own.
     fn is_attached(&self, _copy: &OldCopy, _file: Fid) -> Result<bool> {
         Ok(true)
     }
@@ -58,7 +58,8 @@ pub trait TargetDirectory {
     /// Completes the file that an interrupted [`Self::create`] has left. Returns whether there was one.
     fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool>;
 
-    /// Allows a preparation that makes [`Self::create_released`] faster until the directory is closed.
+    /// Announces that many files follow. The directory may then be prepared in a way that makes
+    /// [`Self::create_released`] faster until the directory is closed.
     fn expect_many_files(&self) {}
 
     /// Creates a placeholder, passes its FID to `attach`, and turns it into a released file. An interrupted
@@ -100,7 +101,8 @@ pub struct DirectoryInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultLayouts {
     Applied,
-    /// For example because a layout names a pool that this file system lacks.
+    /// The file system has rejected a layout, for example because it names a pool that this file system
+    /// lacks.
     Rejected,
 }
 

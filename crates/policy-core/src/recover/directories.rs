@@ -10,7 +10,7 @@ use crate::file::ROOT_UID;
 use crate::paths;
 use crate::ports::{DefaultLayouts, DirectoryInfo, Error, Result, Target, TargetDirectory};
 
-/// The directories that have been handled, by their paths in the lost file system.
+/// The directories that have been handled, keyed by their paths in the lost file system.
 pub(super) type Places = FxHashMap<Vec<u8>, Place>;
 
 /// The state of the directory in the target that stands for one of the lost file system.
@@ -24,7 +24,7 @@ pub(super) enum Place {
     Existing(DirectoryInfo),
     /// A dry run would have created it.
     Planned,
-    /// Its name is taken or its parent is missing, so no entry below it is recovered.
+    /// The directory's name is taken or its parent is missing, so no entry below it is recovered.
     Unusable,
     /// Reading it or one of its ancestors has failed, so its entries are unknown.
     Unknown,
@@ -94,7 +94,8 @@ pub(super) fn provide(
     }
 }
 
-/// An existing directory keeps its attributes, but the files below it can have relied on stricter ones.
+/// Reports whether an existing directory has other access rights than the lost one. It keeps its attributes,
+/// although the recovered files below it may have relied on stricter ones.
 fn compare_existing(
     target: &dyn Target,
     options: &Options,
@@ -105,7 +106,7 @@ fn compare_existing(
     let is_guess = options.source == Source::Copies || entry.fid.is_zero();
     let is_original = options.source == Source::CatalogOfTarget && info.fid == entry.fid;
     let path = options.in_target(path);
-    // A real run can take over the root.
+    // A dry run cannot judge the root, because a real run may give it the attributes of the lost root.
     let is_undecided = options.dry_run && path.is_empty();
     if is_guess
         || is_original

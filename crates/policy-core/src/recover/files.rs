@@ -13,14 +13,16 @@ use crate::{Fid, paths};
 
 const ACCESS_BITS: u16 = 0o777;
 const SET_ID_BITS: u16 = 0o6000;
-/// With fewer files, [`TargetDirectory::expect_many_files`] costs more requests than it saves.
+/// With fewer files than this in a directory, [`TargetDirectory::expect_many_files`] costs more requests than
+/// it saves.
 const MIN_MANY_FILES: usize = 3;
 
 pub(super) struct FileToCreate {
     entry: CatalogEntry,
     /// The paths within the subtree that is recovered. There is at least one.
     selected_paths: Vec<Vec<u8>>,
-    /// The recovery of another subtree can have created the file under one of these.
+    /// The paths outside that subtree. The recovery of another subtree may already have created the file
+    /// under one of them.
     other_paths: Vec<Vec<u8>>,
 }
 
@@ -31,7 +33,7 @@ impl FileToCreate {
         if selected_paths.is_empty() { None } else { Some(Self { entry, selected_paths, other_paths }) }
     }
 
-    /// The directory of the first name.
+    /// Returns the directory of the first selected path.
     pub(super) fn directory(&self) -> &[u8] {
         paths::split(&self.selected_paths[0]).0
     }
@@ -92,7 +94,7 @@ impl Creator<'_> {
             return skipped(names.obstacle.unwrap_or(Obstacle::NoDirectory));
         }
 
-        // An original that has survived needs no copy.
+        // An original file that still exists in this file system needs no copy.
         let is_own_catalog = self.options.source == Source::CatalogOfTarget;
         if is_own_catalog && names.taken.iter().any(|(_, existing)| existing.fid == entry.fid) {
             return Ok((Outcome::Present(BTreeSet::new()), entry.attributes.size));
@@ -153,7 +155,7 @@ impl Creator<'_> {
             (FileType::Symlink, _) | (FileType::Special, Some(SpecialFile::Fifo | SpecialFile::Socket)) => {
                 None
             }
-            // A forged catalog could give a user access to a disk.
+            // Devices are not recreated, because a forged catalog could give a user access to a disk.
             _ => return Ok(Err(Obstacle::Device)),
         };
 
@@ -246,7 +248,8 @@ impl Creator<'_> {
         Ok(added)
     }
 
-    /// A file with data is never resumed, because its placeholder has been deleted.
+    /// Completes a file without data whose creation was interrupted. A file with data is created anew
+    /// instead, because its placeholder has been deleted.
     fn resume_creation(&mut self, path: &[u8], plan: &Plan) -> Result<bool> {
         if plan.copy.is_some() || self.options.dry_run {
             return Ok(false);

@@ -12,13 +12,13 @@ use crate::catalog::{CatalogEntry, Tree};
 use crate::file::{Attributes, FileType, Link, ROOT_UID};
 use crate::time::Timestamp;
 
-/// Real FIDs never have this sequence, so it can number the directories.
+/// The FID sequence of the directories that this module invents. Real FIDs never have this sequence.
 const DIRECTORY_SEQUENCE: u64 = 0;
 const ROOT: usize = 0;
 /// The former mode of a directory is unknown, and its files may have relied on its protection.
 const PRIVATE_MODE: u16 = 0o700;
 const ROOT_MODE: u16 = 0o755;
-/// In the directory of the orphans, this follows the FID of a file without a usable path.
+/// The name for a file without a usable path. It appears after the FID in the directory of the orphans.
 const NO_NAME: &[u8] = b"unnamed";
 
 /// The path and the attributes that are stored with one copy.
@@ -60,7 +60,7 @@ pub fn tree_of(mut files: Vec<ArchivedFile>, now: Timestamp) -> (Tree, Vec<Catal
 
 struct Directories {
     entries: Vec<CatalogEntry>,
-    /// By the FID of the parent, and the name.
+    /// The position of each directory, keyed by its parent's FID and its name.
     positions: FxHashMap<(Fid, Vec<u8>), usize>,
     now: Timestamp,
 }

@@ -13,7 +13,8 @@ use crate::ports::{Creation, DamagedFiles, Error, FileSystem, OldCopies, OldCopy
 use crate::undelete::{hidden_name, is_hidden_name};
 use crate::{Fid, paths};
 
-/// Follows the hidden name of undelete for the new file, and for a further link to it.
+/// This suffix and the next one are appended to undelete's hidden name, to name the new file and a further
+/// link to it.
 const NEW_FILE_SUFFIX: &str = ".new";
 const NEW_LINK_SUFFIX: &str = ".link";
 
@@ -59,8 +60,7 @@ impl Replacer<'_> {
         Some(Finding { outcome: self.replace_if_possible(&file).unwrap_or_else(Outcome::Failed), ..finding })
     }
 
-    /// Leaves the file as it is unless it has no intact mirror, has a current copy, and all its names are
-    /// known.
+    /// Replaces the file only if it has no intact mirror, its copy is current, and all its names are known.
     fn replace_if_possible(&self, file: &Details) -> Result<Outcome> {
         let attributes = &file.attributes;
         if has_intact_mirror(attributes, self.lost_osts) {
@@ -126,7 +126,7 @@ impl Replacer<'_> {
     }
 
     fn take_name(&self, file: &Details, path: &[u8], new: Fid, hidden: &[u8]) -> Result<()> {
-        // A user can still write to the stripes on other OSTs.
+        // Check that the file is unchanged, because a user can still write to its stripes on other OSTs.
         let is_unchanged = self.damaged_files.inspect_on_mdt(file.fid)?.is_some_and(|now| {
             now.attributes.hsm.has_current_copy() && now.attributes.reference == file.attributes.reference
         });

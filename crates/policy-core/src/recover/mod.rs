@@ -44,19 +44,20 @@ pub struct Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     CatalogOfOtherFileSystem,
-    /// A file that still has the FID of its entry is the original.
+    /// The catalog describes the target file system itself. A file that still has the FID of its entry is
+    /// then the original.
     CatalogOfTarget,
     /// See [`from_copies`]. The owners of directories are guesses.
     Copies,
 }
 
 impl Options {
-    /// `path` is one of the lost file system.
+    /// Returns whether `path`, a path in the lost file system, is to be recovered.
     pub fn selects(&self, path: &[u8]) -> bool {
         paths::is_at_or_below(path, &self.subtree)
     }
 
-    /// Returns the path in the target for one of the lost file system.
+    /// Converts a path in the lost file system to the corresponding path in the target.
     pub fn in_target(&self, path: &[u8]) -> Vec<u8> {
         let mut whole = self.target.clone();
         if !path.is_empty() {
@@ -173,7 +174,8 @@ impl<'a, D: Driver> Recovery<'a, D> {
     }
 
     fn create_files(&mut self, batch: Vec<FileToCreate>) -> Result<()> {
-        // The tree has this directory only if a directory needs it.
+        // The tree lists the directory of the orphans only if a directory is an orphan, but orphaned files
+        // need it too.
         let orphans = ORPHANS_DIRECTORY.as_bytes();
         if !self.places.contains_key(orphans) && batch.iter().any(|file| file.directory() == orphans) {
             let entry = CatalogEntry { attributes: Tree::orphans_directory(), ..CatalogEntry::default() };
@@ -189,7 +191,8 @@ impl<'a, D: Driver> Recovery<'a, D> {
         self.driver.report(findings.into_iter().flatten().collect())
     }
 
-    /// Goes from the deepest directories to the target, so that a user never sees an incomplete tree.
+    /// Gives the directories their attributes, from the deepest ones up to the target, so that a user never
+    /// sees an incomplete tree.
     fn finish_directories(mut self) -> Result<()> {
         if self.options.dry_run {
             return Ok(());

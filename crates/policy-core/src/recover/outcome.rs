@@ -21,7 +21,7 @@ pub struct Finding {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Outcome {
-    /// In a dry run: would be created.
+    /// The entry was created, or would be created if this were not a dry run.
     Created(BTreeSet<Shortcoming>),
     /// The file is there already, usually from an earlier run.
     Present(BTreeSet<Shortcoming>),
@@ -65,7 +65,7 @@ pub enum Shortcoming {
     OlderVersion,
     #[error("comes back from a copy that was written after the catalog")]
     NewerVersion,
-    #[error("comes back from a copy that cannot be verified, which can be damaged or have other data")]
+    #[error("comes back from a copy that cannot be verified, and that may be damaged or hold other data")]
     UnverifiedCopy,
     #[error("has no known place in the tree")]
     Orphan,
@@ -79,7 +79,10 @@ pub enum Shortcoming {
     LayoutRejected,
     #[error("is open only to root, because its owner is unknown")]
     OwnerUnknown,
-    #[error("existed already, and keeps another owner, group, mode or ACL than it had")]
+    #[error(
+        "existed already, and keeps its present owner, group, mode and ACL, which differ from the recorded \
+         ones"
+    )]
     OtherAccess,
     #[error("is from a rehearsal, and has no copy of its own; delete it, and repeat the command")]
     NoOwnCopy,

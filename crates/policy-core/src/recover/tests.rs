@@ -131,7 +131,7 @@ fn the_size_and_the_mtime_do_not_prove_that_a_copy_belongs_to_a_file_that_was_ne
 
 #[test]
 fn a_truncated_object_is_no_older_version() {
-    // Its key still has the generation and the checksum, and its metadata is lost.
+    // The object's key still has the generation and the checksum, and its metadata is lost.
     let mut truncated = copy(CATALOGED);
     truncated.stored = StoredCopy { size: 5, mtime: Timestamp(0), ..truncated.stored };
     assert_eq!(chosen(&file(ARCHIVED), &Copies { latest: Some(truncated), restorable: None }, Latest), None);

@@ -12,9 +12,9 @@ const NANOSECONDS_PER_SECOND: u64 = 1_000_000_000;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Preference {
     Latest,
-    /// The one that the catalog names, as long as the archive has it.
+    /// The copy that the catalog names, as long as the archive has it.
     OfCatalog,
-    /// Only the one that the catalog names. The archive has since passed to another file system, which uses
+    /// Only the copy that the catalog names. The archive has since passed to another file system, which uses
     /// the same FIDs.
     OnlyOfCatalog,
 }
@@ -25,8 +25,8 @@ pub(super) enum Age {
     Same,
     Older,
     Newer,
-    /// The copy can be another copytool's later version, be damaged, or belong to an earlier file with the
-    /// FID.
+    /// The age cannot be determined. The copy may be a later version from another copytool, may be damaged,
+    /// or may belong to an earlier file with the same FID.
     Unknown,
 }
 
@@ -65,7 +65,8 @@ pub(super) fn choose(
             || file.origin() == Some(copy.origin.as_slice())
             || is_plausible(copy.stored, file, preference))
     {
-        // The reference stands in for a lost record, unless the copy proves to be a later version.
+        // If the copy's checksum record is lost, the file's reference replaces it, unless the copy proves to
+        // be a later version.
         if is_suspect(copy.stored, file) {
             return Ok(Some((copy, Age::Newer)));
         }
@@ -77,7 +78,8 @@ pub(super) fn choose(
         return Ok(Some(newer_unless_equal(copy, file)));
     }
 
-    // An older copy of a file whose copy was removed belongs to an earlier file with its FID.
+    // If the file's own copy was removed, an older copy under its FID belongs to an earlier file with the
+    // same FID.
     if !file.hsm.may_have_copy() || is_truncated(copy.stored, file) {
         return Ok(None);
     }
@@ -103,13 +105,15 @@ fn judge_first_copy(copy: OldCopy, file: &Attributes) -> Option<(OldCopy, Age)> 
         return Some(newer_unless_equal(copy, file));
     }
 
-    // A request that was running can have written it. The copy of another copytool has no date of its own.
+    // An archive request that was running at the time of the catalog may have written the copy. The copy of
+    // another copytool has no date of its own.
     let is_undated = matches!(stored.record, CopyRecord::Missing { .. });
     let may_be_own = (file.hsm.may_have_copy() || is_undated) && has_size_and_mtime_of(stored, file);
     if may_be_own { Some((copy, Age::Unknown)) } else { None }
 }
 
-/// A generation is the time at which the archive request started.
+/// Returns whether a copy's archive request started at or after the file's last change. The copy's generation
+/// is that start time.
 fn has_started_since_ctime(generation: u64, file: &Attributes) -> bool {
     (generation / NANOSECONDS_PER_SECOND).cast_signed() >= file.ctime.0
 }
@@ -126,8 +130,9 @@ fn is_truncated(copy: StoredCopy, file: &Attributes) -> bool {
     }
 }
 
-/// Returns whether a copy lacks the record with which our mover has archived the file. Damage can change an
-/// mtime, so only that of a file that was waiting for its next archive counts as evidence.
+/// Returns whether a copy lacks the record with which our mover has archived the file. Damage can also change
+/// a copy's mtime, so a copy with the file's size and mtime is trusted only if the file was waiting to be
+/// archived again.
 fn is_suspect(copy: StoredCopy, file: &Attributes) -> bool {
     let was_waiting = !file.hsm.has_current_copy() && has_size_and_mtime_of(copy, file);
     matches!(copy.record, CopyRecord::Missing { .. }) && file.reference.is_some() && !was_waiting
@@ -174,7 +179,7 @@ fn is_newer(copy: StoredCopy, file: &Attributes) -> bool {
         (CopyRecord::Present { generation, .. }, None) => {
             was_waiting || has_started_since_ctime(generation, file)
         }
-        // Only its mtime dates the copy of another copytool.
+        // For the copy of another copytool, the mtime is the only evidence of its age.
         (CopyRecord::Missing { .. }, _) => was_waiting || copy.mtime > file.mtime,
     }
 }

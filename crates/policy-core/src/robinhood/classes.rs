@@ -56,7 +56,8 @@ impl<'a> Classes<'a> {
         })
     }
 
-    /// Call this before terms are copied.
+    /// Counts `terms` against the limit for the whole import, and fails if it is exceeded. Call this before
+    /// the terms are copied.
     pub(super) fn charge_size_budget(&self, terms: usize, place: &Place) -> Result<()> {
         self.expanded_terms.set(self.expanded_terms.get() + terms);
         if self.expanded_terms.get() > MAX_EXPANDED_TERMS {

@@ -7,7 +7,7 @@ use super::{Error, Result, Sources};
 
 /// `MAX_INCLUDE_DEPTH` of robinhood.
 const MAX_INCLUDE_DEPTH: usize = 10;
-/// Counts a file each time that it is included.
+/// The limit on the size of all files together. A file counts each time that it is included.
 const MAX_TOTAL_BYTES: usize = 1 << 20;
 /// Robinhood truncates values to less than `MAXSTRLEN` bytes.
 const MAX_VALUE_BYTES: usize = 1023;

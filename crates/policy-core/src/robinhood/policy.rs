@@ -300,8 +300,8 @@ impl Policy<'_> {
             &policy_params_key,
         ])?;
 
-        // A command can delete whole trees, which no purge rule does. Later rules must still leave its
-        // classes alone.
+        // A command can delete whole trees, which no purge rule does. Later rules must still skip the file
+        // classes of the rule with that command.
         if self.removes_directories_by_command(block)? {
             let classes = self.target_classes(rule)?.into_iter();
             let condition = Formula::Constant(false);

@@ -32,7 +32,7 @@ const CONVERTED_PARAMETERS: &[&str] = &[
     "schedulers",
     "rate_limit",
 ];
-/// Dropping these does not make a policy take more files.
+/// The parameters that the conversion drops. Without them, a policy takes no more files than before.
 const TUNING_PARAMETERS: &[&str] = &[
     "action_timeout",
     "check_actions_interval",
@@ -152,9 +152,11 @@ fn limit_entries(trigger: &Block, parameters: &Block, kind: Kind, notes: &mut No
     let mut limits = Vec::new();
     let file_cap = lower_cap(trigger, parameters, "max_action_count", values::count)?;
     limits.extend(max_files_entry(file_cap, kind, notes));
-    // The other rules have a default `max_share`.
+    // All rules except archive rules have a default `max_share`.
     if kind != Kind::Archive {
-        notes.insert("a run also takes only a share of all files; see `max_share` in `limits`".to_owned());
+        notes.insert(
+            "a run is also limited to a percentage of all files; see `max_share` in `limits`".to_owned(),
+        );
     }
     if let Some(bytes) = lower_cap(trigger, parameters, "max_action_volume", values::size)? {
         limits.push(format!("max_bytes: {}", format_size(bytes)));

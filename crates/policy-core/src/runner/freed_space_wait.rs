@@ -1,5 +1,5 @@
-//! The end of a watermark run. OSTs destroy objects in the background, so the run waits for their numbers
-//! before it reports a result.
+//! The end of a watermark run. OSTs destroy objects in the background, so the run waits for their usage to
+//! fall before it reports a result.
 
 use std::time::Duration;
 
@@ -12,7 +12,7 @@ use crate::layout::Ost;
 /// The wait ends when the usage has not reached a new low for this long. An OST frees an object after the
 /// MDT's commit and its own, which take about five seconds each.
 const QUIET_TIME: Duration = Duration::from_secs(60);
-/// Other OSTs can become full during the wait.
+/// The limit on the whole wait. It is needed because other OSTs can become full meanwhile.
 const MAX_WAIT: Duration = Duration::from_secs(300);
 const MEASURE_INTERVAL: Duration = Duration::from_secs(1);
 

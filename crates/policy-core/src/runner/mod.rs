@@ -43,7 +43,7 @@ use crate::time::{MAX_CLOCK_STEP, Timestamp};
 use crate::{Fid, Step};
 
 const HISTORY_RUNS: usize = 20;
-/// How long destructive rules wait after a jump, so that the clock can be corrected.
+/// How long destructive rules wait after a jump of the system clock, so that the clock can be corrected.
 const CLOCK_JUMP_WAIT: Duration = Duration::from_secs(3600);
 /// The longest time between two sweeps of a purge rule's quarantine.
 const SWEEP_INTERVAL: Duration = Duration::from_secs(3600);
@@ -106,7 +106,7 @@ enum Phase {
 
 #[derive(Debug)]
 pub struct Runner {
-    /// The MDTs that have a reader.
+    /// The MDTs that have a changelog reader.
     mdts: Vec<MdtIndex>,
     state: RuleState,
     phase: Phase,
@@ -115,7 +115,7 @@ pub struct Runner {
     /// The end of the wait after a clock jump.
     clock_jump_wait_end: Mono,
     next_idle_measurement: Mono,
-    /// These three apply only to a purge rule.
+    /// This field and the next two apply only to a purge rule.
     rule_clock: RuleClock,
     mds_clock: MdsClock,
     next_sweep: Mono,
@@ -130,8 +130,8 @@ impl Runner {
         let state: RuleState = documents::load(ports.index, &key)?;
         let now = ports.clock.now();
 
-        // Restarts keep the schedule. Otherwise each would allow a destructive rule another full run. The
-        // stored time is from the wall clock, which can have been set back, so the wait is at most one
+        // Restarts keep the schedule. Otherwise each restart would allow a destructive rule another full run.
+        // The stored time is from the wall clock, which can have been set back, so the wait is at most one
         // interval.
         let remaining_wait = state.next_run.since(now.into()).min(rule.every);
         let next_run = now.mono + remaining_wait;
@@ -179,7 +179,8 @@ impl Runner {
         Ok(runner)
     }
 
-    /// Owners were told of the earlier definition of a purge rule, so all notices start again.
+    /// The owners were notified under the earlier definition of the purge rule, so all notice periods start
+    /// again.
     fn reset_purge_state(&mut self, rule: &Rule, transaction: &mut Transaction) {
         let earlier = self.state.purge.take();
         if earlier.is_some() {
@@ -382,7 +383,7 @@ impl Runner {
                 progress
             }
             Phase::Purging(run) => {
-                // A sweep between two runs has no report.
+                // A sweep of the quarantine between two runs has no report.
                 let mut no_report = RunReport::default();
                 let report = self.state.current.as_mut().unwrap_or(&mut no_report);
                 let mut results = StepResults::new(rule, now.into(), report, transaction);
@@ -410,7 +411,8 @@ impl Runner {
         Duration::from_nanos(expected.0.abs_diff(now.wall.0)) > MAX_CLOCK_STEP
     }
 
-    /// Files look older than they are if the engine's clock is ahead. Grace periods do not use that clock.
+    /// Returns whether this is a release rule that must wait because the engine's clock is ahead, which makes
+    /// files look older than they are. Grace periods do not use that clock.
     fn releases_with_clock_ahead(&self, context: &Context<'_>) -> Result<bool> {
         if !matches!(context.decider.rule.action, Action::Release { .. }) {
             return Ok(false);
@@ -424,8 +426,8 @@ impl Runner {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         Ok(match &context.decider.rule.action {
             Action::Remove { .. } => !indexer.is_complete(&Cursors::load(index, &self.mdts)?),
-            // Other rules can work with a partial index. A first scan that is short should finish first,
-            // though, or their first run would find nothing.
+            // Other rules can work with a partial index. They still wait a short time for the first scan,
+            // because their first run would otherwise find nothing.
             _ => indexer.completed_scan.is_none() && indexer.uptime.0 < context.decider.rule.every.as_secs(),
         })
     }
@@ -453,8 +455,8 @@ impl Runner {
         }
     }
 
-    /// Starts the run of `ctool policy run`. It overrides every wait: that for OSTs that have freed no space,
-    /// that after a clock jump, and that of deferred files.
+    /// Starts the run of `ctool policy run`. It ignores all waiting times: for OSTs that have freed no space,
+    /// after a clock jump, and before the retry of a file.
     fn start_requested_run(
         &mut self,
         context: &Context<'_>,
@@ -500,7 +502,7 @@ impl Runner {
         self.state.next_run = context.decider.now.plus(rule.every);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
 
-        // A purge rule publishes its lists below its watermark too.
+        // A purge rule runs even below its watermark, because it must still publish its lists.
         if is_purge {
             return Ok(Progress::Busy);
         }

@@ -55,7 +55,7 @@ pub(super) fn eligible_living_files(
             Verdict::Unknown => results.skip(candidate, "an attribute that the policy tests is unknown"),
             // The run takes the least recently used files first, and this one is no longer among them.
             Verdict::Eligible if was_read_since_indexing(decider.rule, candidate, &file) => {
-                results.skip(candidate, "the file was read again");
+                results.skip(candidate, "the file was read after it was indexed");
             }
             Verdict::Eligible => {
                 // The report counts the exact size. The index can have the MDT's estimate.
@@ -67,8 +67,9 @@ pub(super) fn eligible_living_files(
     Ok(eligible)
 }
 
-/// A watermark rule takes the least recently used files first. Reads leave no changelog record, so the index
-/// can rank a file too early. After one skip, its row is as current as the MDT can make it.
+/// Returns whether the file was read since it was indexed. A watermark rule takes the least recently used
+/// files first. Reads leave no changelog record, so the index can rank a file too early. After one skip, its
+/// row is as current as the MDT can make it.
 fn was_read_since_indexing(rule: &Rule, candidate: &Candidate, file: &Details) -> bool {
     rule.action.watermark().is_some()
         && candidate.attempts == 0

@@ -16,8 +16,8 @@ use crate::documents::Blocked;
 use crate::file::Details;
 use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 
-/// If the archives take longer to answer, the files are inspected again: a user may have protected one
-/// meanwhile.
+/// If checking the copies takes longer than this, the files are inspected again: a user may have protected
+/// one meanwhile.
 const MAX_CHECK_TIME: Duration = Duration::from_secs(5);
 
 /// A candidate with the attributes that Lustre has just reported.
@@ -44,8 +44,8 @@ pub(super) fn release(
         return Ok(Vec::new());
     }
 
-    // Store the files in the index, so that the check at the end also follows a crash. This slow commit comes
-    // first, to keep the time between the checks of the copies and the release short.
+    // Store the files in the index, so that they are checked after their release even if the engine crashes.
+    // This slow commit comes first, to keep the time between the checks of the copies and the release short.
     second_check::store_files_to_check(context, files.iter().map(|(_, file)| file))?;
     let files = keep_files_with_safe_copies(context, files, results)?;
 
@@ -61,7 +61,7 @@ pub(super) fn release(
             // The MDT refuses the release if the data version is not the archived one. A new mirror, or a
             // migration before Lustre 2.16, changes that version without setting `dirty`.
             Ok(Outcome::NotPermitted) => {
-                let problem = "the data version differs from the archived one";
+                let problem = "the file's data version differs from the archived one";
                 mark_dirty_and_fail(context, &candidate, problem, results);
             }
             Err(error) => results.fail(&candidate, error),

@@ -20,8 +20,8 @@ use crate::ports::{Load, Lookup, Request, RequestKind, Result};
 
 /// The number of requests that one step submits.
 const BATCH_FILES: usize = 200;
-/// A rule's unfinished requests while restores are queued. Zero would leave new data without a copy on a site
-/// that always has restores.
+/// The limit on a rule's unfinished requests while restores are queued. Zero would leave new data without a
+/// copy on a site that always has restores.
 const PARALLEL_DURING_RESTORES: usize = 10;
 
 /// The unfinished requests of a run.
@@ -233,7 +233,8 @@ fn prepare_remove_requests(
                     continue;
                 }
                 Ok(Some(_)) => {}
-                // The movers may be able to read it. Each further search could wait for a timeout.
+                // The engine cannot read this archive, but the movers may be able to, so the request is still
+                // sent. Do not search the archive again, because each search could wait for a timeout.
                 Err(_) => unreadable_archives.push(archive),
             }
         }
@@ -284,7 +285,8 @@ fn request_kind(context: &Context<'_>) -> RequestKind {
     }
 }
 
-/// Returns the result of a request if the file shows it. The file of a remove request no longer exists.
+/// Derives the result of a request from the file's state in Lustre, if that is possible. The file of a remove
+/// request no longer exists.
 fn result_from_file(context: &Context<'_>, fid: Fid) -> Option<RequestOutcome> {
     if request_kind(context) == RequestKind::Remove {
         return None;

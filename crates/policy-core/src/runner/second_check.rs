@@ -2,7 +2,7 @@
 //!
 //! Lustre cannot make a release depend on a path or an extended attribute, so a user can always move a file
 //! between the last check and the release. The files are stored in the index before their release, so that
-//! the second check also follows a crash.
+//! the second check takes place even after a crash.
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 

@@ -15,7 +15,7 @@ use crate::ports::{Deferral, Index, PAGE_ROWS, Result, Transaction};
 use crate::time::{Timestamp, Uptime};
 use crate::{Fid, Step};
 
-/// The share of the files never limits a run to fewer than these.
+/// `max_share` never limits a run to fewer files than this.
 const MIN_SHARE_FILES: usize = 100;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
@@ -68,7 +68,7 @@ pub struct Selection {
     expired_deferrals: Vec<Fid>,
     /// If present, only the files whose notice periods have ended by this uptime of the rule are candidates.
     pub(super) notices_ended_by: Option<Uptime>,
-    /// The files that earlier runs have taken from this run's `max_share`.
+    /// The number of files that earlier runs have taken, and that count against this run's `max_share`.
     pub(super) taken_from_share: u64,
 }
 
@@ -147,7 +147,7 @@ impl Selection {
             self.nominate(candidate, verdict, deferral, decider);
         }
 
-        // A deferral outlasts its end for a while, because its count of attempts sets the next delay.
+        // A deferral is kept for a while after it ends, because its count of attempts sets the next delay.
         let expired = deferrals.iter().filter(|deferral| deferral.until.plus(MAX_DEFERRAL) < decider.now);
         self.expired_deferrals.extend(expired.map(|deferral| deferral.fid));
         Ok(())
@@ -240,7 +240,8 @@ impl Selection {
         decider: &Decider<'_>,
     ) {
         if let Some(deferral) = deferral {
-            // A longer deferral was made while the clock was wrong.
+            // A deferral that ends later than the longest possible delay was made while the clock was wrong,
+            // and is ignored.
             if deferral.until > decider.now && deferral.until <= decider.now.plus(MAX_DEFERRAL) {
                 self.nominated.deferred.add_file(candidate.size);
                 return;

@@ -14,9 +14,9 @@ use crate::policy::{Action, Watermark};
 use crate::ports::{Error, Result};
 use crate::time::Timestamp;
 
-/// A change of the usage by less than this part of the expected bytes counts as no change.
+/// A change of the usage counts as no change if it is less than the expected bytes divided by this number.
 const TOLERANCE_DIVISOR: u64 = 10;
-/// An OST need not report a change by less than this part of its capacity.
+/// An OST need not report a change that is less than its capacity divided by this number.
 const PRECISION_DIVISOR: u64 = 10_000;
 /// After this time, a rule tries again on OSTs that have freed no space.
 const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
@@ -60,8 +60,8 @@ impl OstGroup {
         self.is_below_watermark() || freed >= self.taken_bytes - self.taken_bytes / TOLERANCE_DIVISOR
     }
 
-    /// A usage that rises is no proof: users may write faster than the rule frees space, and then need the
-    /// rule most.
+    /// Returns whether the run had no effect on this group. A rising usage does not prove that: users may
+    /// write faster than the rule frees space, and then need the rule most.
     fn has_freed_nothing(&self) -> bool {
         !self.is_below_watermark()
             && self.taken_bytes > self.capacity / PRECISION_DIVISOR
@@ -171,7 +171,7 @@ impl SpaceToFree {
         }
     }
 
-    /// Returns whether any OST was too full in the first measurement.
+    /// Returns whether any OST was too full at the first measurement.
     pub(super) fn has_groups(&self) -> bool {
         !self.groups.is_empty()
     }
@@ -288,7 +288,7 @@ impl Usage {
     }
 }
 
-/// Estimates the bytes on each OST of mirrors that have `bytes` each.
+/// Estimates how many bytes each OST holds, if each of the `mirrors` has `bytes` bytes.
 fn shares(mirrors: &[Mirror], bytes: u64) -> impl Iterator<Item = (OstIndex, u64)> {
     mirrors.iter().flat_map(move |mirror| {
         mirror.osts.iter().map(move |ost| (*ost, bytes.div_ceil(mirror.osts.len() as u64)))

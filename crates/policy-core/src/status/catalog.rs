@@ -100,7 +100,8 @@ impl CatalogStatus {
 /// catalog can take many hours, and do not count.
 fn waiting_since(state: &CatalogState, index: &IndexStatus, is_scan_only: bool) -> Option<Timestamp> {
     match state.last {
-        // The age then follows from `scan_interval`, which the administrator has chosen.
+        // In scan-only mode, the age of a catalog follows from `scan_interval`, which the administrator has
+        // chosen. So count from the time at which the last catalog was written.
         Some(last) if is_scan_only => Some(last.written),
         Some(last) => Some(last.current_until),
         None if state.error.is_some() => state.since,

@@ -41,7 +41,7 @@ pub struct Status {
     /// One per destination. Empty if the engine writes no catalogs.
     #[serde(default)]
     pub catalogs: Vec<CatalogStatus>,
-    /// Errors first.
+    /// The current alerts, the most severe first.
     pub alerts: Vec<StatusAlert>,
 }
 
@@ -62,7 +62,7 @@ pub struct EngineStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Problem {
-    /// Also a failure to become active, or to read the index.
+    /// A worker has failed. This also reports a failure to become active, or to read the index.
     WorkerFailed {
         worker: String,
         error: String,
@@ -87,7 +87,7 @@ pub enum Problem {
     AbandonedQuarantine {
         files: u64,
     },
-    /// A problem of a newer version.
+    /// A problem that only a newer version knows.
     #[serde(other)]
     Unknown,
 }
@@ -182,8 +182,8 @@ impl Status {
         Ok(status.with_alerts())
     }
 
-    /// Returns whether an alert that this status lacks has ended. Without the index, most alerts cannot be
-    /// found.
+    /// Returns whether this status has all current alerts, so that a missing alert has ended. Most alerts
+    /// cannot be found while the index is unreadable.
     pub fn has_all_alerts(&self) -> bool {
         self.index.is_some() || self.engine.standby.is_some()
     }

@@ -33,7 +33,7 @@ impl Status {
         text
     }
 
-    /// A file system that is purged and not archived is not meant to have copies.
+    /// Describes a file system that is purged but not archived. Its files are not meant to have copies.
     fn describe_purge_only_site(&self) -> Option<String> {
         let purges: Vec<_> = self.rules.iter().filter_map(|rule| rule.state.purge.as_ref()).collect();
         if purges.is_empty() || self.rules.iter().any(|rule| rule.action == "archive") {

@@ -14,14 +14,14 @@ use crate::ports::{Index, Result};
 /// The levels below the root whose directories get sums, if there are few enough of them.
 const MAX_DEPTH: usize = 3;
 const MAX_DIRECTORIES: usize = 20_000;
-/// The limit takes about 13 MiB.
+/// The limit on cached parent directories. A full cache takes about 13 MiB.
 const MAX_CACHED_PARENTS: usize = 400_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directories {
     /// The sum of a directory at this depth includes its subdirectories. That of a higher one does not.
     pub depth: usize,
-    /// By the path from the root.
+    /// The sums, keyed by the directory's path from the root.
     pub totals: Vec<(Vec<u8>, Totals)>,
     /// The files below a directory that the index lacks.
     pub unknown: Totals,

@@ -1,5 +1,4 @@
-//! Passes over the whole index from time to time, to sum up its files and to expire old records of deleted
-//! files.
+//! Reads the whole index from time to time, to sum up its files and to expire old records of deleted files.
 
 mod directories;
 mod expiry;
@@ -31,19 +30,21 @@ use crate::status::IndexStatus;
 use crate::time::Timestamp;
 use crate::{Fid, Step};
 
-/// The rest after a pass, as a multiple of its duration. Surveys thus use about 5% of one core.
+/// The pause after a pass over the index, as a multiple of its duration. Surveys thus use about 5% of one
+/// core.
 const REST_FACTOR: u32 = 20;
 const MIN_REST: Duration = Duration::from_secs(2);
-/// Limits the rest after a pass that had to wait for a database that hung.
+/// Limits the pause after a pass that had to wait for a database that hung.
 const MAX_REST: Duration = Duration::from_secs(6 * 3600);
 /// A smaller index is read in a fraction of a second, so `ctool du` need not answer from a survey.
 pub const LARGE_INDEX_FILES: u64 = 200_000;
-/// The files with provisional blocks that are queued at once. More would delay the changelog records.
+/// The number of files with a provisional block count that are queued at once for a new reading. More would
+/// delay the processing of changelog records.
 const RECOUNT_BATCH_FILES: usize = 1024;
 
 #[derive(Debug)]
 pub struct Survey {
-    /// The MDTs that have a reader.
+    /// The MDTs that have a changelog reader.
     mdts: Vec<MdtIndex>,
     pass: Option<Pass>,
     next_pass: Mono,
@@ -221,7 +222,8 @@ impl Pass {
         let profiles = self.profiles.finish(self.headline.time, self.headline.complete);
         let mut transaction = Transaction::default();
         documents::put(&mut transaction, Usage::KEY, &Usage::new(self.headline, &profiles))?;
-        // The numbers of an incomplete index would look like a drop in usage for a year.
+        // Only a complete survey enters the history. The numbers of an incomplete index would stay there for
+        // a year, and look like a drop in usage.
         if profiles.complete {
             history::put(&mut transaction, &profiles)?;
         }

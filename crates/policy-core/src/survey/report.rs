@@ -146,7 +146,7 @@ pub(super) struct ProfileSums {
 }
 
 impl ProfileSums {
-    /// `totals` are those of `file` alone.
+    /// Adds one file to the sums. `totals` holds the numbers of only that file.
     pub(super) fn add(&mut self, file: &Attributes, totals: &Totals, now: Timestamp) {
         self.total.add(totals);
         self.by_state.entry(file.hsm.state()).or_default().add(totals);

@@ -40,9 +40,9 @@ pub struct Headline {
     pub total: Amount,
     /// All data without a current copy.
     pub unarchived: Unarchived,
-    /// The part of it that an archive rule covers.
+    /// The part of `unarchived` that an archive rule covers.
     pub covered: Unarchived,
-    /// The part of it that a rule has covered for longer than `unarchived_alert`.
+    /// The part of `covered` that a rule has covered for longer than `unarchived_alert`.
     pub overdue: Unarchived,
     pub deleted_with_copy: Amount,
 }
@@ -74,7 +74,7 @@ pub struct Tally {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct AgeClass {
-    /// The class ends where the next one starts.
+    /// The lower bound of the class, in days. The class ends where the next one starts.
     pub min_days: u32,
     #[serde(flatten)]
     pub tally: Tally,
@@ -82,7 +82,7 @@ pub struct AgeClass {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct SizeClass {
-    /// The class ends where the next one starts.
+    /// The lower bound of the class, in bytes. The class ends where the next one starts.
     pub min_bytes: u64,
     #[serde(flatten)]
     pub tally: Tally,
@@ -93,7 +93,7 @@ pub struct SizeClass {
 pub struct Owners {
     /// Largest first.
     pub top: Vec<Owner>,
-    /// Includes the files whose project is unknown.
+    /// The sum of the owners that are not in `top`. It includes the files whose project is unknown.
     pub others: Tally,
 }
 

@@ -91,7 +91,8 @@ fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) 
         let result = writer.step();
         let previous_error = health.lock().error.clone();
         let (error, pause) = match result {
-            // The start of a rewrite does not show that the whole journal fits, so an earlier error stays.
+            // The start of a rewrite does not show that the whole journal fits, so the status keeps showing
+            // an earlier error.
             Ok(Step::Busy) if writer.is_rewriting() => (previous_error.clone(), Duration::ZERO),
             Ok(Step::Busy) => (None, Duration::ZERO),
             Ok(Step::Idle) => (None, IDLE_INTERVAL),
@@ -103,7 +104,7 @@ fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) 
         if error != previous_error {
             match &error {
                 Some(error) => tracing::warn!("{error}"),
-                None => tracing::info!("the journal of deleted files is being written again"),
+                None => tracing::info!("writing the journal of deleted files works again"),
             }
         }
         *health.lock() = Health { last_step: Instant::now(), error };

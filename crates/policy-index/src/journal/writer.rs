@@ -1,8 +1,8 @@
 //! Recovers records from the journal, appends to it, and rewrites it.
 //!
 //! Before the journal changes, the index stores the [`FileState`] that the journal will have. A journal that
-//! is beyond all stored states thus has records that the index lacks: the index is new, or comes from a
-//! backup. Such a journal is never overwritten before its records have been recovered.
+//! is longer or newer than all stored states thus has records that the index lacks: the index is new, or
+//! comes from a backup. Such a journal is never overwritten before its records have been recovered.
 
 use std::fs::{self, DirBuilder, File, Metadata};
 use std::io::{self, BufReader, ErrorKind, Write};
@@ -27,7 +27,7 @@ const DOCUMENT_KEY: &str = "journal";
 const TEMPORARY_PREFIX: &str = "deleted.new-";
 /// The journal is rewritten when it has doubled and has grown by at least this much.
 const MIN_GROWTH_BYTES: u64 = 1 << 20;
-/// Without changes to append, the file is checked in one of this many steps.
+/// With no changes to append, the file is checked only once in this many steps.
 const IDLE_STEPS_PER_CHECK: u32 = 60;
 
 #[derive(Debug, thiserror::Error)]
@@ -63,7 +63,8 @@ struct FileState {
 
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct Document {
-    /// Has two elements after a rewrite, because a crash can leave either file.
+    /// The states in which the journal file may be. There are two after a rewrite, because a crash can leave
+    /// either the old or the new file.
     extents: Vec<FileState>,
 }
 
@@ -175,13 +176,14 @@ impl Writer {
             .any(|known| known.generation == found.generation && known.bytes >= found.bytes))
     }
 
-    /// Like every commit, this fails in a superseded engine, which therefore leaves the journal alone.
+    /// Stores the possible states of the journal in the index. Like every commit, this fails in a superseded
+    /// engine, which therefore leaves the journal alone.
     fn store_file_states(&self, extents: Vec<FileState>) -> Result {
         Ok(documents::commit(&self.database, DOCUMENT_KEY, &Document { extents }, Transaction::default())?)
     }
 
-    /// The uptimes of another index have no meaning in this one, so the grace periods start again at
-    /// `uptime`.
+    /// Copies the journal's records into the index. The uptimes of another index have no meaning in this one,
+    /// so the grace periods start again at `uptime`.
     fn replay(&self, mut file: File, uptime: Uptime) -> Result {
         io::Seek::rewind(&mut file)?;
         let (_, mut reader) = Reader::open(BufReader::new(file))?;
@@ -204,8 +206,9 @@ impl Writer {
     }
 
     /// Appends the next queued records to the journal file. Returns `None` if the file is missing or no
-    /// longer has the `expected` length and generation, which is a number that each rewrite changes, and must
-    /// be rewritten. Otherwise returns its new state, and whether more records are queued.
+    /// longer has the `expected` length and generation; the file must then be rewritten. The generation is a
+    /// number that each rewrite changes. On success, returns the file's new state, and whether more records
+    /// are queued.
     fn append(&mut self, expected: FileState) -> Result<Option<(FileState, Step)>> {
         let batches = self
             .database
@@ -302,7 +305,8 @@ impl Writer {
     }
 }
 
-/// A forged record could make the engine remove a copy, or undelete it for another owner.
+/// Fails if other users can change the journal. A forged record could make the engine remove a copy, or
+/// undelete it for another owner.
 fn check_private(metadata: &Metadata) -> Result {
     let has_trusted_owner = [0, rustix::process::geteuid().as_raw()].contains(&metadata.uid());
     if has_trusted_owner && metadata.mode() & 0o022 == 0 { Ok(()) } else { Err(Error::NotPrivate) }

@@ -196,7 +196,7 @@ impl<'a> RawRecord<'a> {
             // The file was open only for reading.
             CL_CLOSE if flags & MDS_FMODE_WRITE == 0 => None,
             CL_CLOSE | CL_TRUNC | CL_MTIME => Some(Change::Written(target)),
-            // A name in a batch of the quarantine changes no row, and an unlink always follows it.
+            // A hard link into the quarantine changes no row of the index, and an unlink always follows it.
             CL_HARDLINK if batch::is_file_name(self.name, target) => None,
             CL_UNLINK | CL_RMDIR => Some(unlinked),
             CL_RENAME => Some(Change::ReadAgain(source?)),

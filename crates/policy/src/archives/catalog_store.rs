@@ -50,7 +50,8 @@ impl OwnedCatalogs<'_> {
         DestinationCatalogs(&*self.archive.destinations()[self.index])
     }
 
-    /// After a hand-over, a new catalog could lack the files that have been cleared out since.
+    /// Fails if the destination was handed over to another file system. A new catalog could then lack the
+    /// files that have been deleted from this file system since the hand-over.
     fn store_to_change(&self) -> Result<DestinationCatalogs<'_>> {
         check_not_handed_over(self.store().0).map_err(archive_error)?;
         Ok(self.store())

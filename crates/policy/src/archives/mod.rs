@@ -31,7 +31,7 @@ pub struct Destinations {
     /// See [`Settings::first_invalid_line`].
     first_invalid_line: Option<String>,
     control: Control,
-    /// [`Archives::check`] reads the copies that no restore has read yet.
+    /// Whether [`Archives::check`] verifies the checksum of each copy that no restore has read yet.
     pub verifies_checksums: bool,
 }
 
@@ -55,7 +55,7 @@ impl Destinations {
         })
     }
 
-    /// Returns the place of a line in coordinatool.conf that could be a mistyped `destination`.
+    /// Returns the location of an invalid line in coordinatool.conf that could be a mistyped `destination`.
     pub fn first_invalid_line(&self) -> Option<&str> {
         self.first_invalid_line.as_deref()
     }
@@ -183,7 +183,8 @@ impl Destinations {
 impl Archives for Destinations {
     fn check(&self, files: &[&Details]) -> Vec<Result<CopyCheck>> {
         let mut checks = parallel_map(files, |file| self.check_file(file));
-        // After an outage, an S3 destination rejects all other lookups until one has succeeded.
+        // After an outage, an S3 destination allows only one lookup at a time, and rejects the others until a
+        // lookup has succeeded.
         let reachable: BTreeSet<_> = files
             .iter()
             .zip(&checks)
@@ -193,7 +194,7 @@ impl Archives for Destinations {
         for (file, check) in files.iter().zip(&mut checks) {
             if matches!(check, Err(Error::Archive(_))) && reachable.contains(&file.attributes.hsm.archive) {
                 *check = self.check_file(file);
-                // Each further attempt could wait for a timeout.
+                // Stop retrying after an error, because each further attempt could wait for a timeout.
                 if check.is_err() {
                     break;
                 }
@@ -230,7 +231,8 @@ fn referenced_copy(file: &Attributes) -> Option<Expected> {
         return None;
     }
 
-    // The origin of a file that had changed is its older version, whatever its size.
+    // The origin xattr names the copy from which a file was recovered. If the file has changed since, that
+    // copy is an older version, so its size need not match.
     let size = if origin.is_some() && file.hsm.has(HS_DIRTY) { None } else { Some(file.size) };
     Some(Expected { size, mtime: Some(file.mtime.0), stamp: None, reference, origin })
 }

@@ -34,7 +34,8 @@ struct Line {
 }
 
 impl Line {
-    /// The name of a bucket lacks the options of its URL.
+    /// Returns whether this line names `location`, either by its full URL or by the destination's name. The
+    /// name of a bucket lacks the options of its URL.
     fn is_for(&self, location: &str) -> bool {
         is_same_location(&self.location, location) || self.destination.name() == location
     }
@@ -59,7 +60,7 @@ impl KnownDestinations {
         Ok(Self { locations, fsname: fsname.to_owned(), lines })
     }
 
-    /// Opens `location` with the options of its line, if it has one.
+    /// Opens `location` with the options of its line in coordinatool.conf, if there is such a line.
     pub fn open(&self, location: &str) -> TextResult<Box<dyn Destination>> {
         let line = self.lines.iter().find(|line| line.is_for(location));
         let location = line.map_or(location, |line| &line.location);
@@ -74,14 +75,15 @@ impl KnownDestinations {
         self.lines.iter().any(|line| !line.is_old && line.is_for(location))
     }
 
-    /// Returns the archive id of the files in `location`, if nothing else shows it.
+    /// Returns the archive id that coordinatool.conf gives to `location`, or else Lustre's default. It is
+    /// used for files whose archive id is otherwise unknown.
     pub fn archive_id_of(&self, location: &str) -> ArchiveId {
         self.lines.iter().find(|line| line.is_for(location)).map_or(DEFAULT_ARCHIVE, |line| line.id)
     }
 
-    /// Drops the current destinations that are unavailable, and returns their errors. Fails instead if one
-    /// can have copies of the file system that is recovered: a file would get an older version from the
-    /// others, or be listed as lost.
+    /// Drops the current destinations that are unavailable, and returns their errors. Fails instead if such a
+    /// destination can have copies of the file system that is recovered: a file would get an older version
+    /// from the others, or be listed as lost.
     pub fn drop_unavailable(&mut self, is_own_archive: bool) -> TextResult<Vec<coordinatool_archive::Error>> {
         let mut errors = Vec::new();
         for line in std::mem::take(&mut self.lines) {
@@ -117,7 +119,7 @@ impl KnownDestinations {
     }
 
     /// Returns the copies of the file system `owner`. `chosen` is the destination that the administrator has
-    /// named. Without a line, it serves all archive ids.
+    /// named. If coordinatool.conf has no line for `chosen`, it serves all archive ids.
     pub fn copies_of(
         &self,
         owner: Option<FileSystemId>,
@@ -157,7 +159,8 @@ pub enum Attachment {
 
 pub struct OldArchives {
     owner: Option<FileSystemId>,
-    /// The entry for the unspecified id serves all ids that have none.
+    /// The old destinations by archive id. The entry for the unspecified id serves all ids that have no entry
+    /// of their own.
     archives: BTreeMap<ArchiveId, OldDestinations>,
     attachment: Attachment,
 }
@@ -207,7 +210,7 @@ impl OldCopies for OldArchives {
     }
 
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
-        // The size of a changed file says nothing about its copy, and zero can stand for an unknown size.
+        // A changed file's size need not match its copy, and zero can stand for an unknown size.
         let is_size_of_copy = file.size > 0 && !file.hsm.has(HS_DIRTY);
         let expected = Expected {
             size: if is_size_of_copy { Some(file.size) } else { None },
@@ -223,17 +226,22 @@ impl OldCopies for OldArchives {
         let (Attachment::Rehearsal(own) | Attachment::OwnCopy(own)) = &self.attachment else { return Ok(()) };
         let archive = own.archive(copy.stored.archive)?;
 
-        // A restore of the new file would take that copy, and its deletion would remove it.
+        // The archive must not have a copy under the new file's FID yet. A restore of the new file would read
+        // that unrelated copy, and deleting the new file would remove it.
         if archive.has_any_copy(placeholder).map_err(archive_error)? {
             return Err(Error::Archive(format!(
-                "the archive already has a copy for the new FID {placeholder}; if an MDT was restored from a \
-                 backup, reserve the sequences that it has lost"
+                "the archive already has a copy for the new FID {placeholder}; if an MDT was restored from \
+                 a backup, reserve the FID sequences that the MDT has lost"
             )));
         }
 
         if let Attachment::OwnCopy(_) = self.attachment {
-            let origin = Origin::parse(&copy.origin)
-                .ok_or_else(|| Error::Archive("the origin is invalid".to_owned()))?;
+            let origin = Origin::parse(&copy.origin).ok_or_else(|| {
+                Error::Archive(
+                    "the file's origin (the xattr that names its copy in an old archive) is invalid"
+                        .to_owned(),
+                )
+            })?;
             archive.duplicate_origin(&origin, placeholder, &Control::default()).map_err(archive_error)?;
         }
         Ok(())

@@ -59,7 +59,7 @@ impl Settings {
                 Some("archive_format") => {
                     posix.format = Some(value.parse().context(file_and_line)?);
                 }
-                // The daemon and the movers validate the other keys.
+                // The HSM daemon and the movers validate the other keys.
                 Some(_) => {}
                 None => first_invalid_line = first_invalid_line.or(Some(file_and_line)),
             }

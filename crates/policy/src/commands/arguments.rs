@@ -82,7 +82,8 @@ fn belongs_to_administrator(file: &Metadata) -> bool {
     file.uid() == 0 || file.uid() == nix::unistd::geteuid().as_raw()
 }
 
-/// With an ACL, the group bits of the mode bound the access of all named users and groups.
+/// Returns whether the directory keeps users from replacing its entries. With an ACL, the group bits of the
+/// mode limit the access of all named users and groups.
 fn protects_entries(directory: &Metadata) -> bool {
     let is_closed = directory.mode() & WRITABLE_BY_OTHERS == 0 || directory.mode() & STICKY != 0;
     directory.is_dir() && belongs_to_administrator(directory) && is_closed

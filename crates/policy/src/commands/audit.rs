@@ -29,7 +29,8 @@ pub(super) fn run(options: &AuditOptions) -> Result<Exit> {
     let destinations = auditor.available_destinations()?;
     if let Some(place) = archives.first_invalid_line() {
         warn(&format!(
-            "the line at {place} is invalid; if it is a mistyped `destination`, the audit omits that one"
+            "the line at {place} is invalid; if it is a mistyped `destination`, the audit omits that \
+             destination"
         ));
     }
 
@@ -174,7 +175,7 @@ impl Auditor<'_> {
             let Some(last) = fids.last() else { return Ok(()) };
             after = Some(*last);
 
-            // Only a copy that the index cannot explain is checked against Lustre.
+            // Only a copy that belongs to no file in the index is checked against Lustre.
             let is_owner = |row: &Row| why_not_owner(row.entry.attributes.hsm, &ids).is_none();
             let with_rows = fids.iter().zip(self.site.index.rows(&fids)?);
             let unexplained_fids: Vec<Fid> = with_rows
@@ -215,7 +216,8 @@ impl Auditor<'_> {
             Some(Lookup::Unlinked | Lookup::Internal) | None => return Ok(None),
         }
 
-        // The indexer replaces a row by a record in one transaction, so this order cannot miss both.
+        // The indexer replaces the row of a living file by the record of a deleted file in one transaction.
+        // Looking for the row first therefore cannot miss both.
         if self.site.index.row(fid)?.is_some() {
             return Ok(None);
         }

@@ -1,4 +1,5 @@
-//! Tests the condition of a search on files under one given name each, whatever other names they have.
+//! Tests the condition of a search on files. Each file is tested under one given name, even if it has other
+//! hard links.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::condition::{FileView, Truth};

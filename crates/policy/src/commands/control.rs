@@ -37,7 +37,8 @@ pub(super) fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) 
     let running = find_rule(&status, name)?;
     let file = options.common.policy.as_deref();
 
-    // `preview` shows the rule of the file, so the approval must not apply to another version in the engine.
+    // Approve the rule as the policy file defines it, because that is the version that `preview` shows. The
+    // approval must not apply to another version that the engine has loaded.
     let definition = if file.is_some() || (options.socket.is_none() && options.remote.server.is_none()) {
         let policy = load_policy(file)?.policy;
         let rule = policy.rules.iter().find(|rule| rule.name == *name);
@@ -161,7 +162,7 @@ struct AwaitedRun<'a> {
     name: &'a str,
     request_number: u64,
     started: Option<Timestamp>,
-    /// The last obstacle that was reported.
+    /// The last reason for a blocked rule that was printed.
     blocked: Option<Blocked>,
 }
 
@@ -233,7 +234,9 @@ impl<'a> Waiter<'a> {
 
     fn next_status(&self) -> Result<Status> {
         if self.deadline.is_some_and(|deadline| Instant::now() > deadline) {
-            return Err(Exit::Timeout.because("the timeout has expired; the engine continues"));
+            return Err(
+                Exit::Timeout.because("the timeout has expired; the engine continues the run or scan")
+            );
         }
         std::thread::sleep(POLL_INTERVAL);
         self.engine.active_status()

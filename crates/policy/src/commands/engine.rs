@@ -71,7 +71,8 @@ pub(super) fn find_rule<'a>(status: &'a Status, name: &str) -> Result<&'a RuleSt
     })
 }
 
-/// A host's only engine can be paused even while the default policy file is invalid or Lustre is unmounted.
+/// Returns the socket of the engine's API. If the host has only one engine, this works even while the default
+/// policy file is invalid or Lustre is unmounted, so that the engine can still be paused.
 fn socket(policy: &Path) -> Result<PathBuf> {
     configured_socket(policy).or_else(|Error { exit, message }| {
         let fallback = if policy == Path::new(DEFAULT_PATH) { only_socket() } else { None };

@@ -76,7 +76,8 @@ impl<'a> Listing<'a> {
         });
     }
 
-    /// Costs a request to the MDT, unless the quarantine is empty.
+    /// Describes where the data of a deleted file is kept. This costs a request to the MDT, unless the
+    /// quarantine is empty.
     fn copy_of(&mut self, file: &Deleted) -> &'static str {
         let lustre = &self.site.lustre;
         if !*self.has_quarantine.get_or_insert_with(|| !lustre.batches().is_ok_and(|all| all.is_empty())) {

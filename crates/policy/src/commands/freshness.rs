@@ -44,7 +44,7 @@ pub(super) fn warn_and_check_complete(site: &Site) -> Result<bool> {
     let IndexStatus { complete, unreadable, last_error, .. } =
         IndexStatus::new(indexer, &cursors, &site.index)?;
     if unreadable > 0 && site.requester.is_some() {
-        // The last error can name any file.
+        // An ordinary user does not get the last error, because it can name any user's file.
         warn("the index is incomplete, because some of its entries could not be read");
     } else if unreadable > 0 {
         let cause = last_error.unwrap_or_default();
@@ -95,7 +95,8 @@ pub(super) fn wait_for_recent_deletions(site: &Site) -> Result<()> {
         }
         if let Some(problem) = problem {
             return Err(format!(
-                "the latest deletions may be unknown: {problem}. Try again later, or continue with --no-wait"
+                "the index may lack the latest deletions: {problem}. Try again later, or continue with \
+                 --no-wait"
             )
             .into());
         }

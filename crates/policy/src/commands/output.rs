@@ -105,7 +105,8 @@ pub(super) fn state_name(file: &Attributes) -> Option<&'static str> {
     if file.file_type == FileType::File { Some(file.hsm.state().name()) } else { None }
 }
 
-/// Describes from where undelete would take the data of a deleted file.
+/// Returns a word for the place from which undelete would take the data of a deleted file, or for the state
+/// of its copy.
 pub(super) fn copy_name(file: &Deleted, is_quarantined: bool) -> &'static str {
     match file.copy {
         _ if is_quarantined => "quarantine",

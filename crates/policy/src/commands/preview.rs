@@ -37,7 +37,7 @@ struct Preview<'a> {
     next_run: Amount,
     capped: bool,
     watermark: Option<WatermarkLevel>,
-    /// The run that would start at the watermark, if that is not reached.
+    /// While usage is below the high watermark: the amount that a run would take once usage reaches it.
     at_watermark: Option<Amount>,
     /// The notice period of a purge rule.
     #[serde(skip)]
@@ -118,7 +118,7 @@ fn empty_directories(site: &Site, rule: &Rule) -> Result<Vec<Fid>> {
     Ok(directories.found)
 }
 
-/// Each file comes with its size.
+/// Prints the files of a rule's next run. `files` has the FID and the size of each.
 fn print_files(site: &Site, rule: &Rule, files: impl Iterator<Item = (Fid, u64)>, json: bool) -> Result<()> {
     let mut paths = Paths::default();
     for (fid, bytes) in files {
@@ -207,14 +207,20 @@ impl<'a> Preview<'a> {
             notes.push(level.describe());
         }
         if let Some(taken) = self.at_watermark {
-            notes.push(format!("at the watermark, a run would take up to {}", amount(taken)));
+            notes.push(format!(
+                "if usage reached the high watermark, a run would take up to {}",
+                amount(taken)
+            ));
         }
         if let Some(notice) = self.notice {
-            notes.push(format!("a run lists the matching files, and takes them only {} later", span(notice)));
+            notes.push(format!(
+                "a run puts the matching files on their owners' lists, and purges them only {} later",
+                span(notice)
+            ));
         }
         if let Some(count) = self.directory_count {
             notes.push(format!(
-                "old empty directories: {count}; parents that become empty follow if they are old"
+                "old empty directories: {count}; old parents are removed too when they become empty"
             ));
         }
         if self.capped {

@@ -16,13 +16,13 @@ use super::site::Site;
 use super::{Exit, Result, freshness, user};
 use crate::setup::SystemAccounts;
 
-/// Further undecidable files are only counted.
+/// The number of warnings about files that cannot be tested. Further such files are only counted.
 const MAX_WARNINGS: u64 = 20;
 pub(super) const UNKNOWN_ATTRIBUTE: &str = "its path, or an attribute that the condition tests, is unknown";
 
 pub(super) struct Match<'a> {
     pub fid: Fid,
-    /// Can be missing only for a deleted file, and on the purge list.
+    /// `None` if the path is unknown. That occurs only for a deleted file, or for a file on the purge list.
     pub path: Option<&'a [u8]>,
     pub attributes: &'a Attributes,
     pub deleted: Option<&'a Deleted>,
@@ -60,7 +60,8 @@ impl Query {
     pub(super) fn new(site: &Site, options: &SearchOptions) -> Result<Self> {
         let context = Context { mount: site.shown_mount(), accounts: &SystemAccounts };
         let is_valid = |text: &str| Condition::parse(text, &context).is_ok();
-        // For an ordinary user, `ctool` has told the two apart, with the user's own permissions.
+        // A single argument can be a path or a condition. For an ordinary user, `ctool` has already decided
+        // which, with the user's own permissions.
         let (path, condition) = match (options.path.as_deref(), options.condition.as_deref()) {
             (Some(only), None) if site.requester.is_none() && is_condition(only, is_valid) => {
                 (None, only.to_str())
@@ -105,7 +106,10 @@ impl Query {
         }
 
         if search.undecided > 0 {
-            warn(&format!("left out {} that may match", count(search.undecided, "file")));
+            warn(&format!(
+                "left out {} that may match but could not be tested",
+                count(search.undecided, "file")
+            ));
         }
         Ok(is_complete && search.undecided == 0)
     }
@@ -152,7 +156,8 @@ impl Search<'_> {
         while let Some((directory, after)) = unfinished.pop() {
             site.index.children_after(directory, after, &mut page)?;
             unfinished.extend(page.last().map(|last| (directory, last.entry.fid)));
-            // Rows that were read at different times can form a cycle, which can only lead back to the top.
+            // Rows that were read at different times can form a cycle, which can only lead back to the
+            // directory at which the walk started.
             page.retain(|row| row.entry.fid != top);
             self.test_rows(&page)?;
             let directories = page.iter().filter(|row| row.entry.attributes.file_type == FileType::Directory);
@@ -224,7 +229,7 @@ impl Search<'_> {
 
     fn test_each_name(&mut self, file: &Details) {
         let Details { fid, attributes, paths, .. } = file;
-        // A file with several names matches if any name below the top does.
+        // A file with several names matches if any of its names below the start directory matches.
         let best = match paths {
             Some(paths) => {
                 let inside = paths.iter().filter(|path| is_at_or_below(path, &self.query.start_directory));

@@ -148,8 +148,8 @@ impl Site {
     }
 }
 
-/// Orders the deleted versions of a path. One whose undelete was interrupted comes last, so that it is
-/// completed.
+/// Returns the key that orders the deleted versions of a path, oldest first. A version whose undelete was
+/// interrupted sorts as the newest, so that the next undelete completes it.
 pub(super) fn recency(file: &Deleted) -> impl Ord + use<> {
     let is_interrupted = matches!(file.copy, CopyState::Undeleting(_));
     (

@@ -13,7 +13,7 @@ use super::site::Site;
 #[derive(Debug, Serialize)]
 pub(super) struct WatermarkLevel {
     pub reached: bool,
-    /// Of the fullest OST, if the watermark applies to each OST.
+    /// The usage in percent. If the watermark applies to each OST, this is the usage of the fullest OST.
     used_percent: f64,
     high_percent: f64,
     low_percent: f64,
@@ -44,7 +44,10 @@ impl WatermarkLevel {
     pub(super) fn describe(&self) -> String {
         let Self { used_percent, high_percent, low_percent, .. } = self;
         if self.reached {
-            format!("usage is {used_percent:.1}%, and runs free space down to {low_percent}%")
+            format!(
+                "usage is {used_percent:.1}%, and the rule frees space until usage is down to \
+                 {low_percent}%"
+            )
         } else {
             format!("usage is {used_percent:.1}%, below the watermark of {high_percent}%")
         }

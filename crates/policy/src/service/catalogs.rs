@@ -36,7 +36,7 @@ impl CatalogJob {
         term: &'a Term,
     ) -> Result<impl FnMut() -> Result<Step> + 'a> {
         if !engine.lustre.has_user_xattrs()? {
-            tracing::warn!("the catalogs lack the xattrs of users; mount Lustre with `-o user_xattr`");
+            tracing::warn!("the catalogs will lack the `user.*` xattrs; mount Lustre with `-o user_xattr`");
         }
 
         let first_nonce = coordinatool_system::random()

@@ -23,16 +23,17 @@ use super::settings::Clients;
 use super::term::Term;
 use crate::setup::SystemClock;
 
-/// Shorter than the timeouts of the web UI and of Prometheus, so that they receive the alert.
+/// The timeout for reading the index. It is shorter than the timeouts of the web UI and of Prometheus, so
+/// that they receive the alert about an index that hangs.
 const QUERY_TIMEOUT: Duration = Duration::from_secs(7);
-/// Shorter than the timeout of `ctool`.
+/// The timeout for storing a command in the index. It is shorter than the timeout of `ctool`.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(30);
 
 #[derive(Clone)]
 pub(super) enum Role {
     /// The engine is starting, or cannot become active.
     Inactive,
-    /// The text names the active engine.
+    /// Another engine is active. The text names that engine.
     Standby(String),
     Active(Weak<Term>),
 }
@@ -47,7 +48,7 @@ pub(super) struct Engine {
     pub reload_error: Mutex<Option<String>>,
     /// Why the engine runs without rules.
     pub rules_error: Mutex<Option<String>>,
-    /// The protections of the policy that matched nothing when they were last checked.
+    /// The paths and pools that the policy protects, but that matched nothing when they were last checked.
     pub empty_protections: Mutex<Vec<EmptyProtection>>,
     /// The changelogs whose last probe has failed.
     pub changelog_faults: Mutex<BTreeMap<MdtIndex, ChangelogFault>>,
@@ -57,12 +58,13 @@ pub(super) struct Engine {
     pub queries: IndexCalls,
     /// Commands read, change and write one document, so they must not overlap.
     pub commands: IndexCalls,
-    /// A long report must not delay the status.
+    /// Reports have their own queue of calls, so that a long report does not delay the status.
     pub reports: IndexCalls,
     pub previews: Previews,
     pub children: Children,
     pub passes: PassQueue,
-    /// A full OST must not wait for the passes of all other rules.
+    /// Watermark rules have their own queue for passes over the index, so that a full OST does not wait for
+    /// the passes of all other rules.
     pub watermark_passes: PassQueue,
     /// Held during each step of a purge rule. Two rules would otherwise purge the same excess over a
     /// watermark at the same time.
@@ -112,8 +114,9 @@ impl Engine {
         Arc::clone(&self.clients.lock())
     }
 
-    /// Asynchronous code must use this in place of [`Self::clients`]. After a reload it could be the one to
-    /// drop the old clients, and those of S3 have runtimes of their own.
+    /// Asynchronous code must use this in place of [`Self::clients`]. After a reload, such code could hold
+    /// the last reference to the old clients. The S3 clients own async runtimes, which must not be dropped in
+    /// asynchronous code.
     pub(super) fn destination_names(&self) -> Vec<String> {
         self.clients.lock().archives.destination_names()
     }

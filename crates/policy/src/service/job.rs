@@ -26,7 +26,8 @@ use super::worker::{FINISHED, MAX_STEP_TIME};
 use crate::setup;
 
 const IDLE_DELAY: Duration = Duration::from_secs(1);
-/// The delay of a runner that waits for movers. It refills their queue only this often.
+/// The delay between two steps of a rule that waits for movers. The rule submits new requests only this
+/// often.
 const POLL_DELAY: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 const PROTECTIONS_INTERVAL: Duration = Duration::from_secs(60);
@@ -49,7 +50,8 @@ pub(super) enum Job {
         mdt: MdtIndex,
         user: Result<String>,
     },
-    /// Has the user only so that a new one is tested at once.
+    /// Tests the changelog of an MDT. `user` is a field only so that a change of the changelog user restarts
+    /// the job, which tests the new user at once.
     Probe {
         mdt: MdtIndex,
         user: String,
@@ -67,17 +69,18 @@ pub(super) enum Job {
         config: Arc<Config>,
         mdts: Vec<MdtIndex>,
     },
-    /// Tells the owners of the lists of one purge rule.
+    /// Notifies the owners of the files that one purge rule has listed.
     Notifier {
         rule: String,
         notify: Notify,
     },
-    /// Gives used files their names back after a crash, and withdraws the lists of removed purge rules.
+    /// After a crash, returns the files that were used during their purge from the quarantine to their names.
+    /// Also withdraws the lists of purge rules that were removed from the policy.
     PurgeCleanup {
         policy: Arc<Policy>,
     },
     Catalog(CatalogJob),
-    /// Deletes the queued changes that the catalogs of all destinations have.
+    /// Deletes the queued changes that are already in the catalogs of all destinations.
     CatalogQueue {
         destinations: Vec<String>,
     },
@@ -111,7 +114,8 @@ impl Job {
                 purge.notify.clone().map(|notify| Self::Notifier { rule: rule.name.clone(), notify }),
             );
         }
-        // An engine whose rules are invalid has none, but they will come back.
+        // An engine whose rules are invalid runs without rules. Its purge rules will come back, so their
+        // lists must not be cleaned up.
         if engine.rules_error.lock().is_none() {
             jobs.push(Self::PurgeCleanup { policy: Arc::clone(&policy) });
         }
@@ -246,7 +250,8 @@ fn start_runner<'a>(
         let purge = Some(PurgePorts { files: &lustre, quarantine: &lustre, lists: &lists, log: &log });
         let step =
             runner.step(policy, rule, runner::Ports { purge, ..runner_ports(engine, term, &clients) })?;
-        // A rule that is blocked during its pass must not hold up the others.
+        // A rule that is blocked during its pass over the index gives up its turn, so that it does not delay
+        // the other rules.
         if step == Step::Idle || !runner.is_selecting() {
             ticket = None;
         }
@@ -265,7 +270,7 @@ fn check_protections(engine: &Engine, policy: &Policy) -> Result<Duration> {
 }
 
 fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Result<Duration> {
-    // The batch of a running step needs no help.
+    // While a purge rule runs a step, its batch is in use and is not left over from a crash. Try again later.
     let Some(_purge_turn) = engine.purge_turn.try_lock_for(POLL_DELAY) else { return Ok(IDLE_DELAY) };
     let lustre = &engine.lustre;
     let lists = Lists::new(lustre);

@@ -38,8 +38,8 @@ use crate::setup;
 
 /// How long workers may take to finish their steps at exit. Abandoning a step is as safe as a crash.
 const STOP_TIMEOUT: Duration = Duration::from_secs(2);
-/// A file that was used during an abandoned batch would lack its name until the next start, so a purge gets
-/// this long. systemd allows 30 seconds.
+/// How long a purge may take to finish its batch at exit. If the batch were abandoned, a file that was used
+/// meanwhile would lack its name until the next start. systemd allows 30 seconds.
 const PURGE_STOP_TIMEOUT: Duration = Duration::from_secs(25);
 
 pub(crate) fn run(options: &Options) -> Result<(), Failure> {

@@ -74,8 +74,8 @@ impl Probe {
     }
 }
 
-/// The first record of a changelog makes the engine scan again. Causing records before the first read spares
-/// a new engine that second scan.
+/// Causes some changelog records before the changelog is first read. The first record of a changelog triggers
+/// a scan, so a new engine would otherwise scan twice.
 pub(super) fn prepare_first_read(engine: &Engine, index: &dyn Index, mdt: MdtIndex) -> Result<()> {
     let cursor: Cursor = documents::load(index, &Cursor::key(mdt))?;
     if cursor.user.is_empty()

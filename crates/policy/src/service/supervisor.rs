@@ -1,4 +1,5 @@
-//! Starts and ends terms, applies reloads, and keeps one worker running for each job.
+//! Starts and ends the periods (terms) in which this engine is active, applies reloads, and keeps one worker
+//! running for each job.
 
 use std::io;
 use std::sync::Arc;
@@ -18,7 +19,8 @@ use super::worker::{MAX_STEP_TIME, Workers};
 
 const NAME: &str = "engine";
 const CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// An engine that cannot read its index for this long releases its claim, because a standby may be able to.
+/// An engine that cannot read its index for this long releases its claim on the file system, because a
+/// standby may be able to read the index.
 const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
 /// The time between two attempts to load invalid rules. A name service that was down at boot comes back by
 /// itself.

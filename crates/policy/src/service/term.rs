@@ -20,20 +20,21 @@ pub(super) struct Term {
     pub index: Database,
     pub claim: Claim,
     pub identity: String,
-    /// Only grows. An MDT that disappears from the client's list can still have unread records.
+    /// The MDTs that were seen during this term. None is ever removed, because an MDT that disappears from
+    /// the client's list can still have unread records.
     mdts: Mutex<BTreeSet<MdtIndex>>,
     has_ended: AtomicBool,
 }
 
 pub(super) enum StartOutcome {
     Started(Arc<Term>),
-    /// The text names the active engine.
+    /// Another engine is active. The text names that engine.
     Standby(String),
 }
 
 impl Term {
-    /// The claim comes first, so that a standby cannot take the index from an engine that is reconnecting to
-    /// it.
+    /// Tries to make this engine the active one. It claims the file system before it locks the index, so that
+    /// a standby cannot take the index from an active engine that is reconnecting to the database.
     pub(super) fn try_start(engine: &Engine) -> Result<StartOutcome> {
         let config = engine.config();
         let lustre = &engine.lustre;

@@ -76,7 +76,7 @@ impl Handler for Users {
         else {
             return Err(failed("its process has no pipes"));
         };
-        // However this function ends, that closes `stdin` and `exit`, which stops the process.
+        // Any return from this function drops `stdin` and `exit`, which stops the child process.
         let (exit_sender, exit) = oneshot::channel();
         tokio::task::spawn_local(supervise(child, (slot, exit_guard), undelete.is_some(), exit_sender));
 
@@ -88,7 +88,7 @@ impl Handler for Users {
         tokio::select! {
             forwarded = forward(stdout, stderr, client, max_write_wait) => forwarded?,
             () = self.engine.children.stopping() => {
-                return Err(failed("the engine is stopping; run it again"));
+                return Err(failed("the engine is stopping; run the command again"));
             }
         }
         exit.await.ok().flatten().ok_or_else(|| failed("its process was killed"))
@@ -123,7 +123,8 @@ async fn supervise(
     let status = tokio::select! {
         status = child.wait() => status,
         () = exit.closed() => {
-            // A killed undelete can leave an empty file of root behind.
+            // An undelete gets time to end by itself, because killing it can leave behind an empty file that
+            // belongs to root.
             let grace = if is_undelete { UNDELETE_STOP_TIMEOUT } else { Duration::ZERO };
             if timeout(grace, child.wait()).await.is_err() {
                 let _ = child.start_kill();

@@ -1,4 +1,4 @@
-//! Warns about the mounts and settings with which a purge rule would take files in use for unused ones.
+//! Warns about the mounts and settings that would make a purge rule mistake files in use for unused files.
 
 use std::time::Duration;
 
@@ -10,7 +10,7 @@ use coordinatool_policy_lustre::Lustre;
 use super::Findings;
 use super::mdt_parameters::get;
 
-/// A coarser atime than this part of the age makes a noticeable difference.
+/// The check warns if `atime_diff` is larger than the rule's `age` divided by this number.
 const MAX_ATIME_DIFF_DIVISOR: u32 = 10;
 
 pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
@@ -32,8 +32,8 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
         match get(&format!("mdd.{name}.atime_diff")).and_then(|value| value.trim().parse().ok()) {
             Some(seconds) if Duration::from_secs(seconds) > age / MAX_ATIME_DIFF_DIVISOR => {
                 let message = format!(
-                    "age: {name} stores a read only if the last one was {} ago, so files can be purged \
-                     that much too early; lower `mdd.{name}.atime_diff`",
+                    "age: {name} updates a file's atime only if the stored one is older than {}, so files \
+                     can be purged that much too early; lower `mdd.{name}.atime_diff`",
                     span(Duration::from_secs(seconds))
                 );
                 findings.warning("age", message);

@@ -17,7 +17,7 @@ use crate::commands::site::Site;
 use crate::commands::{Exit, Result};
 use crate::setup::SystemAccounts;
 
-/// The rows that each day has.
+/// Selects the rows that are printed for each day.
 #[derive(Clone, Copy)]
 enum Selection {
     Total,
@@ -65,7 +65,8 @@ pub(super) fn print_days(site: &Site, options: &DuReportOptions, json: bool) -> 
         for row in rows {
             sheet.add_row(cells(&date, row));
         }
-        // A table of all owners is aligned for each day. The other tables are short enough to keep.
+        // The table of all owners is printed and aligned day by day. The other tables are short enough to
+        // stay in memory until the end.
         if let Selection::All(_) = selection {
             print(&sheet.take_text(columns()));
         }
@@ -107,7 +108,7 @@ impl Selection {
             Grouping::User => OwnerKind::User,
             Grouping::Group => OwnerKind::Group,
             Grouping::Project => OwnerKind::Project,
-            // This is the default of `--by`.
+            // `--by directory` is the default, so it means that no grouping was requested.
             Grouping::Directory if options.only.is_none() => return Ok(Self::Total),
             _ => return Err(Exit::Usage.because("the history is kept only --by user, group or project")),
         };
@@ -125,7 +126,8 @@ impl Selection {
 
     fn kind(self) -> OwnerKind {
         match self {
-            // All kinds have the same total, and sites have fewer projects than users.
+            // Users, groups and projects add up to the same total. Projects are read because sites have fewer
+            // projects than users.
             Self::Total => OwnerKind::Project,
             Self::All(kind) | Self::One(kind, _) => kind,
         }

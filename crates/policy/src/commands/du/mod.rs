@@ -1,4 +1,5 @@
-//! `ctool du`. This file selects the files or the survey to answer from; the others sum up and render.
+//! `ctool du`. This file selects the files or the survey to answer from; its submodules compute the sums and
+//! render them.
 
 mod history;
 mod render;

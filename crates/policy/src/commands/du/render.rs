@@ -87,14 +87,14 @@ impl Report<'_> {
         }
         if total.files_without_blocks > 0 {
             warnings.push(format!(
-                "the index lacks the blocks of {} until the next scan; see `ctool policy scan`",
+                "the index lacks the disk usage of {} until the next scan; see `ctool policy scan`",
                 count(total.files_without_blocks, "file")
             ));
         }
         warnings
     }
 
-    /// `width` is that of the terminal.
+    /// `width` is the width of the terminal.
     pub(in crate::commands) fn render(&self, json: bool, width: usize) -> String {
         if json {
             return output::json(&self.to_json()) + "\n";
@@ -116,7 +116,8 @@ impl Report<'_> {
         for (key, totals) in rows {
             sheet.add_row(cells(key.name(&mut names), totals));
         }
-        // A spreadsheet would count a row with the total twice.
+        // CSV has no row with the total, because a spreadsheet that sums the column would count everything
+        // twice.
         if !self.options.csv {
             sheet.add_row(cells("total".to_owned(), total));
         }

@@ -10,7 +10,7 @@ pub(super) type Column = (&'static str, &'static str);
 pub(super) enum Cell {
     Count(u64),
     Bytes(u64),
-    /// Bytes of which only this part is known. CSV leaves the cell empty.
+    /// A lower bound on a number of bytes whose exact value is unknown. CSV leaves the cell empty.
     AtLeastBytes(u64),
     /// Must have no control characters.
     Text(String),
@@ -68,8 +68,8 @@ impl Sheet {
         }
     }
 
-    /// Returns and removes the rows so far. Only a table repeats its titles for later rows. `width` is that
-    /// of the terminal.
+    /// Renders the rows that were added so far, and removes them. A table repeats its titles in each call,
+    /// but CSV does not. `width` is the width of the terminal.
     pub(super) fn take_text(&mut self, width: usize) -> String {
         match self {
             Self::Csv(text) => std::mem::take(text),

@@ -60,7 +60,7 @@ impl<'a> Summation<'a> {
         mount: &'a Path,
         now: Timestamp,
     ) -> Self {
-        // A profile also shows its empty classes.
+        // A report by age or size also shows its empty classes.
         let classes: Vec<_> = match options.by {
             Grouping::Age => (0..AGE_DAYS.len()).map(Key::Age).collect(),
             Grouping::Size => (0..SIZE_BYTES.len()).map(Key::Size).collect(),
@@ -95,8 +95,8 @@ impl<'a> Summation<'a> {
         }
     }
 
-    /// Takes the sums of a survey in place of single files. Except by directory, they cover the whole file
-    /// system.
+    /// Takes the sums of a survey in place of single files. Unless the grouping is by directory, these sums
+    /// cover the whole file system.
     pub(super) fn add_survey(&mut self, survey: survey::Report) {
         let survey::Report { profiles, largest, directories } = survey;
         self.surveyed = Some(profiles.time);
@@ -163,7 +163,7 @@ impl<'a> Summation<'a> {
             Content::Largest(self.largest.into_largest_first())
         } else {
             let mut rows: Vec<_> = self.sums.into_iter().collect();
-            // The classes of a profile keep their order.
+            // The classes of a report by age or size keep their natural order.
             if !matches!(self.options.by, Grouping::Age | Grouping::Size) {
                 rows.sort_by_key(|(_, totals)| Reverse(totals.all.bytes));
             }

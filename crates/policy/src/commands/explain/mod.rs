@@ -175,8 +175,8 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
         Subject::Living { file, .. } => purge::decide(decider, file),
         Subject::Deleted(file) => {
-            // The changelogs confirm a recent deletion within seconds, so assume that they have. Also assume
-            // that the indexer keeps pace with the time.
+            // The changelogs confirm a recent deletion within seconds, so assume that it is already
+            // confirmed. Also assume that the indexer keeps pace with the time.
             let evidence =
                 if file.evidence == Evidence::Pending { Evidence::PathProven } else { file.evidence };
             decider.decide_for_deleted(

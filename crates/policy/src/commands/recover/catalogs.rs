@@ -56,11 +56,12 @@ pub(super) fn choose(
 ) -> Result<Option<Chosen>> {
     let mut ids = catalog::list(store)?;
 
-    // The origins would stop matching the destination as soon as it had its id again.
+    // The destination has lost the id of its file system. Files recovered now would get origin xattrs that no
+    // longer match the destination once the id is put back.
     if let (None, Some(id)) = (owner, ids.last()) {
         return Err(Exit::Failure.because(format!(
-            "the destination has catalogs, but has lost the id of its file system; put {} back into its file \
-             `file-system-id`",
+            "the destination has catalogs, but has lost the id of its file system; put {} back into the \
+             destination's file `file-system-id`",
             FileSystemId(id.source.file_system_id)
         )));
     }
@@ -75,7 +76,8 @@ pub(super) fn choose(
         return Ok(None);
     }
 
-    // If another file system has written catalogs here too, the latest one can be that of an empty tree.
+    // If another file system has written catalogs here too, the latest catalog can describe that file
+    // system's empty tree.
     let source = ids[0].source;
     if ids.iter().any(|id| id.source != source) || owner != Some(FileSystemId(source.file_system_id)) {
         return Err(Exit::Usage.because(

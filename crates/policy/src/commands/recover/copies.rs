@@ -20,7 +20,8 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 use crate::commands::Result;
 
 const FIDS_PER_LISTING: usize = 10_000;
-/// The permission bits of a mode. Anybody who can write to the archive could have set the others.
+/// The permission bits of a mode. Anybody who can write to the archive could have set the other bits, such as
+/// setuid.
 const PERMISSIONS: u32 = 0o777;
 /// For a copy that cannot be inspected. Any size above zero makes the recovery report the file.
 const UNKNOWN_SIZE: u64 = 1;
@@ -68,7 +69,8 @@ fn add_files(
     }
 }
 
-/// Prefers the later record, and then the copy with a path: an object that was overwritten has lost its path.
+/// Combines two descriptions of a file. It prefers the later one, and then the one with a path. If the
+/// preferred one has no path, as after its object was overwritten, it gets the other's.
 fn better_description(earlier: Option<ArchivedFile>, file: ArchivedFile) -> ArchivedFile {
     let Some(earlier) = earlier else { return file };
     let (better, other) = if rank(&file) > rank(&earlier) { (file, earlier) } else { (earlier, file) };

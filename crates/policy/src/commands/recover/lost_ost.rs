@@ -73,8 +73,8 @@ fn check_that_osts_are_down(site: &Site<'_>, lost_osts: &[OstIndex]) -> Result<(
     for ost in site.lustre.osts()? {
         if lost_osts.contains(&ost.index) && (ost.used_bytes > 0 || ost.available_bytes > 0) {
             return Err(Exit::Usage.because(format!(
-                "OST {0} responds; if its data is lost, run `lctl set_param osc.{1}-OST{0:04x}-*.active=0` \
-                 on this client first",
+                "OST {0} responds, so it does not count as lost; if its data is lost, run `lctl set_param \
+                 osc.{1}-OST{0:04x}-*.active=0` on this client first",
                 ost.index.0,
                 site.lustre.fsname()
             )));

@@ -30,9 +30,9 @@ use crate::archives::{Attachment, DestinationCatalogs, Destinations, KnownDestin
 struct Site<'a> {
     options: &'a RecoverOptions,
     lustre: Lustre,
-    /// `None` until a mover or the policy engine has given the file system an id.
+    /// The id of the file system. `None` until a mover or the policy engine has assigned one.
     id: Option<FileSystemId>,
-    /// Relative to the root.
+    /// The directory that receives the files, relative to the root of the file system.
     target: Vec<u8>,
     destinations: KnownDestinations,
 }
@@ -84,9 +84,10 @@ impl<'a> Site<'a> {
             ));
         }
 
-        // A repeated run would not add the attributes that the first one has left out.
+        // Without `user_xattr`, files would be created without their `user.*` xattrs, and a repeated run
+        // would not add them later.
         if !options.list && !lustre.has_user_xattrs()? {
-            return Err(unusable(&"its mount hides the xattrs of users; mount it with `-o user_xattr`"));
+            return Err(unusable(&"its mount hides the `user.*` xattrs; mount it with `-o user_xattr`"));
         }
 
         let id = mount.get(FileSystemId::XATTR).map_err(|error| unusable(&error))?;
@@ -115,8 +116,9 @@ impl<'a> Site<'a> {
             }
             if self.destinations.is_current_destination(location) {
                 return Err(Exit::Usage.because(format!(
-                    "{location} is a `destination` in coordinatool.conf, but is not marked as the archive of \
-                     this file system, whose copies would replace the old ones; make it an `old_destination`"
+                    "{location} is a `destination` in coordinatool.conf, but is not marked as the archive \
+                     of this file system; new copies would replace the old ones there, so make it an \
+                     `old_destination`"
                 )));
             }
             if !self.destinations.is_old_destination(location) {
@@ -134,8 +136,8 @@ impl<'a> Site<'a> {
         }
         if self.target.is_empty() {
             return Err(Exit::Usage.because(
-                "this is the file system's own archive; name a spare directory for a rehearsal, or give \
-                 --own-copies to bring back missing files",
+                "this is the mounted file system's own archive; name a spare directory for a rehearsal, or \
+                 give --own-copies to bring back missing files",
             ));
         }
         warn(

@@ -39,9 +39,9 @@ enum LineResult {
 
 #[derive(Default, Serialize)]
 struct Summary {
-    /// Everything but directories, like `present`.
+    /// The entries that this run has created. As in `present`, directories are not counted.
     created: Amount,
-    /// From an earlier run, or originals.
+    /// The entries that existed already: those from an earlier run, and original files that have survived.
     present: Amount,
     directories: u64,
     older_versions: u64,
@@ -49,7 +49,7 @@ struct Summary {
     unverified_copies: u64,
     other_attributes: u64,
     no_copy: u64,
-    /// For any other reason.
+    /// The entries that were skipped for another reason than a missing copy.
     skipped: u64,
     failed: u64,
 }
@@ -178,7 +178,8 @@ impl<'a> Report<'a> {
             LineResult::Recovered { shortcomings } => {
                 shortcomings.iter().for_each(|shortcoming| say(&format!("{path} {shortcoming}")));
             }
-            // The directory has a line of its own.
+            // The directory that was not recovered is reported on a line of its own, so its entries are not
+            // listed.
             LineResult::Skipped { reason: Obstacle::NoDirectory } => {}
             LineResult::Skipped { reason } => say(&format!("{path} is not recovered: {reason}")),
             LineResult::Failed { error } => say(&format!("{path} has failed: {}", one_line(error))),
@@ -200,7 +201,7 @@ impl<'a> Report<'a> {
             (summary.newer_versions, "newer than the catalog"),
             (summary.older_versions, "outdated"),
             (summary.unverified_copies, "possibly damaged"),
-            (summary.other_attributes, "with other attributes than before"),
+            (summary.other_attributes, "with changed attributes"),
             (summary.no_copy, "without a copy"),
             (summary.skipped, "skipped"),
             (summary.failed, "failed"),
@@ -223,7 +224,8 @@ impl<'a> Report<'a> {
             say(&self.totals());
         }
 
-        // A newer version is a problem only for somebody who has asked for an earlier state.
+        // A file that is newer than the catalog counts as a problem only if the administrator has asked for
+        // an earlier state with `--catalog`.
         let unwanted_versions = if self.options.catalog.is_some() { summary.newer_versions } else { 0 };
         let problems = summary.older_versions
             + summary.unverified_copies

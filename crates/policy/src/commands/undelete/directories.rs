@@ -26,7 +26,7 @@ const NOT_CREATED: Fid = Fid::new(0, 0, 0);
 
 pub(super) struct Directories<'a> {
     site: &'a Site,
-    /// The path that was given with `--to`. The administrator vouches for its parent.
+    /// The path that was given with `--to`. Its parent is trusted, because the administrator has chosen it.
     to_option: Option<&'a [u8]>,
     dry_run: bool,
     /// The directories that can still receive files, by path.
@@ -218,7 +218,7 @@ impl<'a> Directories<'a> {
 
         if !is_original_indexed {
             warn(&format!(
-                "the former owner and mode of {} are unknown; only {} gets access",
+                "the former owner and mode of {} are unknown; only the user {} gets access",
                 self.site.absolute(path),
                 self.names.user(owner)
             ));
@@ -300,7 +300,8 @@ impl<'a> Directories<'a> {
     }
 }
 
-/// Unlike a file, a directory has no copy that could show its owner.
+/// Returns the ways in which a recreated directory differs from the deleted one. Unlike a file, a directory
+/// has no archive copy that could show its owner.
 fn directory_shortcomings(record: &Deleted) -> BTreeSet<Shortcoming> {
     if record.accuracy == Accuracy::NeverRead {
         BTreeSet::from([Shortcoming::OwnerUnknown])

@@ -35,7 +35,8 @@ impl FileRecreator<'_> {
     pub(super) fn recreate(&self, item: &PathToRecreate) -> Result<Outcome> {
         let mut outcome = self.try_version(&item.file, &item.target)?;
 
-        // Editors save a file by replacing it. The last version with a copy is then another file.
+        // Editors save a file by replacing it with a new file. The last version that has a copy is then an
+        // older deleted file at the same path.
         for older in item.older.iter().filter(|older| is_version_of(older, &item.file)) {
             if !matches!(outcome, VersionOutcome::Refused(Refusal::NoCopy)) {
                 break;
@@ -144,7 +145,7 @@ impl FileRecreator<'_> {
             && !self.options.ignore_length
         {
             return Ok(VersionOutcome::WrongLength(format!(
-                "the file had {} bytes, but its copy {} has {} bytes; accept it with --ignore-length",
+                "the file had {} bytes, but its copy {} has {} bytes; accept the copy with --ignore-length",
                 attributes.size, copy.location, copy.attributes.size
             )));
         }

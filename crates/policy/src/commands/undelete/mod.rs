@@ -272,7 +272,8 @@ fn recreate_batch(
 ) {
     let mut files: Vec<&PathToRecreate> = Vec::new();
     for item in batch {
-        // A file that had replaced a directory gets its name before that directory's entries can claim it.
+        // A deleted file can have replaced a directory of the same name. Recreate that file first, before the
+        // entries of the old directory take its name for their parent.
         if files.iter().any(|file| paths::is_at_or_below(&item.target, &file.target)) {
             recreate_files(recreator, std::mem::take(&mut files), report);
         }
@@ -287,7 +288,7 @@ fn recreate_batch(
 }
 
 fn recreate_files(recreator: &FileRecreator<'_>, items: Vec<&PathToRecreate>, report: &mut Report<'_>) {
-    // Several hard links can lead to the same deleted file, so they take turns.
+    // Several hard links can lead to the same deleted file, so they are recreated one at a time.
     let (links, files): (Vec<_>, Vec<_>) = items.into_iter().partition(|item| item.involves_hard_link());
     let mut outcomes = parallel_map(&files, |item| recreator.recreate(item));
     outcomes.extend(links.iter().map(|item| recreator.recreate(item)));

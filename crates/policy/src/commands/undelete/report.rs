@@ -183,7 +183,7 @@ impl<'a> Report<'a> {
             text += &format!(", including {}", count(older_versions, "older version"));
         }
         if other_attributes > 0 {
-            text += &format!("; {other_attributes} with other attributes than before");
+            text += &format!("; {other_attributes} with changed attributes");
         }
         if failed > 0 {
             text += &format!("; {failed} failed");

@@ -35,7 +35,7 @@ pub(in crate::commands) enum Denial {
          administrator"
     )]
     DataOutOfReach,
-    #[error("it was a hard link to a file that is gone")]
+    #[error("this name was a hard link to a file that is gone")]
     LinkedFileLost,
 }
 
@@ -72,8 +72,8 @@ pub(in crate::commands) fn may_see_record(
 }
 
 impl Requester {
-    /// Checks what a visible record does not show: the new place, and the files from which the data would
-    /// come.
+    /// Returns why the user may not undelete a record that the user may see, if there is a reason. It checks
+    /// the target path, and the files from which the data would come.
     pub(in crate::commands) fn denial(
         &self,
         site: &Site,
@@ -99,7 +99,8 @@ impl Requester {
         Ok(if may_have_data { None } else { Some(Denial::DataOutOfReach) })
     }
 
-    /// The changelog shows that an owner has changed, but not to whom.
+    /// Returns whether the deleted file certainly belonged to the user. After a change of the owner it does
+    /// not count, because the changelog does not show the new owner.
     fn owned(&self, record: &Deleted) -> bool {
         record.attributes.uid == self.uid() && record.accuracy < Accuracy::OwnerChanged
     }
@@ -171,7 +172,7 @@ impl<'a> RecordFilter<'a> {
         }
 
         // A directory was renamed after the deletion, so the recorded path has names that were not checked.
-        // They are shown only if they were below a directory of the user.
+        // The path is shown only if its deepest existing directory belongs to the user.
         let mut view = self.requester.view.lock();
         let Some(directory) = deepest_directory_above(&mut view, recorded_path)? else { return Ok(false) };
         let owner = none_if_hidden(view.directory(directory))?.map(|directory| directory.permissions.uid);

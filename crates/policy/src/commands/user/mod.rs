@@ -1,6 +1,6 @@
 //! Runs `find`, `du` or `undelete` for an ordinary user. The engine starts one process for each command.
 //!
-//! The index only nominates files. What the user may see or change is decided from the present permissions in
+//! The index only suggests files. What the user may see or change is decided from the present permissions in
 //! Lustre, and for a deleted directory from its last ones.
 
 mod deleted;
@@ -45,7 +45,8 @@ pub(super) fn run(options: &Options) -> Result<Exit> {
     let is_stopped = watch_standard_input().map_err(|error| format!("cannot start a thread: {error}"))?;
     let user = User::look_up(options.uid).map_err(|error| error.to_string())?;
 
-    // The problems of a policy file can quote its paths.
+    // An ordinary user does not get the details of an invalid policy file, because they can quote paths from
+    // that file.
     let site = Site::open_ignoring_rules(Some(&options.policy)).map_err(|error| match error.exit {
         Exit::InvalidPolicy => Exit::Failure.because("the policy file is invalid; tell an administrator"),
         _ => error,

@@ -98,8 +98,9 @@ fn is_closed(view: &mut UserView, path: &[u8]) -> Result<bool> {
     Ok(![Access::READ, Access::SEARCH].iter().all(|access| view.user().may(*access, &permissions)))
 }
 
-/// Drops the names that only the index still has. The owner of a directory can have removed them just before
-/// opening the directory to others. In the user's own directories, that costly check protects nobody.
+/// Drops the candidates whose names are still in the index, but no longer in Lustre. The owner of a directory
+/// may have removed private names just before opening the directory to others. The user's own directories
+/// skip this costly check.
 fn retain_present_names(
     site: &Site,
     requester: &Requester,

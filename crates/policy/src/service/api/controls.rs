@@ -21,7 +21,7 @@ pub(super) enum RuleCommand {
     Run,
     Pause,
     Resume,
-    /// Carries the definition that the administrator has reviewed.
+    /// Enables the rule. The string is the definition of the rule that the administrator has reviewed.
     Enable(String),
     Disable,
 }
@@ -130,7 +130,8 @@ impl RuleCommand {
     }
 }
 
-/// The rule's runner starts a run when it finds that this counter has changed.
+/// Increments the rule's counter of run requests. The rule's worker starts a run when it finds that the
+/// counter has changed.
 fn request_run(policy: &Policy, rule: &Rule, controls: &mut Controls) -> Reply {
     let name = &rule.name;
     let requests = controls.run_requests.entry(name.clone()).or_default();
@@ -157,7 +158,9 @@ fn resume_rule(name: &str, controls: &mut Controls) -> Reply {
 fn enable_rule(policy: &Policy, rule: &Rule, definition: String, controls: &mut Controls) -> Reply {
     let name = &rule.name;
     if !rule.action.is_destructive() {
-        return Reply::new(format!("The rule {name} deletes no copy of any data, so it is always enabled."));
+        return Reply::new(format!(
+            "The rule {name} does not delete any copy of a file's data, so it is always enabled."
+        ));
     }
 
     controls.enabled.insert(name.clone(), definition);

@@ -59,15 +59,30 @@ fn add_headline(page: &mut Page, headline: &Headline) {
     let unarchived = headline.unarchived.amount;
     let deleted = headline.deleted_with_copy;
     let age = headline.unarchived.oldest.map_or(0, |oldest| headline.time.since(oldest.since).as_secs());
-    gauge(page, "lustre_policy_unarchived_bytes", "Data without a current copy.", unarchived.bytes);
+    gauge(
+        page,
+        "lustre_policy_unarchived_bytes",
+        "Bytes in the files without a current copy.",
+        unarchived.bytes,
+    );
     gauge(page, "lustre_policy_unarchived_files", "Files without a current copy.", unarchived.files);
-    gauge(page, "lustre_policy_unarchived_age_seconds", "The longest time that a file has had no copy.", age);
+    gauge(
+        page,
+        "lustre_policy_unarchived_age_seconds",
+        "The longest time for which a file has been without a current copy.",
+        age,
+    );
     let overdue = headline.overdue.amount.bytes;
-    gauge(page, "lustre_policy_overdue_bytes", "Data that a rule should have archived by now.", overdue);
+    gauge(
+        page,
+        "lustre_policy_overdue_bytes",
+        "Bytes that an archive rule should have archived by now.",
+        overdue,
+    );
     gauge(page, "lustre_policy_files", "Regular files in the index.", headline.total.files);
     gauge(page, "lustre_policy_bytes", "The size of all regular files.", headline.total.bytes);
     gauge(page, "lustre_policy_deleted_files", "Deleted files that have a copy.", deleted.files);
-    gauge(page, "lustre_policy_deleted_bytes", "Deleted data that has a copy.", deleted.bytes);
+    gauge(page, "lustre_policy_deleted_bytes", "Bytes in the deleted files that have a copy.", deleted.bytes);
     gauge(page, "lustre_policy_survey_timestamp_seconds", "When the files were counted.", headline.time.0);
     let is_complete = u8::from(headline.complete);
     gauge(page, "lustre_policy_survey_complete", "1 if the counts come from a complete index.", is_complete);
@@ -75,18 +90,37 @@ fn add_headline(page: &mut Page, headline: &Headline) {
 
 fn add_index(page: &mut Page, index: &IndexStatus, status: &Status) {
     if let Some(bytes) = status.engine.index_bytes {
-        gauge(page, "lustre_policy_index_size_bytes", "The size of the database.", bytes);
+        gauge(page, "lustre_policy_index_size_bytes", "The size of the index database.", bytes);
     }
-    gauge(page, "lustre_policy_index_backlog", "Changes that are not applied yet.", index.backlog);
-    gauge(page, "lustre_policy_index_lag_seconds", "How far the index is behind.", index.lag_seconds);
-    gauge(page, "lustre_policy_index_unreadable", "Files and directories to retry.", index.unreadable);
+    gauge(
+        page,
+        "lustre_policy_index_backlog",
+        "Changes from the changelogs that are not yet applied to the index.",
+        index.backlog,
+    );
+    gauge(
+        page,
+        "lustre_policy_index_lag_seconds",
+        "How far the index is behind the changelogs.",
+        index.lag_seconds,
+    );
+    gauge(
+        page,
+        "lustre_policy_index_unreadable",
+        "Files and directories that could not be indexed and will be retried.",
+        index.unreadable,
+    );
     page.family("lustre_policy_index_refreshed_total", Counter, "Files that were read again after a change.");
     page.value(&[], index.refreshed);
     gauge(page, "lustre_policy_scan_running", "1 during a scan.", u8::from(index.running_scan.is_some()));
     if let Some(ended) = index.completed_scan.as_ref().and_then(|scan| scan.ended) {
         gauge(page, "lustre_policy_scan_timestamp_seconds", "The end of the last scan.", ended.0);
     }
-    page.family("lustre_policy_changelog_lag_seconds", Gauge, "The time since the log was read to its end.");
+    page.family(
+        "lustre_policy_changelog_lag_seconds",
+        Gauge,
+        "The time since the MDT's changelog was last read to its end.",
+    );
     for changelog in &status.changelogs {
         page.value(&[("mdt", &status.engine.mdt_name(changelog.mdt))], changelog.lag_seconds);
     }
@@ -98,7 +132,11 @@ fn add_catalogs(page: &mut Page, catalogs: &[CatalogStatus]) {
         .filter_map(|catalog| Some((&catalog.destination, catalog.latest.as_ref()?)))
         .collect();
 
-    page.family("lustre_policy_catalog_age_seconds", Gauge, "How far the latest catalog is behind.");
+    page.family(
+        "lustre_policy_catalog_age_seconds",
+        Gauge,
+        "How far the latest catalog is behind the file system.",
+    );
     for (destination, latest) in &written {
         page.value(&[("destination", destination)], latest.age_seconds);
     }
@@ -119,31 +157,43 @@ fn add_rules(page: &mut Page, rules: &[RuleStatus]) {
     page.family("lustre_policy_rule_blocked", Gauge, "1 if the rule cannot proceed.");
     add_per_rule(page, rules, |rule| u64::from(rule.state.blocked.is_some()));
 
-    page.family("lustre_policy_rule_files_total", Counter, "Files on which the action succeeded.");
+    page.family("lustre_policy_rule_files_total", Counter, "Files on which the rule's action succeeded.");
     add_per_rule(page, rules, |rule| {
         with_current_run(rule.state.total_done.files, rule, |run| run.done.files)
     });
 
-    page.family("lustre_policy_rule_bytes_total", Counter, "Data on which the action succeeded.");
+    page.family(
+        "lustre_policy_rule_bytes_total",
+        Counter,
+        "Bytes in the files on which the rule's action succeeded.",
+    );
     add_per_rule(page, rules, |rule| {
         with_current_run(rule.state.total_done.bytes, rule, |run| run.done.bytes)
     });
 
-    page.family("lustre_policy_rule_failures_total", Counter, "Files on which the action failed.");
+    page.family("lustre_policy_rule_failures_total", Counter, "Files on which the rule's action failed.");
     add_per_rule(page, rules, |rule| with_current_run(rule.state.total_failed, rule, |run| run.failed));
 }
 
 fn add_purges(page: &mut Page, rules: &[RuleStatus]) {
-    page.family("lustre_policy_purge_listed_files", Gauge, "Files in the owners' lists.");
+    page.family("lustre_policy_purge_listed_files", Gauge, "Files that are listed for purging.");
     add_per_purge_rule(page, rules, |purge| purge.listed.files);
 
-    page.family("lustre_policy_purge_listed_bytes", Gauge, "Data in the owners' lists.");
+    page.family("lustre_policy_purge_listed_bytes", Gauge, "Bytes in the files that are listed for purging.");
     add_per_purge_rule(page, rules, |purge| purge.listed.bytes);
 
-    page.family("lustre_policy_purge_quarantined_files", Gauge, "Files in the quarantine.");
+    page.family(
+        "lustre_policy_purge_quarantined_files",
+        Gauge,
+        "Purged files that wait in the quarantine for their deletion.",
+    );
     add_per_purge_rule(page, rules, |purge| purge.quarantined.files);
 
-    page.family("lustre_policy_purge_quarantined_bytes", Gauge, "Data in the quarantine.");
+    page.family(
+        "lustre_policy_purge_quarantined_bytes",
+        Gauge,
+        "Bytes in the purged files that wait in the quarantine.",
+    );
     add_per_purge_rule(page, rules, |purge| purge.quarantined.bytes);
 
     page.family("lustre_policy_purge_directories_total", Counter, "Empty directories that were removed.");

@@ -58,8 +58,11 @@ const OPERATIONS: &[Operation] = &[
     act("/api/v1/policy/undelete", "Bring deleted files and directories back")
         .takes::<UndeleteRequest>()
         .returns::<UndeleteResult>(),
-    act("/api/v1/policy/rules/{name}/preview", "Count the files of a rule; after null, repeat the request")
-        .returns::<Option<RulePreview>>(),
+    act(
+        "/api/v1/policy/rules/{name}/preview",
+        "Count the files of a rule; repeat the request while the response is null",
+    )
+    .returns::<Option<RulePreview>>(),
     act("/api/v1/policy/pause", "Pause all rules").returns::<Reply>(),
     act("/api/v1/policy/resume", "End the pause of all rules").returns::<Reply>(),
     act("/api/v1/policy/scan", "Request a scan of the file system").returns::<Reply>(),

@@ -18,7 +18,8 @@ use serde::{Deserialize, Serialize};
 use super::{ApiResult, active_term};
 use crate::service::engine::Engine;
 
-/// A chart has colors for these owners, and for the sum of the others.
+/// The number of owners in the history. A chart has one color for each of them, and one for the sum of the
+/// others.
 const CHARTED_OWNERS: usize = 9;
 
 #[derive(Deserialize)]
@@ -31,7 +32,8 @@ pub(super) async fn profiles(State(engine): State<Arc<Engine>>) -> ApiResult {
     respond(&engine, |index| Ok(Report::load(index)?.map(|report| report.profiles))).await
 }
 
-/// This is a POST, so that viewers do not get the paths.
+/// Returns the largest files. The route is a POST, which the role `viewer` may not send, because the response
+/// contains paths.
 pub(super) async fn largest(State(engine): State<Arc<Engine>>, bytes: Bytes) -> ApiResult {
     body::nothing(&bytes)?;
     respond(&engine, |index| Ok(Report::load(index)?.map(|report| report.largest))).await

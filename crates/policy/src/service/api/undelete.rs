@@ -25,7 +25,7 @@ use super::{ApiResult, Operator, active_term};
 use crate::commands::{Exit, Shortcoming};
 use crate::service::children::own_program;
 
-/// Shorter than the timeout of the web UI.
+/// How long a request waits for the undelete. This is shorter than the timeout of the web UI.
 const MAX_WAIT: Duration = Duration::from_secs(50);
 const MAX_WARNINGS: usize = 10;
 
