@@ -43,7 +43,8 @@ impl BucketTest {
         const DAMAGED: &[u8] = b"coordinatool tests this server: 1";
         let client = &self.client;
 
-        // Some servers create a missing bucket at the first upload. A read fails instead.
+        // Some servers create a missing bucket at the first upload. Read first, which fails if the bucket is
+        // missing.
         client.content(MARKER)?;
 
         let key = format!("upload-test-{:08x}", keys::random());

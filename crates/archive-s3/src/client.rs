@@ -28,7 +28,7 @@ use crate::{credentials, keys, tls};
 const SECOND_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const BRIEF_RETRY_TIME: Duration = Duration::from_secs(2);
-/// Each holds five file descriptors.
+/// The limit on idle sessions. Each holds five file descriptors.
 const MAX_IDLE_SESSIONS: usize = 64;
 /// Side objects hold a path or an extended attribute, which Linux limits to this size.
 const MAX_SMALL_OBJECT_BYTES: u64 = 64 << 10;
@@ -36,7 +36,8 @@ const MAX_SMALL_OBJECT_BYTES: u64 = 64 << 10;
 /// How long transient failures are retried.
 #[derive(Clone, Copy)]
 pub(crate) enum Retry<'a> {
-    /// Giving up loses little work, and lets a restore use the other destination.
+    /// Retry only for a short time. Giving up loses little work, and lets a restore use the other
+    /// destination.
     Briefly,
     /// For the configured timeout after the first failure, unless the request is cancelled.
     Transfer(&'a Control),
@@ -101,7 +102,8 @@ pub(crate) struct Client {
 pub enum OpenError {
     #[error("invalid S3 destination: {0}")]
     InvalidDestination(#[source] SettingsError),
-    /// The URL of a bucket test, whose report already names the destination.
+    /// An invalid URL in a bucket test. The message omits the destination, because the test's report already
+    /// names it.
     #[error(transparent)]
     InvalidUrl(SettingsError),
     #[error(transparent)]
@@ -306,7 +308,7 @@ impl Client {
             {
                 return Ok(());
             }
-            Err(Failure::transport("the server has stored other bytes than the mover sent"))
+            Err(Failure::transport("the server has stored bytes that differ from those that the mover sent"))
         })
     }
 
@@ -324,7 +326,9 @@ impl Client {
             match versions::delete_all(self, key)? {
                 Versions::Deleted => return Ok(()),
                 Versions::Protected(error) => {
-                    tracing::warn!("{error}; hiding the object, which frees no space")
+                    tracing::warn!(
+                        "{error}; hiding the object behind a delete marker instead, which frees no space"
+                    )
                 }
             }
         }

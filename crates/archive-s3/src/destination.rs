@@ -21,7 +21,8 @@ use crate::metadata::{self, LAYOUT};
 use crate::settings::Settings;
 use crate::{cold, displaced, multipart, trash, upload};
 
-/// The format covers the keys, the metadata and the records of uploads.
+/// The content of the marker object, with the number of the format. That format covers the keys, the metadata
+/// and the records of uploads.
 const MARKER_CONTENT: &str = "coordinatool S3 archive, format 1";
 /// For this long after a successful probe, an empty listing is accepted without another probe.
 const PROBE_VALIDITY: Duration = Duration::from_secs(1);
@@ -39,9 +40,9 @@ struct ListedCopy {
 /// What is known about the size of a copy before it is looked up.
 #[derive(Clone, Copy)]
 enum ExpectedSize {
-    /// From the file's reference.
+    /// The size of the file, from its reference.
     OfFile(u64),
-    /// From a listing.
+    /// The length of the object, from a listing.
     OfObject(u64),
 }
 
@@ -108,8 +109,9 @@ impl S3 {
     /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there
     /// was one.
     fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
-        // The trash is listed first. If it holds a first archive, the next listing shows the marks that this
-        // caused.
+        // List the trash before the objects. If the trash holds the copy of a first archive request, the
+        // listing of the objects then includes the `displaced` marks that were written before that copy went
+        // to the trash.
         let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.client, fid))?;
         let copies = outside_trash(&self.objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
@@ -328,8 +330,9 @@ impl Destination for S3 {
             return Ok(Some(copy));
         }
 
-        // A rebind or a mover without references has written the copy, or it has another generation than in
-        // the other destination. A displaced copy counts only if it has the referenced content.
+        // The key that the reference names does not exist. A rebind or an older mover has written the copy,
+        // or the copy has another generation than in the other destination. A displaced copy counts only if
+        // it has the referenced content.
         let is_referenced = |key: Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
         let usable =
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);
@@ -435,7 +438,8 @@ impl Destination for S3 {
         for entry in trash::entries_of(&self.client, fid)? {
             match self.describe_and_prefetch(entry.key, ExpectedSize::OfObject(0), Purpose::Inspect)? {
                 Some(copy) => copies.push(Trashed { copy, since: entry.since }),
-                // Its deletion was interrupted. A failure only leaves that to the next caller.
+                // The copy is gone but its trash entry remains, so its deletion was interrupted. Complete it.
+                // If that fails, the next caller tries again.
                 None => drop(self.delete_objects(entry.key)),
             }
         }

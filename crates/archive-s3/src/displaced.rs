@@ -33,7 +33,8 @@ pub(crate) fn mark_earlier_copies(client: &Client, keys: &[Key]) -> Result<Vec<K
     Ok(own_keys)
 }
 
-/// Ignores the oldest key, so that a file with one copy needs no request.
+/// Returns the newest key that was written by a file's first archive request. It ignores the oldest key, so
+/// that a file with one copy needs no request.
 fn latest_first_archive(client: &Client, keys: &[Key]) -> Result<Option<Key>> {
     for key in keys.iter().skip(1).rev() {
         let name = key.to_string();

@@ -60,7 +60,8 @@ impl<'a> Download<'a> {
             return Err(error);
         };
 
-        // If the object was replaced meanwhile, the target has data of the former one where holes belong.
+        // Empty the target first. If the object was replaced meanwhile, the first attempt has left data of
+        // the former object where holes belong.
         if let Some(target) = self.target {
             target.set_len(0).map_err(|error| Error::lustre("resize the file", error))?;
         }
@@ -124,7 +125,7 @@ impl<'a> Download<'a> {
         })
     }
 
-    /// `offset` is that of the chunk in the object.
+    /// `offset` is the position of the chunk in the object.
     fn hash_and_write(&self, offset: u64, chunk: &[u8]) -> Result<()> {
         for (file_offset, piece) in self.packing.pieces(offset..offset + chunk.len() as u64) {
             let data = &chunk[piece];

@@ -30,7 +30,8 @@ use crate::xml;
 
 /// The record of an active upload is written again at this interval, so that it does not appear abandoned.
 const RECORD_INTERVAL: Duration = Duration::from_secs(600);
-/// A server may need this many times the `timeout` to assemble the parts, and the time to copy them.
+/// A server may need this many times the `timeout` to assemble the parts, plus the time that it takes to copy
+/// them.
 const COMPLETION_TIMEOUTS: u32 = 20;
 const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
@@ -39,7 +40,7 @@ pub(crate) struct Intended {
     pub length: u64,
     /// Differs from `length` if the object is packed.
     pub file_size: u64,
-    /// Of the file.
+    /// The checksum of the file.
     pub checksum: Checksum,
     /// The receipt that proves the content, if there is one.
     pub receipt: Option<Receipt>,
@@ -209,7 +210,7 @@ impl<'a> Upload<'a> {
                     if self.verify_stored_object(intended, Some(&receipt))? {
                         return Ok(());
                     }
-                    let cause = "the server has stored other bytes than the mover sent";
+                    let cause = "the server has stored bytes that differ from those that the mover sent";
                     return Err(Failure::transport(cause).into_error(&operation));
                 }
                 Err(failure) => failure,

@@ -14,9 +14,9 @@ pub(crate) const MIN_PART_BYTES: u64 = 16 << 20;
 const MAX_STREAMS: usize = 8;
 /// Parts are streamed in chunks of this size, so memory does not depend on the size of a part.
 pub(crate) const CHUNK_BYTES: usize = 512 << 10;
-/// One chunk being read, one queued, and up to two in the connection's buffers.
+/// The memory of one stream: one chunk being read, one queued, and up to two in the connection's buffers.
 const STREAM_MEMORY_BYTES: usize = 4 * CHUNK_BYTES;
-/// A part's digests and ETag, and its entry in the request that completes the upload.
+/// The memory of one part: its digests and ETag, and its entry in the request that completes the upload.
 const PART_MEMORY_BYTES: usize = 500;
 
 pub(crate) fn split(range: Range<u64>, bytes: u64) -> impl Iterator<Item = Range<u64>> {

@@ -351,7 +351,8 @@ fn parse_recall_limit(options: &Options<'_>) -> Result<u64, SettingsError> {
 }
 
 fn parse_storage_class(text: &str) -> Result<String, SettingsError> {
-    // An upload is read back if the server's response does not prove its content.
+    // Cold classes are rejected, because an upload must be read back if the server's response does not prove
+    // its content.
     if COLD_STORAGE_CLASSES.contains(&text) {
         return Err(SettingsError::ColdStorageClass);
     }

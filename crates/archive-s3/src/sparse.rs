@@ -21,7 +21,8 @@ pub const MIN_SAVED_BYTES: u64 = 1 << 20;
 /// The start of a packed object.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
-    /// Tells a packed object from the plain object of a file whose content is a packed object.
+    /// The generation of the copy. It distinguishes a real packed object from a plain object whose file
+    /// happens to contain a packed object.
     pub generation: Generation,
     pub file_size: u64,
     pub header_length: u64,

@@ -241,7 +241,7 @@ impl HttpService for Transport {
     }
 }
 
-/// Tells an object from a gateway's maintenance page, which would look like a damaged copy.
+/// Distinguishes an object from a gateway's maintenance page, which would look like a damaged copy.
 fn describes_object(headers: &HeaderMap) -> bool {
     headers.keys().any(|name| name.as_str().starts_with("x-amz-"))
         || Receipt::from_headers(headers).is_some_and(|receipt| receipt.md5().is_some())

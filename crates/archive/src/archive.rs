@@ -22,10 +22,11 @@ const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(5);
 
 pub struct Archive {
     destinations: Vec<Box<dyn Destination>>,
-    /// In the order of the destinations.
+    /// The ownership of each destination, in the order of the destinations.
     ownership: [Ownership; 2],
     files: Arc<dyn FileSystem>,
-    /// When a destination is full, all running requests notice it. One of them empties the trash.
+    /// When a destination is full, all running requests notice it. This lock lets only one of them empty the
+    /// trash.
     making_room: Mutex<()>,
     old_destinations: OldDestinations,
     pub(crate) known_damage: KnownDamage,
@@ -75,7 +76,8 @@ impl Archive {
         &self.old_destinations
     }
 
-    /// For the archive of another file system, whose destinations the caller has chosen by their owner.
+    /// Turns off the checks of the owner. This is for the archive of another file system, whose destinations
+    /// the caller has chosen by their owner.
     pub(crate) fn without_owner_checks(self) -> Self {
         Self { ownership: [Ownership::verified(), Ownership::verified()], ..self }
     }
@@ -150,7 +152,8 @@ impl Archive {
         control: &Control,
     ) -> Result<Version> {
         // Both checks record the file system as the owner of a destination that has none. A first archive
-        // replaces no copy of its file, so it can save the request that reads the mark of a hand-over.
+        // replaces no copy of its file, so it can skip the extra request that checks whether the destination
+        // was handed over.
         if metadata.is_first_archive() {
             self.check_all_are_own()?;
         } else {
@@ -206,7 +209,8 @@ impl Archive {
     /// Returns whether a destination may have more free space than before.
     fn make_room(&self, index: usize) -> bool {
         let Some(_turn) = self.making_room.try_lock() else {
-            // The request that has the turn can be stuck in a destination that hangs.
+            // Wait for the request that is emptying the trash. It can be stuck in a destination that hangs,
+            // so stop waiting if a probe fails.
             while self.making_room.try_lock_for(ROOM_POLL_INTERVAL).is_none()
                 && self.destinations.iter().all(|destination| destination.probe(Adopt::Never).is_ok())
             {
@@ -232,7 +236,7 @@ impl Archive {
             None => RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected),
         };
         match search() {
-            // The search misses a copy that leaves the trash at the same time.
+            // Search again, because the first search misses a copy that leaves the trash at the same time.
             Err(error) if error.is_missing_or_damaged() => search(),
             result => result,
         }
@@ -284,7 +288,8 @@ impl Archive {
     /// file needs them. Returns what was done, also after an error.
     pub fn empty_trash(&self, index: usize, trash_period: Duration) -> (Emptied, Result<()>) {
         let mut trash = self.trash(index, trash_period);
-        // A wrong mount would make every file appear deleted, so an earlier check of the owner is not enough.
+        // Check the owner again. If another file system has been mounted since the last check, every file
+        // would appear deleted.
         let result = self.probe_destination(index, Adopt::IfItHoldsCopies).and_then(|()| trash.empty());
         (trash.emptied, result)
     }

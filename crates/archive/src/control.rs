@@ -13,7 +13,8 @@ use rustix::io::Errno;
 use crate::{Error, Result};
 
 const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
-/// Bandwidth is granted in slices of this length, so that a cancelled request leaves little of it unused.
+/// Bandwidth is granted in this many time slices per second, so that a cancelled request leaves little of it
+/// unused.
 const SLICES_PER_SECOND: u64 = 20;
 
 /// The limits of a process.
@@ -29,7 +30,8 @@ pub struct Limits {
 #[derive(Debug)]
 struct Memory {
     free_bytes: usize,
-    /// Served in order, so that small reservations cannot starve a large one.
+    /// The threads that wait for memory. They are served in order, so that small reservations cannot starve a
+    /// large one.
     waiters: VecDeque<ThreadId>,
 }
 
@@ -95,7 +97,8 @@ impl Control {
         if self.cancelled.load(Ordering::Relaxed) { Err(Error::Cancelled) } else { Ok(()) }
     }
 
-    /// Excludes holes. Can exceed the file's size, because each destination and each attempt counts.
+    /// Returns the bytes copied so far, without holes. The number can exceed the file's size, because each
+    /// destination and each attempt counts.
     pub fn transferred_bytes(&self) -> u64 {
         self.transferred_bytes.load(Ordering::Relaxed)
     }

@@ -18,10 +18,12 @@ use crate::{Checksum, Fid, Origin, RangeHasher, Readiness};
 pub struct Generation(pub u64);
 
 impl Generation {
-    /// The last four digits of each generation that a mover with references chooses.
+    /// The last four hexadecimal digits of a generation. They show that it was chosen by a mover that stores
+    /// references on files.
     const SUFFIX: u64 = 0xc001;
     const STEP: u64 = 1 << 16;
-    /// About one second.
+    /// The most steps by which a new generation is raised above the newest known one. Together they are about
+    /// one second.
     const MAX_EXTRA_STEPS: u64 = 1 << 14;
 
     pub(crate) fn now() -> Self {
@@ -32,10 +34,11 @@ impl Generation {
         Self(time.duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_nanos() as u64).advance(0)
     }
 
-    /// Returns the generation of an archive that starts at `time`.
+    /// Returns the generation of an archive request that starts at `time`.
     ///
-    /// It differs from that of an earlier, failed archive even if `newest` is in the future. A bucket would
-    /// otherwise give both copies one key, and the delayed deletion of the first would destroy the second.
+    /// It differs from the generation of an earlier, failed request even if `newest` is in the future. A
+    /// bucket would otherwise give both copies one key, and the delayed deletion of the first would destroy
+    /// the second.
     pub(crate) fn of_archive(newest: Option<Self>, time: SystemTime) -> Self {
         let now = Self::at(time);
         match newest {
@@ -87,7 +90,7 @@ pub struct Version {
     pub generation: Generation,
     pub size: u64,
     pub checksum: Checksum,
-    /// Of the Lustre file, in seconds since 1970.
+    /// The mtime of the Lustre file, in seconds since 1970.
     pub mtime: i64,
 }
 
@@ -157,7 +160,8 @@ pub struct CopyInfo {
     /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
     /// that when it rewrites a copy in place.
     pub mtime_was_reset: bool,
-    /// The copy's mtime has the fraction of a second that only movers with references give it.
+    /// The copy's mtime has the fraction of a second with which our mover marks its copies. Older movers,
+    /// which store no references, do not set it.
     pub has_mover_mtime_mark: bool,
     /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
     pub copied_reference: Option<Version>,
@@ -168,7 +172,8 @@ pub struct CopyInfo {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Expected {
     pub size: Option<u64>,
-    /// Only decides between conflicting copies, because users can change it on a released file.
+    /// The file's mtime. It only decides between conflicting copies, because users can change it on a
+    /// released file.
     pub mtime: Option<i64>,
     pub stamp: Option<Stamp>,
     pub reference: Option<Version>,
@@ -186,7 +191,8 @@ impl Expected {
     }
 }
 
-/// The predecessor of the reference. Movers without references set it when they archive a file again.
+/// The xattr that older movers use in place of the reference. They set it on the Lustre file when they
+/// archive it again.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     pub generation: Generation,

@@ -25,7 +25,7 @@ pub struct NewCopy<'a> {
     pub file: &'a File,
     pub metadata: &'a Metadata,
     pub generation: Generation,
-    /// Present if the file has already been read for another destination.
+    /// The file's checksum, if the file has already been read for another destination.
     pub checksum: Option<Checksum>,
     /// Must be called with the checksum of the written bytes, after the last read of `file` and before the
     /// copy becomes visible. If it fails, the copy must be discarded.

@@ -121,8 +121,9 @@ pub(crate) fn overall_error<T>(results: &[Result<T>]) -> Error {
         return Error::Unavailable(message);
     }
 
-    // No destination is about to come back with a readable copy, so a recall is worth its price. One that is
-    // running has been paid for. A copy above the whole daily limit can never be recalled.
+    // Every destination is available, and none has a readable copy, so a recall is worth its price. Prefer a
+    // recall that is already running, because it has been paid for. Avoid a copy that exceeds the whole daily
+    // limit, because it can never be recalled.
     let cold_copies = errors.iter().filter_map(|error| match error {
         Error::Cold(copy) => Some(copy),
         _ => None,

@@ -5,7 +5,8 @@ use std::str::FromStr;
 
 use crate::{Expected, Fid, Result, Version};
 
-/// Tells a file system from others of the same name. All of them use the same FIDs for different files.
+/// Distinguishes a file system from others of the same name. All Lustre file systems use the same FIDs for
+/// different files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct FileSystemId(pub u128);
 

@@ -13,10 +13,12 @@ impl Archive {
     /// Marks a destination of this file system as handed over. Only an administrator's command may cause
     /// this.
     pub fn hand_over(&self, index: usize) -> Result<()> {
-        // Recovered files record whether the destination has an owner, so this must not give it one.
+        // Recovered files record whether the destination has an owner, so this probe must not record an
+        // owner.
         self.probe_destination(index, Adopt::Never)?;
 
-        // The archive of another copytool lacks the marker, in which a directory keeps the mark.
+        // A directory stores the hand-over mark inside `.coordinatool`. The archive of another copytool lacks
+        // that directory, so create it first.
         let destination = &self.destinations()[index];
         destination.probe(Adopt::IfItHoldsCopies)?;
         destination.mark_handed_over()

@@ -8,7 +8,8 @@ use parking_lot::Mutex;
 use crate::selection::Candidate;
 use crate::{CopyInfo, Error, Fid, Result};
 
-/// The entry of a restore that is cancelled, or that another mover completes, is never removed.
+/// The limit on remembered files. It is needed because an entry is never removed if its restore is cancelled,
+/// or completed by another mover.
 const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Default)]

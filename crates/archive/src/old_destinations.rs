@@ -21,7 +21,8 @@ use crate::{
 pub struct OldDestinations {
     destinations: Vec<ReadOnly>,
     /// An archive for each pair of indexes into `destinations`, in which equal indexes stand for a single
-    /// destination. The owners show which two belong together, and are unknown while they are unavailable.
+    /// destination. All pairs are needed: two destinations belong together if they have the same owner, and a
+    /// destination's owner is unknown while it is unavailable.
     archives: BTreeMap<(usize, usize), Archive>,
 }
 
@@ -86,7 +87,8 @@ impl OldDestinations {
         let old = self.of(file_system)?.ok_or_else(|| not_configured(file_system))?;
         let mut copies = old.archive.stat_all(fid);
 
-        // Another copytool has rewritten such a copy in place, and has left our record behind.
+        // A copy with a reset mtime was rewritten in place by another copytool. Our checksum record on it is
+        // outdated, so ignore that record.
         for copy in copies.iter_mut().flatten().filter(|copy| copy.mtime_was_reset) {
             copy.version = None;
         }
@@ -174,7 +176,7 @@ impl ReadOnly {
     }
 }
 
-// A method with a default must be decided on too: it is either forwarded or rejected.
+// Every trait method, even one with a default implementation, must be either forwarded or rejected here.
 #[deny(clippy::missing_trait_methods)]
 impl Destination for ReadOnly {
     fn name(&self) -> &str {
@@ -194,7 +196,8 @@ impl Destination for ReadOnly {
             return Ok(*owner);
         }
 
-        // A directory that is not mounted has no record of an owner either.
+        // Probe first, because a directory that is not mounted would look like a destination without an
+        // owner.
         self.inner.probe(Adopt::Never)?;
         let owner = self.inner.owner()?;
         Ok(*self.owner.get_or_init(|| owner))

@@ -18,7 +18,7 @@ pub struct Origin {
     /// The FID under which the copy is stored.
     pub fid: Fid,
     pub size: u64,
-    /// Of the file when it was archived.
+    /// The mtime of the file when it was archived.
     pub mtime: i64,
     /// `None` for the copy of another copytool.
     record: Option<(Checksum, Generation)>,
@@ -83,8 +83,9 @@ impl Origin {
         }
     }
 
-    /// Prepares a copy of the origin's FID for the rules of a restore. These accept a later archive by
-    /// another copytool, but such a copy holds data that the recovered file never had.
+    /// Prepares a copy of the origin's FID for the rules of a restore. Those rules would accept a later copy
+    /// from another copytool. This function rejects it, because it holds data that the recovered file never
+    /// had.
     pub(crate) fn reject_later_copy(&self, copy: CopyInfo) -> Result<CopyInfo> {
         if self.record.is_none() && copy.attributes.mtime != self.mtime {
             return Err(Error::Missing(format!(

@@ -27,7 +27,8 @@ pub(crate) enum RecordOwner {
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
     is_verified: AtomicBool,
-    /// As of the last verification, which a mover repeats with each probe.
+    /// Whether the destination was handed over at the last verification, which a mover repeats with each
+    /// probe.
     is_handed_over: AtomicBool,
 }
 
@@ -78,7 +79,7 @@ impl Ownership {
                 "cannot check that the archive {} belongs to this file system; run as root",
                 destination.name()
             ))),
-            // Only root can have recorded an owner.
+            // The caller may not read the file system's id, so it is not root and cannot record an owner.
             (None, None) => Ok(()),
         };
 
@@ -113,14 +114,16 @@ fn record_owner(
 ) -> Result<()> {
     if when != RecordOwner::Always && has_copies_but_none_matches(destination, files)? {
         return Err(Error::Unavailable(format!(
-            "the copies in the archive {} belong to no file of this file system; use another archive, or run \
-             `coordinatool-mover --adopt` with the usual options if this file system has written them. The \
-             archive of a lost file system must be an `old_destination`; see `ctool recover --help`",
+            "the copies in the archive {} belong to no file of this file system; use another archive, or \
+             run `coordinatool-mover --adopt` with the usual options if this file system has written these \
+             copies. The archive of a lost file system must be an `old_destination`; see `ctool recover \
+             --help`",
             destination.name()
         )));
     }
 
-    // The recovered files of the successor record that the destination has no owner.
+    // A destination that was handed over must stay without an owner, because the origin xattrs of the
+    // successor's files record that it has none.
     if destination.is_handed_over()? {
         return Ok(());
     }
@@ -180,7 +183,7 @@ fn belongs_to(copy: &CopyInfo, file: &LivingFile) -> bool {
     match (file.copy_state, file.expected.reference, copy.version) {
         (CopyState::None, ..) => false,
         (_, Some(reference), Some(version)) => reference.checksum == version.checksum,
-        // The size of a changed file says nothing about its copy.
+        // A changed file's size need not match its copy.
         (CopyState::Outdated, None, _) => true,
         _ => copy.attributes.size == file.expected.size.unwrap_or(0),
     }

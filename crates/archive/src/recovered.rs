@@ -22,7 +22,8 @@ impl Archive {
             match self.has_own_copy_in(index, fid, &origin, expected) {
                 Ok(true) => return Ok(None),
                 Ok(false) => {}
-                // With the size and the mtime of its origin, the file has not been written to.
+                // The destination is unavailable. But the file still has the size and the mtime of its
+                // origin, so it has not been written to, and the origin is still valid.
                 Err(Error::Unavailable(_)) if expected.mtime == Some(origin.mtime) => {}
                 Err(error) => return Err(error),
             }
@@ -50,8 +51,10 @@ impl Archive {
                 continue;
             }
 
-            // The outputs of one job have neighboring FIDs and equal mtimes, and users can set any mtime, so
-            // it is no evidence. A recovery from the own archive accepts no FID that has a copy.
+            // A matching mtime is no evidence that the copy belongs to this file: the outputs of one job have
+            // neighboring FIDs and equal mtimes, and users can set any mtime. After a recovery from the file
+            // system's own archive, the copy must be this file's, because such a recovery accepts no FID that
+            // already has a copy.
             if expected.mtime.is_none()
                 || self.is_own(origin)?
                 || self.has_copied_origin(index, &copy, origin)?
@@ -65,9 +68,9 @@ impl Archive {
 
         let Some(location) = unclear else { return Ok(false) };
         let message = format!(
-            "the copy {location} can be a later version of the recovered file, or belong to an earlier file \
-             with its FID; remove the file's xattr {} in the first case, and move the copy away in the \
-             second",
+            "the copy {location} is either a later version of the recovered file, or belongs to an earlier \
+             file with the same FID; in the first case remove the file's xattr {}, and in the second case \
+             move the copy away",
             Origin::XATTR
         );
         Err(Error::other(Errno::NOTUNIQ, message))

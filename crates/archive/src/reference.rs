@@ -21,12 +21,13 @@ use crate::{Error, Fid, Result, Version};
 
 /// The start of the names of all attributes that describe a file's copies. They are not stored with a copy.
 pub const XATTR_NAMESPACE: &str = "trusted.coordinatool.";
-/// The number of the reference follows.
+/// The start of the name of a reference's xattr. The number of the reference follows it.
 const XATTR_PREFIX: &str = "trusted.coordinatool.copy.";
 /// `XATTR_LIST_MAX` of Linux.
 const MAX_LIST_BYTES: usize = 64 << 10;
 const MAX_VALUE_BYTES: usize = 1024;
-/// Each further attempt needs another mover that resumes an old request for the same file.
+/// The number of attempts to store a reference. An attempt fails only if another mover resumes an old request
+/// for the same file at that moment, so a few are enough.
 const MAX_ATTEMPTS: usize = 3;
 
 /// The extended attributes of one file.

@@ -41,7 +41,8 @@ impl<'a> RestoreSources<'a> {
         })
     }
 
-    /// For the copies of another file, which a restore must not replace.
+    /// Turns off the repair of copies. This is for the copies of another file, which a restore must not
+    /// replace.
     pub(crate) fn without_repair(self) -> Self {
         Self { may_repair: false, ..self }
     }
@@ -103,7 +104,8 @@ impl<'a> RestoreSources<'a> {
                 // The error is kept, so that `Restored::repair` can replace this copy.
                 Err(error) => {
                     if matches!(error, Error::Damaged(_)) {
-                        // This copy may be the better one after all, so the next attempt reads both.
+                        // A copy that was remembered as damaged may be better than this one after all. Forget
+                        // that, so that the next attempt reads both.
                         self.archive.known_damage.forget(candidate.copy.fid);
                         let copy = candidate.copy.clone();
                         damage = Some(DamagedCopy { destination: index, copy, error: error.clone() });
@@ -115,7 +117,7 @@ impl<'a> RestoreSources<'a> {
             resize(target, 0)?;
         }
 
-        // The caller sees only the cold copy.
+        // The caller gets only the error about the cold copy, so log the damaged one here.
         if let Some(damaged) = damage
             && matches!(overall_error(&self.candidates), Error::Cold(_))
         {
@@ -192,8 +194,8 @@ fn check_one_is_readable(archive: &Archive, candidates: &[Result<Candidate>]) ->
 }
 
 impl Candidate {
-    /// Reads and checks the copy. It counts as damaged only after a second read, because the fault can lie on
-    /// the way.
+    /// Reads and checks the copy. It counts as damaged only after a second read, because the data may have
+    /// been damaged in transit.
     pub(crate) fn read(
         &self,
         destination: &dyn Destination,
@@ -233,7 +235,8 @@ pub struct Restored<'a> {
 }
 
 impl Restored<'_> {
-    /// Returns the problem of the other destination's copy, if one was noticed. To be cold is no problem.
+    /// Returns the problem of the other destination's copy, if one was noticed. A copy in cold storage does
+    /// not count as a problem.
     pub fn fault_of_other_copy(&self) -> Option<&Error> {
         let mut errors = self.sources.candidates.iter().filter_map(|candidate| candidate.as_ref().err());
         errors.find(|error| !matches!(error, Error::Cold(_)))
@@ -264,7 +267,8 @@ impl Restored<'_> {
         })
     }
 
-    /// Avoids the clock if it can, because a delayed repair must not outrank a later archive.
+    /// Returns the generation after the newest known one. The clock is used only if none is known, because a
+    /// delayed repair must not outrank a later archive request.
     fn next_generation(&self, metadata: &Metadata) -> Generation {
         match Generation::newest(&self.sources.copies, metadata) {
             Some(newest) => newest.advance(1),

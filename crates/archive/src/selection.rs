@@ -63,7 +63,7 @@ pub(crate) fn judge_copies(mut copies: Vec<Result<CopyInfo>>, expected: &Expecte
 
 /// Returns whether the trash could hold a better copy than the current one.
 pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool {
-    // Only a living file has an mtime. The trash does not count for a deleted one.
+    // Without an expected mtime, the file is deleted. Copies in the trash are never used for a deleted file.
     if expected.mtime.is_none() {
         return false;
     }
@@ -80,7 +80,7 @@ pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -
 /// The copies in the trash that may hold a file's version.
 #[derive(Debug)]
 pub(crate) struct TrashCandidates<'a> {
-    /// The one to restore comes first. It is right only if all have the same content.
+    /// The copy to restore comes first. It may be used only if all these copies have the same content.
     pub copies: Vec<&'a CopyInfo>,
     /// Whether anything shows that one of them is the file's version.
     pub is_identified: bool,
@@ -154,8 +154,8 @@ pub(crate) fn may_hold(copy: &CopyInfo, version: Version) -> bool {
 
 /// Returns whether a copy's record may describe the content of `reference`.
 ///
-/// Each archive has its own generation. A record with that generation and another checksum is therefore
-/// damaged, and only a read shows whether the data is too.
+/// Each archive request has its own generation. A record with that generation and another checksum is
+/// therefore damaged, and only a read shows whether the data is too.
 pub(crate) fn may_describe(record: Version, reference: Version) -> bool {
     record.checksum == reference.checksum || record.generation == reference.generation
 }
@@ -167,7 +167,8 @@ fn may_be_later_version(copy: &CopyInfo, reference: Version) -> bool {
 }
 
 /// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies
-/// are never evidence against a reference: a later one has failed, or was lost with the MDT.
+/// are never evidence against a reference: a later copy of ours comes from a request that failed, or whose
+/// result the MDT has lost.
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     match copy.version {
         Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),
@@ -175,7 +176,8 @@ fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     }
 }
 
-/// Damage never gives a copy the new mtime or size of the Lustre file. A rewrite in place does.
+/// Drops the record of a copy that another tool has rewritten in place. Damage never gives a copy the new
+/// mtime or size of the Lustre file. A rewrite in place does.
 fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
     let Attributes { size, mtime, .. } = copy.attributes;
     let resized = copy.version.is_some_and(|version| version.size != size);

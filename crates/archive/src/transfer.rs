@@ -16,12 +16,13 @@ use crate::{Checksum, Control, Error, RangeHasher, Reservation, Result, sys};
 
 pub(crate) const DEFAULT_CHUNK_BYTES: usize = 1 << 20;
 pub(crate) const DEFAULT_STREAMS: usize = 8;
-/// Of buffers, offsets and lengths, for direct I/O.
+/// The alignment of buffers, offsets and lengths, for direct I/O.
 const ALIGNMENT: usize = 4096;
 /// Shorter runs of zeros are written, because skipping them would fragment the file.
 const ZERO_BLOCK_BYTES: usize = 64 << 10;
 const MIN_DIRECT_WRITE_BYTES: u64 = 8 << 20;
-/// Overlaps write-back with copying, and shortens the final sync, which cannot be cancelled.
+/// A sync after this many bytes overlaps write-back with copying, and shortens the final sync, which cannot
+/// be cancelled.
 const FLUSH_INTERVAL_BYTES: u64 = 256 << 20;
 
 /// Returns the checksum of a Lustre file. Counts neither as progress nor against the bandwidth limit.

@@ -44,7 +44,8 @@ pub(crate) fn search<'a>(
         return Ok(InTrash::Copy(best));
     }
 
-    // Only a tool without records can have written a version that the other destination knows nothing about.
+    // Only another tool, whose copies have no record, can have written a version that the other destination
+    // lacks.
     let has_unrecorded = copies.iter().any(|copy| copy.version.is_none());
     Ok(if has_unrecorded { InTrash::Undecided } else { InTrash::NothingBetter })
 }
@@ -81,8 +82,8 @@ pub(crate) struct Trash<'a> {
 struct NeededCopy {
     needed: selection::Candidate,
     was_found_in_trash: bool,
-    /// No other copy is current. If one is, the needed copy must stay in the trash: outside the trash of a
-    /// bucket, it would be hidden by a damaged copy that the reference names.
+    /// True if no other copy is current. Otherwise the needed copy must stay in the trash. In a bucket, a
+    /// damaged current copy that the reference names would hide it from restores once it has left the trash.
     may_leave_trash: bool,
 }
 
@@ -163,8 +164,8 @@ impl Trash<'_> {
         expired.retain(|entry| entry.copy.location != needed.copy.location);
 
         // A duplicate may have the same content as the needed copy. Two movers must not each delete the
-        // duplicate that the other one keeps, so it gives way only to a copy that is outside the trash and
-        // not older.
+        // duplicate that the other one keeps, so a duplicate is deleted only if the needed copy is outside
+        // the trash and is not older.
         let has_duplicates = expired.iter().any(|entry| is_duplicate(&entry.copy, &needed));
         expired.retain(|entry| {
             !is_duplicate(&entry.copy, &needed) || (is_outside_trash && !is_later(&entry.copy, &needed.copy))
@@ -224,8 +225,8 @@ impl Trash<'_> {
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
-        // The mark is read after the state of the file. A file that was deleted or changed after a hand-over
-        // can thus not cost the successor its copy.
+        // Check for a hand-over only now, after the file's state was read. Deleting or changing a file after
+        // a hand-over can then never delete a copy that the successor file system needs.
         if !copies.is_empty() {
             check_not_handed_over(self.destination)?;
         }

@@ -19,7 +19,7 @@ pub enum ConfigError {
     OldLine { place: String, source: InvalidLine },
     #[error(
         "{place}: this old destination is also the destination of new copies; choose another directory or \
-         prefix for those"
+         prefix for the new copies"
     )]
     OldIsCurrent { place: String },
     #[error(

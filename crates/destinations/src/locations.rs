@@ -94,7 +94,7 @@ impl Locations {
         let mut old: Vec<Box<dyn Destination>> = Vec::new();
         for OldLocation { location, .. } in self.old.iter().filter(|old| archive.serves(old.id)) {
             let destination = self.open_of_any_file_system(location, mount.fsname())?;
-            // Several archive ids can share one.
+            // Several archive ids can share one old destination.
             if old.iter().all(|earlier| earlier.name() != destination.name()) {
                 old.push(destination);
             }

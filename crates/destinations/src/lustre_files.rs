@@ -20,7 +20,8 @@ const UNKNOWN_SIZE: u64 = 0;
 
 pub struct LustreFiles {
     mount: Mount,
-    /// The mount's descriptor keeps it from being replaced by another file system.
+    /// The file system's id. It can be cached, because the open descriptor in `mount` always refers to the
+    /// same file system.
     id: OnceLock<FileSystemId>,
 }
 
@@ -112,7 +113,7 @@ impl FileSystem for LustreFiles {
         let size = match copy_state {
             CopyState::Current if state.is_released() => file_properties::size_of_copy(&file, has_reference)?,
             CopyState::Current => Some(file_properties::current_attributes(&file)?.size),
-            // The size of a changed file says nothing about its copy.
+            // A changed file's size need not match its copy.
             CopyState::Outdated | CopyState::None => None,
         };
         // An empty file can be a placeholder for `--rebind`, so its copy may have any size.

@@ -8,8 +8,8 @@ use lustreapi_sys::abi;
 
 /// How long begin and progress wait for an expired lease to be renewed before they abandon the action.
 pub const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the end of a successful action waits for an expired lease to be renewed. It is longer because
-/// finished work is at stake.
+/// How long the end of a successful action waits for an expired lease to be renewed. It is longer than the
+/// wait of begin and progress, because finished work is at stake.
 pub const SUCCESS_LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the status to report to the daemon: the copytool's error if there is one, otherwise the MDT's.

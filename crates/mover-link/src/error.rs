@@ -9,7 +9,7 @@ use coordinatool_tls::mover::{FileError, explain};
 /// Its text is the reason in `Event::Disconnected`.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    #[error("the address is no longer known")]
+    #[error("the coordinator's address is no longer known")]
     UnknownAddress,
     #[error(transparent)]
     InvalidServerName(Error),

@@ -80,7 +80,7 @@ pub struct Options {
     /// Mark the destinations as archives even if they are empty, and exit
     #[arg(long, group = "mode")]
     adopt: bool,
-    /// Give the destinations to a new file system, and exit. This one can then only read them
+    /// Give the destinations to a new file system, and exit. The mounted one can then only read them
     #[arg(long, group = "mode")]
     hand_over: bool,
     /// Create released files in TARGET for SOURCE, which is a FID or a path relative to the archive's root
@@ -162,7 +162,8 @@ impl Options {
     }
 
     pub(crate) fn limits(&self) -> Arc<Limits> {
-        // A quarter is left for the program, thread stacks and connections.
+        // Buffers get three quarters of `--memory`. The rest is left for the program, thread stacks and
+        // connections.
         Limits::new(self.memory as usize / 4 * 3, NonZeroU64::new(self.bandwidth))
     }
 }

@@ -86,7 +86,8 @@ impl Acl {
         access(ACL_USER_OBJ) << 6 | access(self.group_class()) << 3 | access(ACL_OTHER)
     }
 
-    /// Returns the ACL as it is after `chmod go=`. Setting [`Self::mode`] later makes it whole again.
+    /// Returns the ACL as it is after `chmod go=`. A later `chmod` to [`Self::mode`] restores the original
+    /// ACL.
     pub fn closed(&self) -> Vec<u8> {
         let mut bytes = VERSION.to_le_bytes().to_vec();
         for entry in &self.0 {

@@ -17,7 +17,8 @@ use crate::munge;
 use crate::protocol::{self, FrameType, Refusal, RefusalKind, Request, Service, VERSION};
 
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(10);
-/// Longer than the time limit of a command, during which the service may send nothing.
+/// The timeout for reading a reply. It is longer than the time limit of a command, during which the service
+/// may send nothing.
 const READ_TIMEOUT: Duration = Duration::from_secs(660);
 
 pub type Host = (ServerName<'static>, u16);

@@ -32,7 +32,7 @@ pub enum Cancellation {
     NoRestore,
 }
 
-/// The messages follow the file's path.
+/// Why a command fails for one file. Each message is printed after the file's path.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[serde(rename_all = "snake_case")]
 pub enum FileError {

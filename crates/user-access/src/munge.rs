@@ -51,7 +51,7 @@ pub struct Decoded {
 pub async fn encode(payload: &[u8]) -> Result<Vec<u8>, Error> {
     let realm_length = 0;
     let mut body = vec![DEFAULT_ALGORITHM, DEFAULT_ALGORITHM, DEFAULT_ALGORITHM, realm_length];
-    // The two ids could restrict who may decode the credential.
+    // The user id and the group id could restrict who may decode the credential. `ANY_ID` allows everybody.
     for number in [TIME_TO_LIVE_SECONDS, ANY_ID, ANY_ID] {
         body.extend(number.to_be_bytes());
     }
@@ -72,7 +72,7 @@ fn append_data(message: &mut Vec<u8>, data: &[u8]) {
 }
 
 async fn exchange(message_type: u8, body: &[u8]) -> Result<Vec<u8>, Error> {
-    // munged would skip its replay check for a retry.
+    // Never mark a request as a retry, because munged would then skip its replay check.
     let retry = 0;
     let mut request = MAGIC.to_be_bytes().to_vec();
     request.extend([VERSION, message_type, retry]);

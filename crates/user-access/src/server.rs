@@ -27,9 +27,9 @@ use crate::slots::Slots;
 /// Limits the rate of TLS handshakes and of calls to munged, which Slurm needs too.
 const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 const MAX_UNAUTHENTICATED: usize = 256;
-/// Includes a call to munged on each side.
+/// The time limit for authentication. It includes a call to munged on each side.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// Includes the time for which the client does not read.
+/// The time limit of a command. It includes the time for which the client does not read.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 1 << 30;
@@ -168,8 +168,8 @@ impl<H: Handler> Server<H> {
             let (stream, from, _) = incoming.accept().await;
 
             // All users of a login node share its address, so a limit per address would let one of them lock
-            // out the others. The oldest connection gives way instead, because a real client needs only
-            // milliseconds.
+            // out the others. The oldest unauthenticated connection is closed instead, because a real client
+            // needs only milliseconds.
             unauthenticated.retain(|task| !task.is_finished());
             if unauthenticated.len() >= MAX_UNAUTHENTICATED
                 && let Some(oldest) = unauthenticated.pop_front()
@@ -246,7 +246,8 @@ impl<H: Handler> Server<H> {
         client.finish(result).await;
     }
 
-    /// Any host can cause these lines, and can choose a part of `cause`.
+    /// Logs a refused request. Any host can cause these lines and choose a part of `cause`, so the text is
+    /// shortened and its control characters are replaced.
     fn log_refusal(&self, from: SocketAddr, cause: &dyn std::error::Error) {
         const MAX_CHARACTERS: usize = 300;
         let cause: String =
@@ -270,7 +271,7 @@ async fn authenticate(received: &Received) -> Result<u32, Refusal> {
 
     // Root on a login node need not be an administrator of the file system, and is often squashed.
     if decoded.uid == ROOT_UID {
-        return Err(RefusalKind::Unauthenticated.because("this port is not for root"));
+        return Err(RefusalKind::Unauthenticated.because("root may not use the port for ordinary users"));
     }
     Ok(decoded.uid)
 }

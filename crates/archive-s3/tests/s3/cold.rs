@@ -130,7 +130,7 @@ fn a_warm_second_copy_is_used_and_awaited_before_any_recall() {
     warm_proxy.finish_recalls();
     assert_eq!(site.restore(FID).unwrap(), b"data");
 
-    // A missing copy and a cold one are no lost data.
+    // If one copy is missing and the other is cold, the data is not lost.
     site.server.delete(&site.server.keys("warm/fs/0x")[0]);
     assert!(!cold_copy(site.restore(FID)).is_recalling);
 }

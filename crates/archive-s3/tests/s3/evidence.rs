@@ -55,7 +55,7 @@ fn a_slow_completion_is_awaited_and_its_object_is_verified() {
     });
     assert!(site.restore(FID).unwrap() == data);
 
-    // The completion is only claimed.
+    // The response reports that the upload is complete, but the server has not completed it.
     let claim = "<CompleteMultipartUploadResult><ETag>1-1</ETag></CompleteMultipartUploadResult>";
     site.proxy.inject("POST uploadId", 1, Fault::Respond(200, claim.to_owned()));
     assert!(matches!(site.store(FID, &data), Err(Error::Unavailable(_))));
@@ -78,13 +78,13 @@ fn an_object_is_read_back_only_if_no_receipt_proves_its_content() {
         assert_eq!(site.server.header(&key, "x-amz-server-side-encryption").as_deref(), Some("aws:kms"));
     }
 
-    // A copy within the server.
+    // A rebind copies the object within the server.
     let [old, new] = [2, 3].map(|oid| Fid { oid, ..FID });
     site.store(old, &content(9 << 20)).unwrap();
     site.archive.rebind_deleted_file(old, new, &Expected::default(), &control()).unwrap();
     assert!(site.restore(new).unwrap() == content(9 << 20));
 
-    // The mover does not know that the ETags are no MD5s.
+    // With this encryption, the ETags are not MD5s, and the mover is not configured for that.
     site.server.encrypt_new_objects();
     site.archive = open(&site.url(""));
     assert_eq!([100, 3 << 20].map(|size| reads_while_storing(&site, size)), [1, 1]);

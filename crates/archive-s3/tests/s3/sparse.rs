@@ -48,7 +48,7 @@ pub fn holes_take_no_space_and_survive_a_rebind(site: &Site) {
         site.archive.rebind_deleted_file(FID, new, &Expected::default(), &control()).unwrap();
         site.proxy.take_requests();
         restore_sparse(site, new, SIZE, &pieces).unwrap();
-        // One for a small object, two for the header, and one for the data.
+        // The limit counts one request for a small object, two for the header, and one for the data.
         assert!(site.count_requests("GET /archive/fs/0x") <= 4);
 
         site.archive.remove(new).unwrap();

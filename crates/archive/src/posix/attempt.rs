@@ -26,7 +26,8 @@ use crate::transfer::lustre_read_error;
 use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version};
 
 const NEW: &str = ".new";
-/// Movers without a trash stage the earlier copy, and may move it back until this name is deleted.
+/// The suffix under which older movers, which have no trash, stage the earlier copy. They may move that copy
+/// back until this name is deleted.
 const PREVIOUS: &str = ".old";
 
 pub(super) struct Attempt<'a> {
@@ -86,8 +87,8 @@ impl<'a> Attempt<'a> {
     fn make_current(&mut self, version: Version, metadata: &Metadata) -> io::Result<()> {
         let Self { posix, fid, .. } = *self;
 
-        // Read the format only once. If it changed in between, the new copy would pass for one in the other
-        // format.
+        // Read the format only once. If it changed in between, the new copy would be mistaken for an obsolete
+        // copy in the other format.
         let format = posix.format();
         let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
         self.publish(&path, version, metadata)?;
@@ -244,8 +245,8 @@ impl<'a> Attempt<'a> {
         };
         if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
             tracing::warn!(
-                "{} was never archived, but its FID had a copy, which is now {}; it may belong to a file \
-                 that was lost with an MDT, and stays until you delete it",
+                "{} was never archived, but the archive had a copy under its FID, which is now kept as {}; \
+                 that copy may belong to a file that was lost with an MDT, and stays until you delete it",
                 self.fid,
                 entry.display()
             );
@@ -275,7 +276,8 @@ pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io
     Ok(())
 }
 
-/// The order matters: an attempt that has lost its new copy can no longer publish, and so not roll back.
+/// Deletes the staged files of one attempt, its new copy first. An attempt that has lost its new copy can no
+/// longer publish it, and so never needs the earlier copy for a rollback.
 fn delete_staged(name_prefix: &Path) -> io::Result<()> {
     [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(name_prefix, role)))
 }

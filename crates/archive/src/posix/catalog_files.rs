@@ -12,9 +12,9 @@ use super::{MARKER, Posix};
 use crate::{Adopt, CatalogFiles, Destination, Error, MAX_CATALOG_FILE_BYTES, Result, check_catalog_name};
 
 const DIRECTORY: &str = "catalog";
-/// A catalog has the names and xattrs of all users' files.
+/// The files are private, because a catalog has the names and xattrs of all users' files.
 const FILE_MODE: u32 = 0o600;
-/// The format has three levels.
+/// The limit on the depth of a listing. The format itself needs only three levels.
 const MAX_LISTED_DEPTH: usize = 8;
 
 impl Posix {

@@ -50,7 +50,8 @@ const HANDED_OVER_FILE: &str = "handed-over";
 /// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise
 /// v1.
 const V2_FLAG: &str = "format-v2";
-/// Part of the format: all movers must stage a FID in the same directory.
+/// The number of staging directories. It is part of the format, because all movers must stage a FID in the
+/// same directory.
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
 const MAX_LAYOUT_BYTES: usize = 65_536;
@@ -233,7 +234,8 @@ impl Posix {
         self.create_parents(path)?;
         fs::hard_link(source.canonicalize()?, path)?;
 
-        // The copy of a deleted file keeps its layout and checksum.
+        // A source that is named by a FID is the copy of a deleted file. Link its layout and checksum record
+        // too.
         if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
             for part in [LAYOUT, RECORD] {
                 if_exists(fs::hard_link(with_suffix(source, part), with_suffix(path, part)))?;
@@ -247,7 +249,8 @@ impl Posix {
         let mut moved = 0;
         let mut fids = self.list(None, UPGRADE_BATCH_SIZE)?;
         while let Some(&last) = fids.last() {
-            // List ahead, because moving `last` changes its position.
+            // List the next batch before moving this one, because moving `last` changes its position in the
+            // listing.
             let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
             for fid in std::mem::replace(&mut fids, next) {
                 if self.move_to_configured_format(fid)? {
@@ -330,7 +333,7 @@ impl Posix {
         self.root.join(MARKER).join(NAME_FILE)
     }
 
-    /// The path of a new copy comes first.
+    /// Returns the copy's path in each of the two formats. The path in the format of new copies comes first.
     fn paths(&self, fid: Fid) -> [PathBuf; 2] {
         let format = self.format();
         [format, format.other()].map(|format| self.root.join(format.path(fid)))
@@ -569,7 +572,9 @@ impl Destination for Posix {
         let Some(reference) = reference else { return self.stat(fid) };
         let current = self.current_copy(fid, DamagedRecord::Ignore)?;
 
-        // A first archive that was frozen takes the copy of a later archive for that of an earlier file.
+        // The referenced copy can be among the displaced ones. A mover that was frozen during a file's first
+        // archive request, and resumes late, mistakes the copy of a later request for that of an earlier
+        // file.
         let is_other_version = |copy: &CopyInfo| {
             let own = copy.version.filter(|own| own.generation.is_from_mover_with_references());
             own.is_some_and(|own| own.checksum != reference.checksum)
@@ -623,7 +628,7 @@ impl Destination for Posix {
         // same bytes from there.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
-        // The read skips holes, and takes a truncated end for one. So check the length too.
+        // The read skips holes, and mistakes a truncated end for a hole. So check the length too.
         if file.metadata().map_err(failed)?.len() < copy.attributes.size {
             return Err(failed(io::ErrorKind::UnexpectedEof.into()));
         }
@@ -631,7 +636,7 @@ impl Destination for Posix {
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
-        // The trash is in the marker.
+        // The trash is inside the directory `.coordinatool`, which this probe creates if it is missing.
         self.probe(Adopt::IfItHoldsCopies)?;
 
         let failed = self.failure("remove the copy of", fid);

@@ -6,12 +6,14 @@ use std::time::SystemTime;
 
 use crate::{Generation, Version};
 
-/// Short, so that the record fits into an inode of 256 bytes and needs no block of its own.
+/// The name of the record's xattr. It is short, so that the record fits into an inode of 256 bytes and needs
+/// no block of its own.
 pub const XATTR: &str = "user.ctool";
 pub const MAX_BYTES: usize = 1024;
 
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
-/// One microsecond, which survives more protocols than a nanosecond.
+/// The fraction of the mtime that marks a copy as ours. It is one microsecond, because some protocols drop
+/// nanoseconds.
 const MARK_NANOS: i64 = 1000;
 
 /// Returns the fraction of a second for the mtime of a new copy. It marks the copy as ours even if the record
@@ -27,7 +29,8 @@ pub fn is_marked_fraction(nanos: i64) -> bool {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Record {
     pub version: Version,
-    /// Present in `.sum` files, which outlive a copy that another tool replaces. An xattr does not.
+    /// Identifies the data file. It is stored only in `.sum` files, which stay behind when another tool
+    /// replaces the copy. A record in an xattr disappears with its copy.
     pub identity: Option<Identity>,
 }
 
@@ -82,7 +85,7 @@ impl fmt::Display for Record {
     }
 }
 
-/// Tells a copy, even a damaged or moved one, from a file that has replaced it.
+/// Distinguishes a copy, even a damaged or moved one, from a file that has replaced it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     inode: u64,
@@ -99,8 +102,9 @@ impl Identity {
         Self { inode: stat.ino(), birth_nanos, mtime: stat.mtime(), mtime_nanos: stat.mtime_nsec() }
     }
 
-    /// Our copies have a fraction of a second in their mtime, which `rsync -a` keeps. `lhsmtool_posix` sets
-    /// whole seconds (`ct_copy_attr`). Damage keeps the inode or the mtime.
+    /// Returns whether `current` is still the file for which the record was written. Our copies have a
+    /// fraction of a second in their mtime, which `rsync -a` keeps. `lhsmtool_posix` sets whole seconds
+    /// (`ct_copy_attr`). A damaged copy keeps its inode or its mtime.
     pub fn describes(&self, current: &Self) -> bool {
         let same_inode = (self.inode, self.birth_nanos) == (current.inode, current.birth_nanos);
         let same_mtime = (self.mtime, self.mtime_nanos) == (current.mtime, current.mtime_nanos);

@@ -13,7 +13,8 @@ use rustix::io::Errno;
 use super::tree;
 use crate::sys::{self, FileSystemKind};
 
-/// With fewer concurrent requests `fsync` is better, because it does not wait for other programs' data.
+/// The number of concurrent requests from which they share one `syncfs`. With fewer, `fsync` is better,
+/// because it does not wait for other programs' data.
 const MIN_GROUP_SIZE: usize = 4;
 
 /// Syncs the files below one root.
@@ -64,7 +65,8 @@ impl Syncer {
         }
     }
 
-    /// Tells `sync` whether it should share a `syncfs` with the other callers.
+    /// Counts this thread as a caller while `sync` runs. The argument of `sync` is whether it should share a
+    /// `syncfs` with the other callers.
     fn as_caller(&self, sync: impl FnOnce(bool) -> io::Result<()>) -> io::Result<()> {
         let is_busy = self.callers.fetch_add(1, Ordering::Relaxed) + 1 >= MIN_GROUP_SIZE;
         let is_local = *self.kind.lock() == FileSystemKind::LocalDisk;

@@ -12,9 +12,11 @@ use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use super::{MARKER, Posix};
 use crate::{CopyInfo, Error, Fid, Result, Trashed, Version};
 
-/// Part of the format: all movers must look for a FID in the same directory.
+/// The number of directories in a bin. It is part of the format, because all movers must look for a FID in
+/// the same directory.
 const GROUPS: u32 = 256;
-/// Another mover deletes a file's directory when it finds it empty.
+/// The number of attempts to add an entry. An attempt fails if another mover deletes the file's directory in
+/// the bin, which it does when it finds the directory empty.
 const MAX_DIRECTORY_ATTEMPTS: usize = 10;
 
 /// Where a copy goes that is no longer current.
@@ -92,7 +94,10 @@ impl Posix {
             if_exists(self.sync_parents(&entry))?;
             return Ok(Some(entry));
         }
-        Err(io::Error::new(io::ErrorKind::NotFound, "the directory of the trash keeps vanishing"))
+        Err(io::Error::new(
+            io::ErrorKind::NotFound,
+            "the trash directory was deleted again after each attempt to create it",
+        ))
     }
 
     pub(super) fn visit_trashed_files(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
@@ -158,7 +163,7 @@ impl Posix {
     }
 
     pub(super) fn delete_entry(&self, copy: &CopyInfo) -> io::Result<()> {
-        // The data goes last, because an entry is found by it.
+        // Delete the data file last, because a listing finds the entry by that file.
         let entry = self.path_of(copy);
         for part in PARTS {
             if_exists(fs::remove_file(with_suffix(&entry, part)))?;

@@ -23,7 +23,7 @@ pub enum RebindMode {
     /// The old file was the last one with its FID. The new file is empty, and the caller will turn it into a
     /// released one with the mtime of the copy.
     Undelete,
-    /// An administrator has named the FIDs. Any file that has had the old one can be meant.
+    /// An administrator has named the FIDs. Any file that has ever had the old FID can be meant.
     Command,
 }
 
@@ -52,7 +52,8 @@ impl Archive {
         last_state: &Expected,
         control: &Control,
     ) -> Result<()> {
-        // Such a copy stays where it is. The caller passes the origin on to the new file.
+        // The copy that a recovered file's origin xattr names is not moved. The caller passes that xattr on
+        // to the new file.
         if self.origin_in_use(old, last_state)?.is_some() {
             return Ok(());
         }
@@ -120,8 +121,10 @@ impl Archive {
                 // A restore would accept this copy although it is another version, so the reference does not
                 // decide.
                 Ok(candidate) => {
-                    let message =
-                        format!("the copy {} may be later than the reference", candidate.copy.location);
+                    let message = format!(
+                        "the copy {} may be newer than the version that the file's reference xattr names",
+                        candidate.copy.location
+                    );
                     return Err(Error::Damaged(message));
                 }
                 // This destination has no usable copy, and the other one is enough.
@@ -261,7 +264,8 @@ impl Archive {
         Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
     }
 
-    /// A late remove can have moved the copy of a placeholder there, and a restore could still find it.
+    /// Returns whether the trash has a copy of `fid`. A late remove request can have moved the copy of a
+    /// placeholder there, and a restore could still find it.
     fn has_copy_in_trash(&self, fid: Fid) -> Result<bool> {
         for destination in self.destinations() {
             if !destination.trashed(fid)?.is_empty() {
@@ -289,8 +293,8 @@ impl Rebind<'_> {
         let destinations = archive.destinations();
         archive.check_writable()?;
 
-        // The reference comes first. No request is running, so nothing else protects the new copies in the
-        // trash.
+        // Set the reference before creating the copies. No HSM request is running for the new file, so only
+        // the reference keeps a new copy that lands in the trash from being deleted.
         archive.files().set_reference(new, self.reference)?;
         for source in &self.sources {
             let is_in_place = old == new && source.is_current;
@@ -302,7 +306,7 @@ impl Rebind<'_> {
             destinations[*index].remove(new)?;
         }
 
-        // A remove names only the FID, so it could hit the copy of another file.
+        // A remove takes all copies of the old FID, so skip it if one of them could belong to another file.
         if old != new && self.old_fid_has_one_version && !self.is_needed_by_old_fid()? {
             archive.remove(old)?;
         }
@@ -316,8 +320,8 @@ impl Rebind<'_> {
             return Ok(false);
         }
 
-        // Any copy suits a file that expects nothing. An imported file needs its copy, but an empty
-        // placeholder has only inherited that of an earlier file.
+        // A file without a known size or reference would accept any copy. If it was imported, it does need
+        // its copy. If it is an empty placeholder, the copy is left over from an earlier file with its FID.
         let expects_nothing = file.expected.size.is_none() && file.expected.reference.is_none();
         if expects_nothing && files.residence(self.old)?.is_none_or(|residence| residence.is_empty) {
             return Ok(false);

@@ -15,7 +15,8 @@ pub(super) struct FoundCopy {
     pub destination_index: usize,
     pub copy: CopyInfo,
     pub is_current: bool,
-    /// From the record, or from a read. It is unknown only if there is nothing to compare it with.
+    /// The version from the copy's record, or from reading its data. It is `None` only if there is no other
+    /// copy to compare this one with.
     pub version: Option<Version>,
 }
 
@@ -28,7 +29,7 @@ impl FoundCopy {
         Self { is_current: false, ..Self::current(index, copy) }
     }
 
-    /// From the record.
+    /// Returns the generation from the copy's record.
     pub(super) fn generation(&self) -> Option<Generation> {
         self.copy.version.map(|version| version.generation)
     }
@@ -37,7 +38,8 @@ impl FoundCopy {
         self.version.is_some_and(|own| (own.size, own.checksum) == (version.size, version.checksum))
     }
 
-    /// Returns whether both copies come from one archive, and yet their records have different checksums.
+    /// Returns whether both copies come from one archive request, and yet their records have different
+    /// checksums.
     pub(super) fn has_record_in_conflict_with(&self, other: &Self) -> bool {
         let records = self.copy.version.zip(other.copy.version);
         records.is_some_and(|(own, theirs)| {
@@ -88,7 +90,11 @@ pub(super) fn choose_version<'a>(
     let (of_placeholder, candidates): (Vec<_>, Vec<_>) =
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
-        return Err(refusal("the old FID has only the copy of a living file that holds no data".to_owned()));
+        return Err(refusal(
+            "the only copy of the old FID belongs to an existing file that holds no data, such as a \
+             placeholder"
+                .to_owned(),
+        ));
     }
 
     // Copies that agree are the right ones if they are the latest data of the FID: they are current, or only
@@ -125,7 +131,7 @@ fn belongs_to_placeholder(found: &FoundCopy, file: &LivingFile) -> bool {
 
 fn matches_file(found: &FoundCopy, expected: &Expected) -> bool {
     match expected.reference {
-        // An interrupted rebind has made the choice.
+        // An interrupted rebind has already chosen a copy, and has stored its reference on the new file.
         Some(reference) if !reference.is_only_zeros() => found.has_content_of(reference),
         _ => expected.size.zip(expected.mtime) == Some(found.size_and_mtime()),
     }
@@ -222,7 +228,8 @@ pub(super) fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> V
     let mut indexes = Vec::new();
     for found in &target.copies {
         let is_replaced = sources.iter().any(|source| source.destination_index == found.destination_index);
-        // An interrupted rebind has written it.
+        // A copy with the content of a source was written by an interrupted rebind, and is not the
+        // placeholder's.
         let is_bound =
             sources.iter().any(|source| source.version.is_some_and(|own| found.has_content_of(own)));
         if !is_replaced && !is_bound {
@@ -237,7 +244,8 @@ pub(super) fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemT
     let recorded = sources.iter().filter_map(|source| source.copy.version).max_by_key(|own| own.generation);
     let version = match recorded {
         Some(version) => version,
-        // Like an archive, the rebind outdates the versions of the placeholder.
+        // The copy has no record. As in an archive request, choose a generation above all versions of the
+        // placeholder.
         None => {
             let own =
                 target.copies.iter().filter_map(|found| found.version).chain(target.expected().reference);

@@ -180,7 +180,7 @@ fn an_upgrade_moves_a_copy_whose_record_is_damaged() {
 
 #[test]
 fn a_reference_that_another_tool_has_outdated_does_not_block_its_copy() {
-    // The columns: their data, and the mtime that the file had then and has now.
+    // The columns: the other tool's data, and the mtime that the file had then and has now.
     for (data, mtime) in [("two", MTIME + 1), ("two", MTIME - 1), ("longer", MTIME)] {
         for is_removed_late in [false, true] {
             let site = Site::new(1);

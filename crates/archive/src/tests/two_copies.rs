@@ -69,7 +69,8 @@ fn an_outdated_copy_is_never_restored() {
 
 #[test]
 fn the_mtime_decides_between_our_copy_and_another_tools() {
-    // Our copy holds "one" from MTIME. The columns: their data, their mtime, the file's mtime, the result.
+    // Our copy holds "one" from MTIME. The columns: the other tool's data, its mtime, the file's mtime, the
+    // result.
     let cases = [
         ("two", MTIME + 1, MTIME + 1, Some("two")),
         ("tw", MTIME + 1, MTIME + 1, None),

@@ -32,7 +32,7 @@ pub(super) struct Checker {
     selected_ids: Vec<u32>,
     depth: Depth,
     pub control: Control,
-    /// By device number and archive id.
+    /// The open archives, keyed by device number and archive id.
     archives: Mutex<HashMap<(u64, u32), Arc<Archive>>>,
 }
 
@@ -152,8 +152,8 @@ impl Checker {
     }
 }
 
-/// An unavailable destination stops the audit. One copy on a bad sector must not, or no audit could get past
-/// it.
+/// Distinguishes an unreadable copy from an unavailable destination, which stops the audit. One copy on a bad
+/// sector must not stop it, or no audit could get past that copy.
 fn separate_unreadable_copies(archive: &Archive, findings: &mut [Finding]) {
     for finding in findings {
         if let Err(Error::Unavailable(message)) = &finding.result

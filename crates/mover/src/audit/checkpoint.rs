@@ -41,7 +41,10 @@ enum InvalidCheckpoint {
     Syntax(#[from] serde_json::Error),
     #[error("its format {0} needs a newer coordinatool")]
     Format(u32),
-    #[error("it belongs to a run with other options; repeat them or delete it: {}", json_line(.0).trim_end())]
+    #[error(
+        "it belongs to a run with other options; delete the file, or repeat these options: {}",
+        json_line(.0).trim_end()
+    )]
     OtherScope(Scope),
 }
 

@@ -182,7 +182,7 @@ impl FileReport {
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
     pub good: u64,
-    /// The checkpoints of older versions lack it.
+    /// The checkpoints of older versions lack this field.
     #[serde(default)]
     pub cold: u64,
     degraded: u64,
@@ -238,7 +238,8 @@ impl Totals {
             (self.unchecked, "unchecked: see the errors above"),
             (
                 self.degraded,
-                "degraded: one copy is bad; restore if released, then run `ctool file archive --force`",
+                "degraded: one copy is bad; restore the file if it is released, then run `ctool file \
+                 archive --force`",
             ),
             (
                 self.unprotected,

@@ -26,7 +26,7 @@ use super::walk::{self, Found, Walk};
 
 const EXIT_USAGE: u8 = 2;
 const EXIT_NOTHING_MATCHED: u8 = 3;
-/// Of the progress bar and the checkpoint.
+/// The time between two updates of the progress bar and the checkpoint.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
 /// How many files the workers may check ahead of a large one.
 const MAX_PENDING_FILES: usize = 4096;

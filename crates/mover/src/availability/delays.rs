@@ -10,9 +10,11 @@ use coordinatool_hsm_protocol::report::UnavailableDestination;
 
 /// Shorter delays are normal, for example while a server restarts.
 const ALERT_DELAY: Duration = Duration::from_secs(10);
-/// Bridges the time in which a request goes back to the daemon, returns, and fails for [`ALERT_DELAY`] again.
+/// How long an alert outlasts the last failure. It covers the time in which a request goes back to the
+/// daemon, is dispatched again, and fails for [`ALERT_DELAY`] again.
 const ALERT_LIFETIME: Duration = Duration::from_secs(30);
-/// Bridges the time for which the daemon sets a restore aside after an error.
+/// How long the failure of a deferred restore is remembered. It covers the time for which the daemon
+/// postpones such a restore.
 const DEFERRAL_LIFETIME: Duration = Duration::from_secs(150);
 
 #[derive(Debug)]

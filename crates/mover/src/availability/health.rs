@@ -14,7 +14,8 @@ use coordinatool_base::time::Mono;
 pub(crate) const HANG_TIMEOUT: Duration = Duration::from_secs(15);
 /// The limit for a probe's write, which can queue behind the data of other requests.
 const WRITE_HANG_TIMEOUT: Duration = Duration::from_secs(45);
-/// With [`HANG_TIMEOUT`], this must stay below the minute within which a hang raises an alert.
+/// The time between two probes of an available destination. This plus [`HANG_TIMEOUT`] must stay below one
+/// minute, so that a hang raises an alert within that time.
 const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const UNAVAILABLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(1);
@@ -59,7 +60,8 @@ pub(crate) struct Health<Thread> {
     was_available: bool,
     has_error_since_probe: bool,
     adoption_permitted_at: Option<Mono>,
-    /// Stays set until the write of a probe has returned.
+    /// A request has stalled while writing, so probes must write too. This stays set until the write of a
+    /// probe has returned.
     has_stalled_write: bool,
     /// The probes that have begun their write.
     writing_probes: Vec<Thread>,
@@ -133,7 +135,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
             return Some(Adopt::IfItHoldsCopies);
         }
 
-        // An empty destination that was available before is a mount point without its file system.
+        // Never adopt an empty destination that was available before: it is a mount point whose file system
+        // is no longer mounted.
         let is_permitted = self.adoption_permitted_at.is_some_and(|at| now.since(at) < PERMISSION_LIFETIME);
         if is_permitted && !self.was_available {
             return Some(Adopt::EvenIfEmpty);

@@ -32,7 +32,7 @@ const UNKNOWN_OLD_DESTINATION: &str = "an old_destination";
 
 pub(crate) struct ServedArchive {
     pub location: ArchiveLocation,
-    /// Its calls to an unavailable destination fail at once.
+    /// The archive. Its calls to an unavailable destination fail at once.
     pub archive: Archive,
     /// In the order of the destinations, followed by the old destinations.
     pub health: Vec<Arc<Mutex<Health<ThreadId>>>>,

@@ -40,7 +40,8 @@ impl Watched {
     }
 }
 
-// A method with a default must be forwarded too, or the destination's own version is never called.
+// Every trait method must be forwarded, even one with a default implementation. Otherwise the inner
+// destination's own version is never called.
 #[deny(clippy::missing_trait_methods)]
 impl Destination for Watched {
     fn name(&self) -> &str {

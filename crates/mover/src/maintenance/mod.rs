@@ -20,7 +20,7 @@ use crate::{system_failure, user_failure};
 const LIST_PAGE_SIZE: usize = 10_000;
 
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
-    // One archive only: another one may be empty because it is not mounted.
+    // Adopt only one archive at a time. Another one may be empty only because it is not mounted.
     let archive =
         locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     for (index, destination) in archive.destinations().iter().enumerate() {
@@ -34,7 +34,8 @@ pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> R
     Ok(())
 }
 
-/// Marks the destinations of all selected archives. One that fails does not keep the others unprotected.
+/// Marks the destinations of all selected archives as handed over. After a failure, the remaining
+/// destinations are still marked.
 pub(crate) fn hand_over(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
     let mut results = ResultCounter::new(options);

@@ -15,7 +15,7 @@ use super::{ResultCounter, only_archive};
 use crate::options::Options;
 use crate::{system_failure, user_failure};
 
-/// About 20 million lines.
+/// The limit on the size of a list, which is about 20 million lines.
 const MAX_LIST_BYTES: u64 = 1 << 30;
 
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -37,8 +37,8 @@ pub enum RebindListError {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 enum OrderError {
     #[error(
-        "{old} is a new FID, and in a later line an old one; move the line `{old} {new}` before the other, \
-         or rebind through a spare placeholder if the FIDs form a cycle"
+        "{old} is the new FID in one line, and the old FID in a later line; move the line `{old} {new}` \
+         before the other, or rebind through a spare placeholder if the FIDs form a cycle"
     )]
     ReusedAsOld { old: Fid, new: Fid },
     #[error("{new} is the new FID of two lines; delete one of them")]

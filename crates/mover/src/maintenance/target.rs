@@ -63,7 +63,8 @@ fn open_or_create(directory: &OwnedFd, name: &OsStr) -> io::Result<OwnedFd> {
     }
 }
 
-/// Whoever can write to a directory can move a link of root into it.
+/// Returns whether no other user can have placed the link. Its owner alone does not show that: whoever can
+/// write to a directory can move a link of root into it.
 fn is_trusted_link(link: &Stat, directory: &Stat) -> bool {
     let is_ours = |stat: &Stat| stat.st_uid == 0 || stat.st_uid == rustix::process::geteuid().as_raw();
     let is_shared = Mode::from_raw_mode(directory.st_mode).intersects(Mode::WGRP | Mode::WOTH);

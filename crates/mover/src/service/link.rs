@@ -1,4 +1,4 @@
-//! The shell around the protocol's state machine, [`Shim`].
+//! Performs the I/O for the protocol's state machine, [`Shim`].
 
 use std::ops::ControlFlow;
 use std::os::fd::BorrowedFd;
@@ -15,7 +15,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) struct CoordinatorLink {
     pub shim: Shim,
-    /// Demotes warnings, because the mover reconnects on purpose when it stops.
+    /// If set, warnings are logged at the level `info`, because the mover reconnects on purpose when it
+    /// stops.
     pub is_stopping: bool,
     servers: Servers,
     connection: Option<Connection>,
@@ -119,7 +120,8 @@ impl CoordinatorLink {
             Effect::Refused { key } => revoked.push(key),
             Effect::Log { level: Level::Warn, text } if self.is_stopping => log(Level::Info, &text),
             Effect::Log { level, text } => log(level, &text),
-            // A new dispatch gets a new attempt, and `begin_timeout` is off.
+            // These effects are only for other copytools. This mover starts a new attempt for each dispatch,
+            // and has turned `begin_timeout` off.
             Effect::Revived { .. } | Effect::Probe { .. } | Effect::EndAtLustre { .. } => {}
         }
     }

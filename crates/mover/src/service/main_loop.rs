@@ -49,7 +49,8 @@ pub(super) struct MainLoop<'a> {
 
 struct Shutdown {
     deadline: Mono,
-    /// The coordinator is reachable or has assigned requests to this mover.
+    /// The shutdown waits for the coordinator, because it is reachable or has assigned requests to this
+    /// mover.
     awaits_coordinator: bool,
     result: Result<(), Failure>,
 }
@@ -122,8 +123,9 @@ impl<'a> MainLoop<'a> {
             now
         });
 
-        // A REMOVE does not wait for a renewal, because a coordinator that has lost its assignments in a
-        // failover would accept the claim even if another mover has run the request.
+        // A REMOVE is returned at once, without waiting for the lease to be renewed. A coordinator that has
+        // lost its assignments in a failover would let this mover keep the request, even if another mover has
+        // already run it.
         let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;
         self.requests.stop(StopReason::Returned, |item| is_overdue || item.action == Action::Remove);
     }
@@ -185,7 +187,8 @@ impl<'a> MainLoop<'a> {
         for key in self.link.exchange() {
             self.requests.stop(StopReason::Revoked, |item| item.key() == key);
         }
-        // Only now, so that no worker sees the new lease without the revocations that came with it.
+        // Publish the lease only now, so that no worker sees the new lease without the revocations that came
+        // with it.
         self.shared.lease.publish(self.link.shim.lease_until());
         self.shared.can_defer.store(self.link.shim.can_defer(), Ordering::Relaxed);
 

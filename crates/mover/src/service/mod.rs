@@ -134,7 +134,7 @@ fn shim_config(config: &Config, fsname: &str, archive_ids: Vec<u32>) -> ShimConf
         max_archive: shim.max_archive.or(Some(DEFAULT_MAX_TRANSFERS)),
         max_restore: shim.max_restore.or(Some(DEFAULT_MAX_TRANSFERS)),
         max_remove: shim.max_remove.or(Some(DEFAULT_MAX_REMOVES)),
-        // Only other copytools drop requests.
+        // Turn this timeout off. It is for other copytools, which can drop a request without beginning it.
         begin_timeout: Duration::ZERO,
         ..shim
     }

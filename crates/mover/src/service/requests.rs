@@ -54,8 +54,8 @@ impl Requests {
         Some(attempt)
     }
 
-    /// Returns whether the coordinator expects the result. That of a revoked attempt could be mistaken for
-    /// the result of a later attempt at the same request.
+    /// Returns whether the coordinator expects the result. It does not for a revoked attempt, whose result
+    /// could be mistaken for the result of a later attempt at the same request.
     pub(super) fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
         let fid = attempt.item.fid;
         // An abandoned attempt may have a successor by now.
@@ -105,7 +105,8 @@ impl Requests {
                 to_return.push(attempt.item.key());
             }
             attempt.stop(StopReason::Revoked);
-            // Otherwise stuck threads could hold all memory, and block the other destinations too.
+            // Return the attempt's memory to the budget. Otherwise stuck threads could hold all memory, and
+            // block the other destinations too.
             attempt.control.write_off_memory();
         }
         to_return

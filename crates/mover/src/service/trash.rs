@@ -42,7 +42,7 @@ fn empty_forever(served: &ServedArchive, destination_index: usize, trash_period:
         // A late or repeated remove request had moved these copies to the trash.
         if emptied.reinstated > 0 {
             tracing::warn!(
-                "kept {} copies from the trash of {name}, because files need them",
+                "moved {} copies back from the trash of {name}, because files still need them",
                 emptied.reinstated
             );
         }

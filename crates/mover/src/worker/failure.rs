@@ -66,7 +66,8 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         }
     }
 
-    // If the coordinator has stopped taking deferrals meanwhile, the shim returns the request instead.
+    // If the coordinator has stopped taking deferrals meanwhile, the protocol's state machine returns the
+    // request to the coordinator instead.
     if matches!(error, Error::OldDestinationUnavailable(_)) && status != ECANCELED {
         return FailureReport::AwaitOldDestination;
     }
@@ -86,7 +87,7 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
         Error::Missing(_) => ENOENT,
         Error::Damaged(_) => EBADMSG,
         Error::Cold(_) => ENOMEDIUM,
-        // The coordinator pauses an archive after these two errors.
+        // The coordinator pauses an archive after ENODEV and ENOSPC.
         Error::Unavailable(_) | Error::OldDestinationUnavailable(_) => ENODEV,
         Error::Full(_) => ENOSPC,
         Error::Changed => EBUSY,

@@ -100,8 +100,9 @@ impl<'a> Worker<'a> {
                 Err(error) => error,
             };
 
-            // The mover keeps getting restores for its own destinations, and this one must not take their
-            // slot.
+            // A restore that waits for an old destination goes back to the coordinator at once. The mover
+            // keeps getting restores for its own destinations, and this one must not occupy a slot that they
+            // need.
             let is_of_old_destination = matches!(error, Error::OldDestinationUnavailable(_));
             if is_of_old_destination {
                 self.archives_of_request()
@@ -307,8 +308,8 @@ impl<'a> Worker<'a> {
             tracing::warn!("{action} of {fid} stopped: the MDT no longer has the request");
         } else if action == Action::Restore && matches!(error, Error::Cold(_)) {
             tracing::error!(
-                "{action} of {fid} failed: {error}; a recall needs a current daemon with a client_grace_ms \
-                 above 0"
+                "{action} of {fid} failed: {error}; to wait for a recall, the HSM daemon must be up to date \
+                 and have a client_grace_ms above 0"
             );
         } else {
             tracing::error!("{action} of {fid} failed: {error}");

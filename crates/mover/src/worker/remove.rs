@@ -38,7 +38,7 @@ impl Worker<'_> {
             had_copy |= served.archive.remove(self.item.fid)?;
         }
         if !had_copy && !self.is_recovered(file.as_ref())? {
-            // The coordinator then tries the movers with other destinations.
+            // After this error, the coordinator tries the movers with other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
 
@@ -54,8 +54,9 @@ impl Worker<'_> {
         Ok(reply)
     }
 
-    /// A recovered file may have no copy of its own, and that of its origin is never removed. Only the policy
-    /// engine has the origin of a deleted file, so it sends no request for one without a copy.
+    /// Returns whether the file was recovered from another archive. Such a file may have no copy of its own,
+    /// and the copy that its origin xattr names is never removed. For a deleted file, only the policy engine
+    /// still has the origin, and it sends no remove request if the file has no copy of its own.
     fn is_recovered(&self, file: Option<&File>) -> Result<bool> {
         let Some(file) = file else { return Ok(false) };
         Ok(Origin::read(file, self.item.fid)?.is_some())

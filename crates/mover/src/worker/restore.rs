@@ -14,7 +14,7 @@ use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
 
-/// No MDT restarts faster than this, so a quicker restore needs no second confirmation.
+/// No MDT restarts faster than this, so a quicker restore need not confirm its request with the MDT again.
 const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
 
 impl Worker<'_> {
@@ -151,7 +151,8 @@ impl Worker<'_> {
         volatile: &Volatile,
         mut metadata: Metadata,
     ) -> Result<()> {
-        // A `truncate` changes the size of the released file before the restore.
+        // Use the size of the copy, because a `truncate` changes the size of the released file before the
+        // restore.
         metadata.attributes.size = restored.copy.attributes.size;
         if self.shared.copies_xattrs {
             metadata.xattrs = file_properties::xattrs(released)?;
