@@ -17,8 +17,8 @@ pub(crate) fn for_mdt(attempt: &Attempt, errval: c_int) -> c_int {
     if errval != 0 && may_end_archive(attempt) && has_current_copy(attempt) { libc::EALREADY } else { errval }
 }
 
-/// The MDT applies the completion of a cancel to the cancelled request, whose action is known only if it has
-/// begun.
+/// Returns whether this attempt's completion may end an ARCHIVE. The MDT applies the completion of a cancel
+/// to the cancelled request, and that request's action is known only if it has begun.
 fn may_end_archive(attempt: &Attempt) -> bool {
     if attempt.action != abi::HSMA_CANCEL {
         return attempt.action == abi::HSMA_ARCHIVE;

@@ -184,7 +184,7 @@ impl Descriptors {
             self.open_pipe()?;
         }
 
-        // An epoll descriptor has no identity of its own. It is still ours if it watches one of our
+        // An epoll descriptor has no inode of its own to compare. It is still ours if it watches one of our
         // descriptors.
         let is_same_epoll = [&self.timer, &self.wake, &self.records_reader]
             .into_iter()

@@ -284,8 +284,8 @@ impl Engine {
             Effect::Refused { key } => handle.shared.refuse(&key),
             Effect::Revived { key } => handle.shared.revive(&key),
 
-            // Both concern a request that the copytool has read but never begun. The probe checks whether its
-            // file still exists.
+            // Both effects concern a request that the copytool has read but never begun. The probe checks
+            // whether its file still exists.
             Effect::Probe { key } => self.blocking_tasks.push(BlockingTask::Probe(key)),
             Effect::EndAtLustre { item, errno } => {
                 self.blocking_tasks.push(BlockingTask::ReportFailure(item, errno))

@@ -179,8 +179,8 @@ impl Handle {
     }
 
     /// Returns whether this process already has a copytool for the file system with this root (device and
-    /// inode). Otherwise both copytools would receive requests, as they would from Lustre, and run them
-    /// twice.
+    /// inode). A second copytool must be rejected: both would receive the requests, as they would from
+    /// Lustre, and run them twice.
     fn is_registered(root: (u64, u64)) -> bool {
         let mut next = LAST_REGISTERED.load(Ordering::Acquire);
         // SAFETY: the list contains only handles, which are never freed.
@@ -396,7 +396,7 @@ impl Handle {
         }
     }
 
-    /// Returns why nobody is going to drain the full record pipe, if that is so.
+    /// Returns a reason to stop waiting if no process is going to read the full record pipe.
     fn reason_to_stop_waiting(&self, may_wait_again: bool) -> Option<&'static str> {
         if self.is_unregistered() || !self.is_owner_alive() || self.shared.is_closed() {
             Some("the copytool's main process has exited or unregistered")
@@ -487,7 +487,7 @@ impl Handle {
             }
         }
         self.wake();
-        // Calls in progress still use the descriptors, so the last of them closes the descriptors instead.
+        // Calls in progress still use the descriptors. In that case, the last of these calls closes them.
         if self.active_calls.load(Ordering::SeqCst) == 0 {
             self.close();
         }

@@ -450,7 +450,8 @@ fn confirm_assignment(attempt: &Attempt) -> bool {
         return false;
     }
 
-    // The reconnect that has renewed the lease may also have refused the request.
+    // The mover may have reconnected to renew the lease, and the daemon may have rejected its claim to the
+    // request at that time.
     !handle.shared.is_stopped(&key, generation)
 }
 
@@ -597,7 +598,8 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         return if is_cancelled { None } else { Some(Withhold::RemoveIsRunning) };
     }
 
-    // Another mover may have the request by now, and this result could end its attempt at the MDT.
+    // Another mover may have the request by now, and reporting this result to the MDT could end that mover's
+    // attempt.
     if stop_if_not_assigned(attempt, errval) {
         return Some(Withhold::Stopped);
     }
@@ -614,7 +616,8 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
 fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
     let Attempt { key, handle, .. } = *attempt;
     [libc::ENOENT, libc::EBADMSG].contains(&errno)
-        // The C daemon, recognizable by granting no leases, would never complete the request on the MDT.
+        // The C daemon grants no leases, which is how it is recognized. It would never complete the request
+        // at the MDT.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)

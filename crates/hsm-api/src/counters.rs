@@ -30,7 +30,7 @@ pub struct Counters {
     pub held: u64,
     /// Times that a request was too large for a mover's buffer.
     pub oversized: u64,
-    /// Times that a request was set aside because a limit was reached.
+    /// Times that a request had to wait because a configured limit was reached.
     pub limited: u64,
     /// Times that a mover was put into quarantine.
     pub quarantines: u64,
@@ -49,7 +49,8 @@ pub struct Counters {
     pub removes_told: u64,
     /// ARCHIVEs that were skipped because another request had already archived the file.
     pub needless_archives: u64,
-    /// Restores that were failed and resubmitted because they were bound to a mover that is gone.
+    /// Restores that were failed and resubmitted because the mover that began them is gone, and the MDT lets
+    /// no other mover finish them.
     pub unbound: u64,
     /// Duplicate deliveries of completed requests that were dropped.
     pub late_deliveries: u64,
@@ -63,7 +64,7 @@ pub struct Counters {
     pub requested_again: u64,
     /// Forgotten requests that were dropped, because the MDT rejected them or did not deliver them again.
     pub given_up: u64,
-    /// Unknown requests that were adopted from an MDT's listing.
+    /// Requests that the daemon did not know, and added to its queue from an MDT's request listing.
     pub adopted: u64,
     /// Requests that were failed because they had no eligible mover.
     pub stranded_ended: u64,
@@ -88,7 +89,7 @@ pub struct Counters {
     pub connected: u64,
     /// Pending requests that wait for another request for the same file.
     pub waiting_for_file: u64,
-    /// Distinct data strings in use.
+    /// The number of distinct data strings (`lfs hsm_* --data`) that the current requests have.
     pub different_data: u64,
     /// Classes (queues) in use.
     pub classes: u64,

@@ -43,7 +43,8 @@ impl Hold {
             text.push_str(&format!(" ({})", self.reason));
         }
 
-        // A hold with an expiry needs no operator: it ends unless its program renews it.
+        // A hold with an expiry needs no operator: the hold ends by itself unless the program that set it
+        // renews it.
         let mut action = Some(SuggestedAction::Unlock);
         if let Some(until) = self.until {
             let seconds = until.saturating_sub(now).max(0).unsigned_abs().div_ceil(1_000_000_000);
@@ -54,7 +55,8 @@ impl Hold {
     }
 }
 
-/// The use of [`STOP_HOLD`] by clients. A daemon that predates holds is locked instead.
+/// How clients use [`STOP_HOLD`]. An older daemon does not support holds, so clients lock that daemon
+/// instead.
 impl<A> StatusWith<A> {
     /// Returns whether dispatch is already suspended for a stop of the file system.
     pub fn is_held_for_stop(&self) -> bool {

@@ -77,7 +77,7 @@ pub struct EventWith<A> {
     pub text: Option<String>,
 }
 
-// A derived implementation would need a default alert.
+// Not derived, because `#[derive(Default)]` would require `A: Default`.
 impl<A> Default for EventWith<A> {
     fn default() -> Self {
         Self {

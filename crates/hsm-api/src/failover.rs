@@ -21,7 +21,7 @@ pub enum DaemonRole {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Daemon {
-    /// The host on which it listens for movers, with the port unless that is the default one.
+    /// The host on which the daemon listens for movers, followed by the port unless that is the default port.
     pub name: String,
     pub role: DaemonRole,
     /// Whether it is running and reaches both redis and Lustre.
@@ -49,13 +49,14 @@ pub struct Failover {
     pub serving: bool,
     /// All daemons, including the one that responded, sorted by name.
     pub daemons: Vec<Daemon>,
-    /// Whether the daemon that responded is active and is holding remove requests.
+    /// Whether the daemon that responded is active but does not dispatch remove requests at present.
     pub removes_held: bool,
-    /// Whether the daemon that responded can see the epochs of its peers in Lustre.
+    /// Whether the daemon that responded can see the epochs of the other daemons, which each active daemon
+    /// locks in a file in Lustre.
     pub witness: bool,
-    /// The error of its last attempt to reach redis.
+    /// The error of the responding daemon's last attempt to reach redis.
     pub redis_error: Option<String>,
-    /// It has just started, so it may not have seen its peers yet.
+    /// The daemon that responded has just started, so it may not have seen the other daemons yet.
     pub starting: bool,
 }
 
@@ -121,7 +122,8 @@ impl Failover {
     }
 
     fn no_active_daemon_alert(&self) -> Option<HsmAlert> {
-        // A daemon that fails to start its terms holds the lease for most of the time, but never serves.
+        // A daemon that fails each time it starts serving still holds the lease for most of the time. It
+        // counts as active, but never serves.
         let mut candidates =
             self.daemons.iter().filter(|daemon| self.active.is_none() || daemon.role == DaemonRole::Active);
         let failing = candidates.find_map(|daemon| Some((&daemon.name, daemon.problem.as_ref()?)));

@@ -47,7 +47,7 @@ pub struct Mover {
     pub id: String,
     /// The mover sent no id, so it loses its requests when it disconnects.
     pub anonymous: bool,
-    /// The peer has sent an id or requested work. Other peers are only clients.
+    /// The peer has sent an id or requested work. A peer that has done neither is a client, not a mover.
     pub is_mover: bool,
     /// Whether the mover is connected.
     pub connected: bool,

@@ -1,5 +1,5 @@
-//! The released alert format, and the types that contain it. They ignore the fields that [`crate::ApiAlert`]
-//! adds.
+//! The alert format of earlier releases, and the types that contain it. These types ignore the fields that
+//! [`crate::ApiAlert`] adds.
 
 use coordinatool_base::alert as common;
 use schemars::JsonSchema;
@@ -7,10 +7,10 @@ use serde::{Deserialize, Serialize};
 
 use crate::{ApiAlert, EventWith, HsmAlert, StatusWith};
 
-/// A snapshot of the daemon's state, with alerts in the released format.
+/// A snapshot of the daemon's state, with alerts in the format of earlier releases.
 pub type Status = StatusWith<Alert>;
 
-/// One event of the stream, with an alert in the released format.
+/// One event of the stream, with an alert in the format of earlier releases.
 pub type Event = EventWith<Alert>;
 
 /// The severity of an alert.

@@ -7,7 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::text::{Cookie, Data, FidText};
 use crate::views;
 
-/// The data of an explicitly requested restore, which must not count as a read.
+/// The request data that marks a restore which was requested explicitly. Restore ahead does not count such a
+/// restore as a read of the file.
 pub const EXPLICIT_HINT: &str = "ahead=0";
 
 /// The states of requests, in the order in which they are shown.
@@ -223,8 +224,8 @@ pub struct FileReport {
 pub struct AtMdt {
     /// `ARCHIVE`, `RESTORE`, `REMOVE`.
     pub action: String,
-    /// The MDT has sent the request to a copytool. Either that was not this daemon, or the daemon has lost
-    /// the request.
+    /// The MDT has sent the request to a copytool. Either that copytool is not this daemon, or this daemon
+    /// has lost the request.
     pub started: bool,
     /// Known MDT settings that may prevent the delivery of the request.
     pub obstacles: Vec<String>,

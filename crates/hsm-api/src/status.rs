@@ -119,7 +119,7 @@ pub struct StatusWith<A> {
     pub failover: Option<Failover>,
 }
 
-// A derived implementation would need a default alert.
+// Not derived, because `#[derive(Default)]` would require `A: Default`.
 impl<A> Default for StatusWith<A> {
     fn default() -> Self {
         Self {
@@ -166,7 +166,7 @@ pub struct Store {
     pub kind: String,
     /// The store is full.
     pub full: bool,
-    /// The store's backlog is so large that the daemon has stopped reading from peers.
+    /// So many changes are waiting for the store that the daemon has stopped reading from movers and clients.
     pub behind: bool,
     /// Changes that are not durable yet.
     pub unstored: u64,
@@ -174,7 +174,7 @@ pub struct Store {
     pub trouble: Option<String>,
     /// Bytes that are buffered on this node's disk until redis has caught up.
     pub spilled_bytes: u64,
-    /// Stored requests that the C coordinatool would not see.
+    /// The number of stored requests that the C coordinatool would not recover after a downgrade.
     pub not_for_c: u64,
     /// Records that could not be read at startup and were set aside.
     pub set_aside: u64,

@@ -5,7 +5,7 @@ use serde::{Deserialize, Serialize};
 
 use super::{Cookie, Counts, FidText};
 
-/// The number of FIDs that one query of [`FileActivities`] may contain. Their text fits into a URL.
+/// The maximum number of FIDs in one query for [`FileActivities`]. That many FIDs still fit into a URL.
 pub const MAX_QUERIED_FILES: usize = 1000;
 
 /// Whether the daemon can use more requests.
@@ -21,7 +21,8 @@ pub struct Workload {
     pub running: Counts,
     /// The lowest `hsm.max_requests` of the MDTs whose settings the daemon has read.
     pub max_requests: Option<u64>,
-    /// The setting `history_size`, which limits how long a file's last request is known.
+    /// The setting `history_size`: how many completed requests the daemon remembers. A file's last request is
+    /// known only while it is among them.
     pub history_size: u64,
 }
 
@@ -37,7 +38,8 @@ pub struct FileActivities {
 
 /// The archive and remove requests of one file.
 ///
-/// The flags have no defaults, because a missing one must not make a release appear safe.
+/// The boolean fields have no serde defaults. A missing field would otherwise read as `false`, and the file
+/// would appear safe to release.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct FileActivity {
     pub fid: FidText,

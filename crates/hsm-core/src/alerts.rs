@@ -14,7 +14,7 @@ use crate::UnresponsiveMover;
 const NANOS_PER_MILLI: i64 = 1_000_000;
 /// The subject of an alert that is not about one object.
 const WHOLE_DAEMON: &str = "";
-/// No command fixes the problem or shows more about it.
+/// The value for an alert that suggests no command.
 const NO_ACTION: Option<SuggestedAction> = None;
 
 /// The input from which alerts are derived.
@@ -24,7 +24,7 @@ pub struct Facts<'a> {
     pub lock: Lock,
     /// The store is full.
     pub store_full: bool,
-    /// The store's backlog is so large that the daemon has stopped reading from peers.
+    /// So many changes are waiting for the store that the daemon has stopped reading from movers and clients.
     pub store_behind: bool,
     /// The current counters.
     pub counters: &'a Counters,
@@ -158,7 +158,7 @@ fn no_mover(class: &ClassLoad, movers: &[Mover]) -> Option<HsmAlert> {
 
 /// Returns the alert for requests that are restricted to movers which are not connected.
 fn no_eligible_mover(stranded: &Stranded, now: Wall) -> Option<HsmAlert> {
-    // `no_mover` covers the requests that any mover of the archive may run.
+    // If any mover of the archive may run the requests, `no_mover` raises the alert instead.
     if stranded.movers.is_empty() {
         return None;
     }

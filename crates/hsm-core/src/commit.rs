@@ -34,8 +34,9 @@ impl<P: Peers> Route<P> for Effect {
     #[inline]
     fn route(self, gate: &mut Gate<Self>, commit: u64, fsname: &str, peers: &mut P) -> Option<StatusCursor> {
         match self {
-            // Wait for the latest commit even if this `queue` stored nothing. It may have skipped duplicates
-            // that another client has just sent, and those must be durable before they are acknowledged.
+            // Wait for the latest commit even if this `queue` message stored nothing. The message may have
+            // repeated requests that another client has just sent. Those requests must be durable before this
+            // reply acknowledges them.
             Effect::Reply { conn, reply: reply @ Reply::Queue { .. } } => {
                 let latest_commit = gate.last();
                 peers.post(conn, latest_commit, |outbox| outbox.push_queue(latest_commit, reply));

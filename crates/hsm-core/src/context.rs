@@ -11,10 +11,12 @@ use super::config::HsmConfig;
 use super::counters::Counters;
 use super::table::Table;
 
-/// The maximum number of requests that sliced background work handles in one step.
+/// The maximum number of requests that background work handles in one step. Larger work is split into slices
+/// of this size.
 pub(super) const SLICE_SIZE: usize = 1024;
 
-/// Shared state that is lent to a part for each call. It gives no access to other parts.
+/// The state that the coordinator passes to each of its components with every call. It gives no access to the
+/// other components.
 #[derive(Debug)]
 pub(super) struct Context {
     pub config: HsmConfig,
@@ -25,18 +27,19 @@ pub(super) struct Context {
     pub now: Now,
     /// The operator's lock. Dispatch depends on [`Self::effective_lock`].
     pub lock: Lock,
-    /// At least one hold is in effect.
+    /// At least one hold, a named suspension of dispatch, is in effect.
     pub is_held: bool,
     pub store_full: bool,
-    /// The term, if `failover` is on.
+    /// This daemon's term as the active daemon, if `failover` is on.
     pub leadership: Option<Leadership>,
-    /// Remove requests must stay queued, because another term may have dispatched them.
+    /// Remove requests must stay queued, because another active daemon may have dispatched them.
     pub removes_held: bool,
-    /// When `removes_held` last changed. During a hold, a mover of another term can complete a remove.
+    /// When `removes_held` last changed. While removes are held, a mover of another active daemon can
+    /// complete a remove.
     pub hold_changed_at: Mono,
     pub table: Table,
     pub counts: Counters,
-    /// Set while sliced work needs another tick.
+    /// Set while background work is unfinished and needs another tick.
     next_slice: Option<Mono>,
     random_state: u64,
     last_timestamp: i64,
@@ -68,7 +71,7 @@ impl Context {
         if self.is_held && self.lock == Lock::Unlocked { Lock::Locked } else { self.lock }
     }
 
-    /// Requests an immediate tick, so that sliced work continues.
+    /// Requests an immediate tick, so that unfinished background work continues.
     pub(crate) fn request_next_step(&mut self) {
         self.next_slice = Some(self.now.mono);
     }
@@ -115,8 +118,8 @@ impl Context {
 
     /// Ensures that new timestamps are later than one recovered from the store.
     pub(crate) fn recovered_timestamp(&mut self, timestamp: i64) {
-        // Accept at most one day in the future. Otherwise a timestamp from a wrong clock would freeze all
-        // later timestamps.
+        // Accept a timestamp that is at most one day in the future. New timestamps must exceed this one, so
+        // after a value from a wrong clock they would no longer follow the real time.
         const DAY: i64 = 86_400_000_000_000;
         let latest = self.now.wall.0.saturating_add(DAY);
         self.last_timestamp = self.last_timestamp.max(timestamp.min(latest));

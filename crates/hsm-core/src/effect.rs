@@ -1,4 +1,4 @@
-//! The output of the coordinator: actions that the shell must carry out.
+//! The output of the coordinator: actions that the shell (the daemon's I/O code) must carry out.
 
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;

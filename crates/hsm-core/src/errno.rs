@@ -15,5 +15,5 @@ pub(crate) const ENOTCONN: i32 = 107;
 pub(crate) const ESHUTDOWN: i32 = 108;
 pub(crate) const ESTALE: i32 = 116;
 pub(crate) const EDQUOT: i32 = 122;
-/// The copy is in cold storage, and is not recalled.
+/// The copy is in cold storage, and no recall is made for it.
 pub(crate) const ENOMEDIUM: i32 = 123;

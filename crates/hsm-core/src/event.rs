@@ -61,8 +61,8 @@ pub enum Event {
         /// The requests, and the mover each was assigned to.
         requests: Vec<(ActionItem, Option<String>)>,
         /// Whether a mover may be running requests that the store lists as unassigned. This is possible after
-        /// an unclean stop with a store that does not order assignments. Such requests are held back for the
-        /// claim period (`settle_ms`).
+        /// an unclean stop, if the store can lose an assignment that a mover has already received. Such
+        /// requests are held back for the claim period (`settle_ms`).
         suspect: bool,
     },
     /// Store records as (name, value) pairs. This follows all [`Event::Recovered`] and precedes every other

@@ -1,4 +1,4 @@
-//! Functions that return alerts in the released format. [`crate::alerts`] has their successors.
+//! Functions that return alerts in the format of earlier releases. [`crate::alerts`] has their successors.
 
 use coordinatool_hsm_api::{Alert, Store};
 

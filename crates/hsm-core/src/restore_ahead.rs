@@ -47,7 +47,7 @@ pub fn is_read(item: &ActionItem) -> bool {
     item.action == Action::Restore && without_nuls(&item.data).is_empty()
 }
 
-/// Returns whether restore-ahead has submitted a request.
+/// Returns whether this request was submitted by restore-ahead.
 pub(crate) fn is_speculative(item: &ActionItem) -> bool {
     without_nuls(&item.data) == HINT.as_bytes()
 }

@@ -337,7 +337,7 @@ impl Worker {
         let mut done = match done {
             Ok(count) => count,
             Err(error) => {
-                // This leaves every group without written operations, so all of them are reported below.
+                // After this call, no group has written operations, so the code below reports all groups.
                 self.move_unsynced_to_backlog(&error);
                 0
             }

@@ -127,7 +127,8 @@ impl Supervisor {
             match child.try_wait() {
                 Ok(None) => {}
                 Ok(Some(status)) => {
-                    // This code means an error that the user must fix, which the manager has logged.
+                    // This exit code means an error that the user must fix. The manager has logged that
+                    // error.
                     let help = if status.code() == Some(i32::from(EXIT_USAGE)) {
                         " (see its earlier log messages)"
                     } else {

@@ -144,8 +144,8 @@ impl Inherited {
         Self { listeners, registration, old_roots, passed_a_socket }
     }
 
-    /// Returns whether the previous run left a socket. If that is not reused, its port stays busy until the
-    /// service manager has closed its own copy too.
+    /// Returns whether the previous run left a socket. If this run does not reuse the socket, its port stays
+    /// busy until the service manager has closed its own copy too.
     pub(crate) fn has_passed_a_socket(&self) -> bool {
         self.passed_a_socket
     }

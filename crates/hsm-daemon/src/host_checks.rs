@@ -39,7 +39,7 @@ fn warning_finding(key: &'static str, text: impl Into<String>) -> Finding {
 pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
     let mut findings = check_ports(settings);
 
-    // With standbys, all nodes have the same list, and each listens on the entry that is its own.
+    // With standbys, all nodes have the same list of hosts, and each node listens on its own entry.
     let names: Vec<&str> = settings.host.split(',').collect();
     if names.iter().all(|name| is_other_host(name)) {
         let text = format!(
@@ -88,7 +88,8 @@ fn check_groups(settings: &Settings) -> Vec<Finding> {
             Err(error) if error.raw_os_error().is_some() => {
                 findings.push(error_finding(key, error.to_string()))
             }
-            // The lookup has succeeded without a result. That error names the key, which a finding does too.
+            // The lookup has succeeded without a result. Use a text of our own, because the lookup's error
+            // names the key, and the finding would name it a second time.
             Err(_) => findings.push(error_finding(key, format!("there is no group {name:?}"))),
         }
     }

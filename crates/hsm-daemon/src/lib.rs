@@ -68,7 +68,7 @@ pub fn run(options: &Options) -> ExitCode {
             for problem in &problems.0 {
                 eprintln!("coordinatool: {problem}");
             }
-            // Otherwise the MDTs would keep sending requests to the previous run's registration. The archive
+            // End the previous run's registration, or the MDTs would keep sending requests to it. The archive
             // ids do not matter, because `give_up` returns every mount root.
             daemon::end_registrations(Inherited::sort(passed, &[]).give_up());
             return ExitCode::FAILURE;

@@ -31,7 +31,8 @@ use crate::handover::Inherited;
 
 const BACKLOG: i32 = 1024;
 const ACCEPT_RETRY_DELAY: Duration = Duration::from_millis(100);
-/// A failover term accepts the connections that have waited in the listen queue within this time.
+/// A connection that is accepted within this time after the start of a failover term may have been waiting in
+/// the listen queue.
 const BACKLOG_DRAIN_TIME: Duration = Duration::from_secs(1);
 
 /// Returns the comma-separated hosts to listen on. If the default host name does not resolve, it is replaced
@@ -137,7 +138,8 @@ pub fn adopt_or_bind(
         others.push((listener, address));
     }
 
-    // Another address with the same port can block the new one, as the wildcard address does.
+    // An inherited socket with another address but the same port can block the new socket, for example if it
+    // has the wildcard address.
     for (other, address) in others {
         if found.is_none() && configured.iter().any(|wanted| wanted.port() == address.port()) {
             close_unused(other);
@@ -287,8 +289,9 @@ async fn close_next(listener: &TcpListener) -> Option<SocketAddr> {
     Some(peer)
 }
 
-/// Returns whether the peer has already closed a connection that has waited in the listen queue. Its `ehlo`
-/// must be ignored: the mover may have received more requests from another daemon since it sent its claims.
+/// Returns whether the peer has already closed a connection that has waited in the listen queue. The `ehlo`
+/// on such a connection must be ignored: since the mover sent its claims, it may have received more requests
+/// from another daemon.
 pub(crate) fn has_peer_closed(stream: &TcpStream) -> bool {
     let mut fds = [PollFd::new(stream, PollFlags::RDHUP)];
     poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)

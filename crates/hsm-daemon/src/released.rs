@@ -1,5 +1,5 @@
-//! Keeps released functions working that the daemon no longer calls. The crate `coordinatool` has the
-//! released names of the types.
+//! Functions of earlier releases that the daemon no longer calls, but that must keep working. The crate
+//! `coordinatool` has the types' names from those releases.
 
 use std::time::Duration;
 
@@ -19,19 +19,19 @@ use crate::security::{Policy, Principal};
 use crate::shell::{PeerMessage, Shell};
 
 impl Shell {
-    /// The released name of [`Self::receive`].
+    /// The name of [`Self::receive`] in earlier releases.
     pub fn hear(&self, conn: ConnId, next: impl FnMut() -> Option<PeerMessage>) -> Option<Message> {
         self.receive(conn, next)
     }
 
-    /// The released name of [`Self::query`].
+    /// The name of [`Self::query`] in earlier releases.
     pub fn look<R>(&self, query: impl FnOnce(&Coordinator, Now) -> R) -> R {
         self.query(query)
     }
 }
 
 impl CoreHandle {
-    /// The released name of [`Self::query`].
+    /// The name of [`Self::query`] in earlier releases.
     pub async fn look<R: Send + 'static>(
         &self,
         query: impl FnOnce(&Coordinator, Now) -> R + Send + 'static,
@@ -39,7 +39,7 @@ impl CoreHandle {
         self.query(query).await
     }
 
-    /// The released name of [`Self::execute`].
+    /// The name of [`Self::execute`] in earlier releases.
     pub async fn order(&self, who: String, command: OperatorCommand) -> Result<OperatorReply, Stopping> {
         self.execute(who, command).await
     }

@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 
 /// Maximum number of queued lines while the file system is blocked. Further lines are dropped and counted.
 const MAX_QUEUED_LINES: usize = 200_000;
-/// No further line is added to a write of this size.
+/// Lines are joined into one write until it has this size.
 const MAX_JOINED_BYTES: usize = 64 << 10;
 
 enum Job {
@@ -112,7 +112,7 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
 }
 
 /// Moves the next queued lines of the file `name` to `text`, so that one write is enough for them. Returns
-/// the first other job, which it has had to take from the queue.
+/// the first job that is not such a line, because that job has already been taken from the queue.
 fn join_queued_lines(
     name: &str,
     text: &mut String,

@@ -164,7 +164,8 @@ pub(crate) fn discard_spill(settings: &Settings, fsname: &str) {
     let path = state_dir(settings, fsname).join(SPILL_DIR);
     match Spill::open(&path, 0) {
         Ok(mut spill) => spill.discard_as_outdated(),
-        // The next term discards them, when it finds that another daemon has written to redis.
+        // The changes stay on the disk for now. The next term discards them when it finds that another daemon
+        // has written to redis.
         Err(error) => tracing::debug!("cannot open {}: {error}", path.display()),
     }
 }
@@ -249,7 +250,8 @@ fn open_redis(
     let store = loop {
         match RedisStore::connect(endpoint.clone(), namespace, fsname, run, &spill)? {
             Ok(store) => break store,
-            // A failover term must not wait, because the election runs on this thread.
+            // Wait for a new master only without failover. A failover term must not wait, because the
+            // election runs on this thread.
             Err(error) if tenure.is_none() && wait.pause_for_retry(&endpoint, &error) => {}
             Err(error) => return Ok(Err(error)),
         }
@@ -307,7 +309,8 @@ pub fn read(
     embedded: Option<&Path>,
     take: &mut dyn FnMut(Event) -> bool,
 ) -> Result<(), StoreError> {
-    // The requests of a leftover journal are sorted in among the others, so then all must be collected first.
+    // If a journal is left over from a run without redis, its requests must be sorted in among the others.
+    // All requests are then collected before any is delivered.
     let leftover_journal = embedded.filter(|directory| EmbeddedStore::is_at(directory));
     let mut collected = Vec::new();
     let mut wants_more = true;
@@ -380,7 +383,7 @@ fn migrate_journal(
         store.describe()
     );
 
-    // What `store` already has stays as it is. An interrupted migration may have copied it.
+    // Skip the requests that `store` already has. An interrupted migration may have copied them.
     let stored_keys: BTreeSet<_> = requests.iter().map(|(item, _)| item.key()).collect();
     let mut additions = Vec::new();
     let mut removals = Vec::new();

@@ -137,7 +137,8 @@ impl Transport {
             // Return the plaintext that is already decrypted, if there is any.
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
-                    // Neither the EOF nor plaintext that did not fit would make the socket readable again.
+                    // Remember to read again: the socket does not become readable for a pending EOF, or for
+                    // plaintext that did not fit into `buffer`.
                     tls.needs_another_read = tls.peer_closed || length == buffer.len();
                     return Ok(length);
                 }

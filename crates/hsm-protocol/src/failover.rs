@@ -39,7 +39,8 @@ impl fmt::Display for Epoch {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Leadership {
     pub epoch: Epoch,
-    /// A standby takes over when the daemon has been silent for this long, so the mover waits no longer.
+    /// A standby takes over when the daemon has not responded for this long. The mover waits no longer than
+    /// that for a reply.
     pub timeout: Duration,
 }
 

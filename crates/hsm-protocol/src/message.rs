@@ -20,7 +20,7 @@ pub enum Message {
     Done(Done),
     /// `done` from our mover library: the copytool succeeded, but reporting the completion to the MDT failed.
     /// The status is the MDT's error. It is also sent for a restore that seemed to have no copy, if the MDT
-    /// no longer had the request. A copytool reports that with the same ENOENT as a missing copy.
+    /// no longer had the request. A copytool reports such a request with ENOENT, just like a missing copy.
     Unheard(Done),
     /// `done` for a restore whose copytool found no usable copy. The mover library has not reported the error
     /// to the MDT, so the request is still active there and blocked readers keep waiting.
@@ -81,7 +81,8 @@ pub struct Features {
 /// of one reply.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Recv {
-    /// `None` means unlimited, also for the next two fields.
+    /// The maximum number of concurrent archive requests. `None` means unlimited, here and in the next two
+    /// fields.
     pub max_archive: Option<u32>,
     pub max_restore: Option<u32>,
     pub max_remove: Option<u32>,

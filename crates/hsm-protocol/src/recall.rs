@@ -20,15 +20,15 @@ const MAX_LOCATION_CHARS: usize = 2048;
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum DeferralCause {
-    /// The copy needs a recall, and the request a permit for it.
+    /// The copy needs a recall, and the request needs a permit for that recall.
     Cold,
-    /// The mover has just used its permit.
+    /// The mover has just used its permit to start the recall.
     RecallStarted,
     /// The destination shows the recall as running.
     Recalling,
     /// The copy of a recovered file is in an old destination that the mover cannot use.
     OldDestinationUnavailable {
-        /// For operators.
+        /// The cause, as text for operators.
         error: String,
     },
 }

@@ -31,8 +31,8 @@ pub struct MoverReport {
     pub unavailable: Vec<UnavailableDestination>,
     /// A removed copy can still be restored, so a REMOVE that this mover finishes late destroys no data.
     pub keeps_removed_copies: bool,
-    /// The restores that the mover gives back with this report. The daemon takes them out, so the API does
-    /// not show them.
+    /// The restores that the mover gives back with this report. The daemon removes them from the report, so
+    /// the API does not show them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     #[schemars(skip)]
     pub cold_restores: Vec<DeferredRestore>,
@@ -62,8 +62,9 @@ impl MoverReport {
     }
 }
 
-/// The archive ids that are known to have held copies. An empty directory is not adopted for one of them,
-/// because it is probably the mount point of an archive that is not mounted.
+/// The archive ids that are known to have held copies. A mover does not adopt an empty directory as the
+/// destination of such an id, because the directory is probably the mount point of an archive that is not
+/// mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct UsedArchives(BTreeSet<u32>);

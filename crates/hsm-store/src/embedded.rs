@@ -65,7 +65,7 @@ impl EmbeddedStore<super::disk::DirSegments> {
 impl<S: Segments + Send> Store for EmbeddedStore<S> {
     fn recover(&mut self, found: &mut dyn FnMut(ActionItem, Option<String>)) -> Result<Recovery, StoreError> {
         // An assignment is durable before the mover receives the request. A request without an assignment is
-        // therefore not running, even after a crash, and recovery is never suspect.
+        // therefore not running, even after a crash, and the recovery never sets `suspect`.
         let notes = &mut self.notes;
         let mut recovery = self.journal.recover(&mut |item, mover| match notes::from_item(item) {
             Ok((name, value)) => notes.push((name, value)),

@@ -244,7 +244,8 @@ fn check_frame(salt: u32, offset: u32, bytes: &[u8]) -> FrameCheck {
 pub struct Scan {
     /// The valid frames, in order.
     pub frames: Vec<FrameAt>,
-    /// Corrupt ranges `(start, end)` that a later end of batch shows to have been written.
+    /// Corrupt ranges `(start, end)`. A later frame ends a batch, so these ranges were written completely and
+    /// are not torn writes.
     pub damaged: Vec<(usize, usize)>,
     /// Offset just after the last valid frame.
     pub end: usize,

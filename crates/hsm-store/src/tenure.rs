@@ -12,8 +12,8 @@ const ENDED: u64 = 0;
 
 /// A term's right to write to redis and to send messages. Once it has ended, it never becomes valid again.
 ///
-/// It is checked against the clock directly before each write, so that a process that resumes after a pause
-/// does not act before its election has noticed the time.
+/// It is checked against the clock directly before each write. A process that resumes after a pause therefore
+/// cannot act, even before its election has noticed that the lease has expired.
 #[derive(Debug, Clone)]
 pub struct Tenure(Arc<Shared>);
 
@@ -58,8 +58,8 @@ impl Tenure {
         self.0.redis_process.split('/').next() == Some(run_id)
     }
 
-    /// Returns whether the term may still act. An expired deadline is latched, so that a late
-    /// [`Self::extend`] on another thread cannot make the term valid again after this has returned `false`.
+    /// Returns whether the term may still act. Once this has returned `false`, it always does: a late
+    /// [`Self::extend`] on another thread cannot make the term valid again.
     pub fn is_valid(&self) -> bool {
         let valid = self.0.clock.now().mono.0 < self.0.valid_until.load(Ordering::SeqCst);
         if !valid {

@@ -5,10 +5,12 @@ use std::fmt;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// Prints the lists that a reconciliation needs. The administrator replaces `MDS`.
+/// The command that prints the request lists which a reconciliation needs. The administrator replaces `MDS`
+/// with the name of a metadata server.
 const LIST_REQUESTS: &str = "ssh MDS lctl get_param 'mdt.*.hsm.agents' 'mdt.*.hsm.active_requests'";
 
-/// What fixes the problem of an alert, or shows more about it. `Display` gives the command line.
+/// A command that fixes the problem of an alert, or shows details of that problem. `Display` gives the
+/// command line.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum SuggestedAction {

@@ -7,13 +7,13 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum AlertKind {
-    /// The archive has no copy of released files.
+    /// Some released files have no copy in the archive.
     CopyMissing,
-    /// No copy of released files was found so far, but some movers could not be tried.
+    /// For some released files, no mover has found a copy so far, but not all movers could be tried.
     CopyNotFound,
     /// An operator has locked dispatch.
     Locked,
-    /// A hold suspends dispatch. The subject is its name.
+    /// A hold suspends dispatch. The subject is the name of the hold.
     Held,
     /// The store is full.
     StoreFull,
@@ -40,11 +40,11 @@ pub enum AlertKind {
     MdtSettings,
     /// The MDTs have requests that they have not delivered.
     WaitingAtMdts,
-    /// Requests are held back, because their MDT may have forgotten them.
+    /// Requests are not dispatched, because their MDT may have forgotten them.
     Doubtful,
     /// Failed requests will not be retried automatically.
     Failed,
-    /// An MDT has not accepted completions yet.
+    /// The daemon has reported the completion of requests, and an MDT has not accepted these reports yet.
     PendingEnds,
     /// A copytool was refused, because its id is in use. The subject is that id.
     Refused,

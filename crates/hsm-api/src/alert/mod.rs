@@ -17,7 +17,8 @@ use crate::released;
 /// An alert of the HSM daemon.
 pub type HsmAlert = Alert<AlertKind, SuggestedAction>;
 
-/// The `started_ms` of an alert that [`StartTimes`] has not seen yet, or that an older daemon has sent.
+/// The `started_ms` of an alert that [`StartTimes`] has not seen yet, or that comes from an older daemon,
+/// which sends no start times.
 pub const UNKNOWN_START: i64 = 0;
 
 /// Creates an alert without a start time. Its kind and its subject identify it.
@@ -61,16 +62,17 @@ impl StartTimes {
     }
 }
 
-/// An alert as the API sends it: one JSON object with the common and the released fields.
+/// An alert as the API sends it. One JSON object has both the fields that all programs' alerts share, and the
+/// fields of the older format in [`released`].
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
 #[schemars(rename = "HsmAlert", !from)]
 pub struct ApiAlert {
     #[serde(flatten)]
     pub common: HsmAlert,
-    /// The released form of `level`.
+    /// `level` as the older alert format represents it.
     pub severity: released::Severity,
-    /// The released name of `subject`.
+    /// `subject` under its name in the older alert format.
     pub about: String,
     /// The suggested action as a command line. It is also present if the action's type is unknown.
     pub command: Option<String>,
@@ -87,8 +89,8 @@ impl From<HsmAlert> for ApiAlert {
     }
 }
 
-/// An alert from a daemon of any version. An older one sends only the released fields, and a newer one can
-/// suggest an unknown action.
+/// An alert from a daemon of any version. An older daemon sends only the fields of the format in
+/// [`released`], and a newer daemon can suggest an unknown action.
 #[derive(Deserialize)]
 struct ReceivedAlert {
     #[serde(flatten)]

@@ -1,5 +1,6 @@
-//! The results of the coordinator's queries from which the API's types are built, and the filter that these
-//! queries take. They have the coordinator's own types for times, actions and data, and no JSON form.
+//! The results of the coordinator's queries, and the filter that these queries take. The API's types are
+//! built from these results. The types here use the coordinator's own types for times, actions and data, and
+//! have no JSON form.
 
 mod reason;
 mod selection;
@@ -22,7 +23,8 @@ pub struct Explanation {
     /// The reasons for the request's state, the most important first; never empty. For a running request,
     /// this names its mover.
     pub reasons: Vec<Reason>,
-    /// `Some` if the request is being cancelled. The value is whether the cancel has been sent to the mover.
+    /// `Some` if the request is being cancelled. The boolean is `true` once the cancel has been sent to the
+    /// mover.
     pub cancel: Option<bool>,
     /// The request is in the store, so it survives a crash.
     pub durable: bool,

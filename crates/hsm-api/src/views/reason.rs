@@ -19,7 +19,7 @@ pub enum Reason {
         /// When the request was dispatched.
         since: Wall,
     },
-    /// The mover that has the request, or its batch's slot, is disconnected.
+    /// A disconnected mover has the request, or has the slot that the request's batch uses.
     MoverAway {
         /// The mover's id.
         mover: String,
@@ -84,13 +84,15 @@ pub enum Reason {
         /// The end of the period for claims.
         until: Wall,
     },
-    /// Remove requests are held, because another failover peer may have dispatched them.
+    /// Remove requests are not dispatched, because another daemon of the failover group may have dispatched
+    /// them.
     RemovesHeld,
     /// The MDT may have forgotten the request, and this is being investigated.
     Doubtful,
     /// The request is waiting for its pre-dispatch check with the MDT.
     Asking,
-    /// The restore is bound to a mover that is gone, so it is being failed at the MDT and resubmitted.
+    /// The mover that began the restore is gone, and no other mover can finish it. The restore is being
+    /// failed at the MDT and resubmitted.
     Bound,
     /// A configured hint or user limit is reached.
     Limit {

@@ -67,7 +67,8 @@ pub enum RequestState {
     Doubtful,
     /// Waiting for the result of the pre-dispatch check with the MDT.
     Asking,
-    /// A restore that is bound to a mover that is gone. It is failed at its MDT and resubmitted.
+    /// A restore that only one mover can finish, and that mover is gone. The restore is failed at its MDT and
+    /// resubmitted.
     Bound,
     /// Recovered from the store, and held back until movers have had time to claim it.
     Settling,

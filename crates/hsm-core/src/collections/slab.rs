@@ -9,8 +9,8 @@ use rustc_hash::FxHashMap;
 
 use crate::ids::Id;
 
-/// Stores entries by id. The most recently freed id is reused first; until then, its old entry remains
-/// readable.
+/// Stores entries by id. The most recently freed id is reused first. A freed entry remains readable until its
+/// id is reused.
 #[derive(Debug)]
 pub(crate) struct Slab<I, T> {
     entries: Vec<T>,

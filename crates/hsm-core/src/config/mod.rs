@@ -59,7 +59,7 @@ pub struct HsmConfig {
     /// Whether the archive ids that have held copies are written to the store. The daemon sets this if it is
     /// connected to Lustre.
     pub store_used_archives: bool,
-    /// The MDTs' `active_request_timeout`, unless the shell reads it from Lustre
+    /// The MDTs' `active_request_timeout`, which is used unless the daemon reads the real value from Lustre
     /// ([`super::Event::RequestTimeout`]). Each request gets a keepalive every quarter of this time. Zero
     /// disables keepalives.
     pub request_timeout: Duration,
@@ -176,9 +176,8 @@ impl Default for HsmConfig {
             archives_first_when_full: None,
             limits: Limits::default(),
 
-            // Requests that fail, or have no eligible mover.
-            // `dead_letters` is the length of the list of failed requests, and "stranded" ones have no
-            // eligible mover.
+            // Settings for failed requests and for "stranded" requests, which have no eligible mover.
+            // `dead_letters` is the maximum length of the list of failed requests.
             dead_letters: 10_000,
             retry_limit: 0,
             retry_backoff: Duration::from_secs(60),

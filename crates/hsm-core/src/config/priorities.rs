@@ -72,9 +72,11 @@ impl Priority {
 /// coordinatool 0.4.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Priorities {
-    /// How much later an ordinary restore is due than one that blocks a process (`ageing_restore_ms`).
+    /// An ordinary restore is queued as if it had arrived this much later than a restore that blocks a
+    /// process (`ageing_restore_ms`).
     pub restore: Duration,
-    /// How much later a bulk restore is due than one that blocks a process (`ageing_bulk_ms`).
+    /// A bulk restore is queued as if it had arrived this much later than a restore that blocks a process
+    /// (`ageing_bulk_ms`).
     pub bulk: Duration,
     /// Treat a restore without data as one that blocks a process (`blocked_without_data`). Before Lustre
     /// 2.17, this is the only way to distinguish a read from an `lfs hsm_restore`.

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-/// How requests are located.
+/// The settings for the locator, which finds the tape and the host of an archived copy.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Locating {
     /// The tape scheduling rules.

@@ -29,12 +29,12 @@ fn is_truncated(item: &ActionItem) -> bool {
     item.extra[at + MARK.len()..].trim_start_matches([':', ' ']).starts_with("true")
 }
 
-/// Returns the reply to a `queue` message of which no item is admitted.
+/// Returns the reply to a `queue` message that is rejected as a whole.
 fn refusal(status: i32, error: &'static str) -> Reply {
     Reply::Queue { enqueued: 0, skipped: 0, status, error }
 }
 
-/// The timestamp of an item that is to get the present time when it is admitted.
+/// The placeholder for an item's timestamp. Admission replaces it with the current time.
 const NO_TIMESTAMP: i64 = 0;
 
 /// Returns whether a client may queue this item. Only the MDT may send cancels, and only a remove may lack an

@@ -20,8 +20,8 @@ const MAX_EXAMPLES: usize = 1000;
 /// [`CancelReport::progress`] is in thousandths.
 const PROGRESS_COMPLETE: u32 = 1000;
 
-/// Scanning is cheaper than the other sliced work: this many scanned requests use one unit of a slice's
-/// budget.
+/// Scanning a request is cheaper than other background work, so this many scanned requests cost one unit of a
+/// step's work budget.
 const SCANS_PER_SLICE_UNIT: usize = 8;
 
 /// A cancel command in progress.
@@ -106,7 +106,7 @@ impl Coordinator {
                 return;
             };
 
-            // Scanning is cheaper than the other sliced work, so one unit of the budget covers several
+            // Scanning is cheaper than other background work, so one unit of the budget pays for several
             // entries.
             let mut scan_budget = *budget * SCANS_PER_SLICE_UNIT;
             while let Some(handle) = cancel.cursor.next(&self.cx.table, &mut scan_budget) {

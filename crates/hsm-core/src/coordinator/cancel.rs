@@ -53,14 +53,14 @@ impl Coordinator {
         tracing::info!(key = %cancel.key(), "received a cancel for an unknown request");
         self.cx.counts.unknown_cancels += 1;
 
-        // The request may be an ARCHIVE whose file has since been archived and released. Any error except
-        // EALREADY would mark that file dirty, and it could never be restored.
+        // The unknown request may be an ARCHIVE whose file has since been archived and released. Any error
+        // except EALREADY would mark that file dirty, and it could never be restored.
         let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
         self.mdt.fail_at_mdt(&self.cx, cancel, errno, effects);
     }
 
     /// Logs that a cancel comes too late if the request is a waiting REMOVE whose copy is already gone.
-    /// Returns whether it did.
+    /// Returns whether the cancel is too late.
     ///
     /// The MDT must still learn of that removal. Otherwise the file could be released without a copy.
     pub(super) fn ignore_cancel_if_copy_gone(&self, handle: Handle) -> bool {

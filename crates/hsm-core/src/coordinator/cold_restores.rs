@@ -40,7 +40,8 @@ impl Coordinator {
         if self.dispatch.movers.cancel_of(handle).is_some() {
             return self.complete_cancelled_running(handle, effects);
         }
-        // Pay for no recall while the MDT may have forgotten the request, or another mover may be running it.
+        // A recall costs money. Do not start one while the MDT may have forgotten the request, or while
+        // another mover may be running the request.
         if request.has(UNKNOWN_TO_MDT)
             || self.mdt.taken_cookie(handle).is_some()
             || self.must_hold_for_claims(handle)
@@ -64,7 +65,7 @@ impl Coordinator {
             return self.fail_cold_restore(handle, effects);
         }
 
-        // The next attempt also serves a second delivery of the request.
+        // If the MDT has delivered the request a second time, the next attempt covers that delivery too.
         self.cx.table.clear_flags(handle, REDELIVERED);
         self.take_from_mover(handle);
         self.dispatch.recompute_class(&mut self.cx, handle);

@@ -70,7 +70,8 @@ impl Coordinator {
         effects.reply(peer.conn, Reply::Done);
     }
 
-    /// Returns the request of `done` if it is a restore that found no copy, and that still has its cookie.
+    /// Returns the request that `done` refers to if it is a restore that found no copy, unless an MDT has
+    /// given its cookie to another request.
     fn restore_without_copy(&self, mover: MoverId, done: Done) -> Option<Handle> {
         let handle = self.cx.table.find_running(done.cookie, done.dfid, mover)?;
         let is_restore = self.cx.table.at(handle).kind == Kind::Restore;
@@ -87,7 +88,8 @@ impl Coordinator {
         self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, done.status);
         self.update_mover_health(handle, done.status, ArchiveAtFault::No);
 
-        // One miss proves nothing: the archive may only be unmounted on this mover.
+        // One mover that finds no copy does not prove a loss: the archive may just not be mounted on that
+        // mover.
         let search = CopySearch { handle, tried: &tried, status: done.status };
         if self.can_try_another(handle, &tried) {
             tracing::info!(
@@ -97,7 +99,7 @@ impl Coordinator {
             // Remember the movers without a copy, and direct the restore to another one.
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
-            // The next attempt also serves a second delivery of the request, so that needs no further one.
+            // If the MDT has delivered the request a second time, the next attempt covers that delivery too.
             self.cx.table.clear_flags(handle, REDELIVERED);
             return self.requeue(handle, effects);
         }
@@ -127,8 +129,8 @@ impl Coordinator {
         }
 
         let tried = self.tried_movers(handle);
-        // A request that arrived while no untried mover was available was not redirected, so `tried` alone
-        // can lack the movers of earlier attempts. The search would then never end.
+        // `tried` can lack the movers of earlier attempts: a request that arrived while no untried mover was
+        // available was not redirected. Add those movers, or the search would never end.
         let all_tried = [self.mdt.movers_without_copy(&self.cx, handle), &tried].concat();
         if !self.can_try_another(handle, &all_tried) {
             return None;

@@ -28,7 +28,8 @@ impl Coordinator {
         if let Some(checked) = self.mdt.check_answered(&mut self.cx, &answer) {
             let class = self.cx.table.at(checked.handle).class;
             self.apply_decision(checked.decision, effects);
-            // A mover that was waiting for this request may now be able to take the next one in the class.
+            // A mover may have been waiting for this request's check. That mover may now be able to take the
+            // next request of the same queue.
             self.dispatch.wake_class(class);
             if checked.has_room_again {
                 self.dispatch.wake_everyone();
@@ -39,7 +40,7 @@ impl Coordinator {
         self.apply_decision(decision, effects);
     }
 
-    /// Applies a decision of the `mdt` part, which cannot move or complete requests itself.
+    /// Applies a decision of the `mdt` module, which cannot move or complete requests itself.
     pub(super) fn apply_decision(&mut self, decision: Decision, effects: &mut Effects) {
         match decision {
             Decision::NoAction => {}
@@ -51,7 +52,7 @@ impl Coordinator {
             Decision::RequeueAtFront(handle) => {
                 self.detach_waiting(handle);
                 self.queue_again(handle, QueuePosition::Front, effects);
-                // Its investigation has ended, which makes room for the query of another one.
+                // The request's investigation has ended, so another investigation may now send its query.
                 self.mdt.schedule_investigations(&self.cx);
             }
             Decision::RequeueUnbound(handle) => self.requeue_unbound_restore(handle, effects),
@@ -89,8 +90,8 @@ impl Coordinator {
         self.views.set_outcome(handle, Outcome::Done, status);
         self.drop_waiting(handle, effects);
 
-        // A retry that became due during the investigation found this request in the table, mistook it for a
-        // new attempt, and sent nothing.
+        // If a retry became due during the investigation, it sent nothing, because it mistook this request
+        // for a new attempt. Record that this retry has not started.
         self.mdt.retry_was_not_started(&self.cx, target, effects);
     }
 
@@ -116,7 +117,7 @@ impl Coordinator {
         self.take_from_queue(handle);
         self.mdt.investigate(&mut self.cx, handle, investigation);
 
-        // If it was this request's turn at its file, the turn passes to the next request.
+        // If this request was the next to run for its file, the file's following request takes that place.
         if self.cx.table.give_up_file_turn(handle) {
             self.dispatch.requeue_file_waiters(&mut self.cx, fid);
         }

@@ -21,14 +21,14 @@ use crate::views::ReportLine;
 /// What a mover reports about the MDT's reply to its completion.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum CompletionAtMdt {
-    /// The MDT rejected the completion of a copytool that succeeded, or of a restore that seemed to have no
-    /// copy.
+    /// The MDT rejected the mover's completion. Either the copytool had succeeded, or the request is a
+    /// restore for which no copy was found.
     Rejected,
-    /// The mover reports no rejection. Only a mover with our library would.
+    /// The mover reports no rejection. Only movers with our library can report one.
     NoRejection,
 }
 
-/// How far the cancel of a running request has come.
+/// The state of the cancel of a running request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CancelState {
     NotCancelled,
@@ -155,15 +155,16 @@ impl Coordinator {
             self.mdt.forget_removed_copy(key.fid, effects);
         }
 
-        // A restarted MDT has given the request's cookie to the restore of another file, and may have applied
-        // this completion to that restore.
+        // A restarted MDT has given the request's cookie to the restore of another file. The MDT may have
+        // applied the mover's completion to that restore.
         if let Some(taken) = self.mdt.taken_cookie(handle) {
-            // With a success, the MDT swaps the data of the two files.
+            // If the mover reported success, the MDT swaps the data of the two files.
             if done.status == SUCCESS {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
             }
-            // The error is not the request's own if the coordinator has stopped the mover, or if it is a
-            // restore that the MDT no longer had. The request may still be needed.
+            // In two cases, the error does not mean that the request has failed: the coordinator has stopped
+            // the mover, or the request is a restore that the MDT no longer had. The request may still be
+            // needed.
             if taken.is_interrupted || kind == Kind::Restore {
                 return self.investigate_completion(handle, Investigation::forgotten(), effects);
             }
@@ -218,7 +219,8 @@ impl Coordinator {
         let kind = request.kind;
         let mover = request.mover;
 
-        // Collect the movers that have failed first, because the list includes the request's present mover.
+        // Collect the movers that have failed before the request is taken from its mover, because that mover
+        // belongs in the list.
         let tried = if status == SUCCESS { Vec::new() } else { self.tried_movers(handle) };
         self.take_from_mover(handle);
 
@@ -266,8 +268,8 @@ impl Coordinator {
         let was_rejected = at_mdt == CompletionAtMdt::Rejected;
         let acknowledgement = self.acknowledgement(mover, at_mdt);
 
-        // An error is not final if it may have come from a restarted MDT, or if another mover may find the
-        // copy that a REMOVE did not. This applies even to a request that was delivered twice, because a
+        // An error is not final if it may have come from a restarted MDT, or if a REMOVE found no copy and
+        // another mover may find one. This applies even to a request that was delivered twice, because a
         // restart makes the MDT forget both deliveries.
         let for_mdt_error = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
         let for_missing_copy = self.repeat_remove_on_other_mover(handle, status, effects);

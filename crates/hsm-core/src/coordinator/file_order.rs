@@ -13,8 +13,8 @@ impl Coordinator {
     /// Sets a detached request aside if it must wait for its file, or if it needs no mover. Returns whether
     /// it did.
     pub(super) fn set_aside_for_file(&mut self, handle: Handle, effects: &mut Effects) -> bool {
-        // Calls to the MDTs are discarded while the store is being read. The check before dispatch comes
-        // later.
+        // Calls to the MDTs are discarded while the store is being read, so start no check during that time.
+        // The request is still checked before its dispatch.
         let may_ask = self.store_recovery.is_none();
         if may_ask && self.mdt.set_aside_if_superseded(&mut self.cx, handle, effects) {
             return true;
@@ -30,8 +30,8 @@ impl Coordinator {
         true
     }
 
-    /// Starts the checks that end the removes which an ARCHIVE supersedes. The ARCHIVE would otherwise wait
-    /// until a mover asks for those removes.
+    /// Starts the checks that cancel the REMOVEs which an ARCHIVE supersedes. The ARCHIVE would otherwise
+    /// wait until a mover is ready to take those REMOVEs.
     fn check_superseded_removes(&mut self, archive: Handle, effects: &mut Effects) {
         let removes: Vec<Handle> = self.cx.table.predecessors(archive).collect();
         for remove in removes {

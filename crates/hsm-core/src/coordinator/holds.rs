@@ -37,7 +37,8 @@ struct HoldRecord {
 struct Expiry {
     /// The wall-clock time in nanoseconds.
     until: i64,
-    /// The duration that was requested. It limits the hold if the next daemon's clock is behind.
+    /// The duration that was requested. If the next daemon's clock is behind, the hold still lasts no longer
+    /// than this.
     duration_ms: u64,
 }
 

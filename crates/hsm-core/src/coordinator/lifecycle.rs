@@ -27,7 +27,8 @@ impl Coordinator {
         self.cx.counts.running[kind] += 1;
         self.store_assignment(handle, effects);
 
-        // A mover with the C library can claim such a request.
+        // A mover with the C library can claim a request whose cookie the MDT has given to a restore. Stop
+        // the request in that case.
         self.interrupt_if_cookie_is_taken(handle, effects);
     }
 
@@ -52,8 +53,8 @@ impl Coordinator {
         let is_unknown_to_mdt = request.has(UNKNOWN_TO_MDT);
         let mover = self.dispatch.movers.at(request.mover).id.clone();
 
-        // The MDT may accept the completion of a restore only from this mover, which has begun it. The flag
-        // helps to interpret the next mover's error.
+        // The MDT may accept the completion of a restore only from the mover that has begun it. The flag
+        // records that earlier attempt, so that an error of the next mover can be interpreted.
         self.cx.table.set_flags(handle, RAN_ON_OTHER_MOVER);
         self.take_from_mover(handle);
         // A running request keeps its class, so the class may be outdated by now.
@@ -130,7 +131,8 @@ impl Coordinator {
     pub(super) fn wait_for_file(&mut self, handle: Handle) {
         self.cx.table.wait_for_file(handle);
         self.cx.counts.held += 1;
-        // The other requests may change the file, so earlier check results become stale.
+        // The other requests may change the file, so the result of this request's pre-dispatch check becomes
+        // stale.
         self.mdt.forget_check(handle);
     }
 

@@ -1,5 +1,5 @@
-//! The top-level state machine. It owns all parts, routes events to them, and passes the decisions of one
-//! part to the others.
+//! The top-level state machine. It owns all components, routes events to them, and passes the decisions of
+//! one component to the others.
 
 mod admission;
 mod archive_usage;
@@ -105,7 +105,8 @@ impl Coordinator {
             event
         };
 
-        // Timers go first, so that the event sees the state that a punctual tick would have left.
+        // Run the expired timers first, so that the event sees the same state as if the tick had arrived on
+        // time.
         if self.first_deadline().is_some_and(|due| due <= now.mono) {
             self.run_expired_timers(effects);
         }
@@ -129,8 +130,8 @@ impl Coordinator {
             }
         }
 
-        // Store the quarantines, the archive pauses, the used archive ids and the budget of recalls, as far
-        // as this step has changed them.
+        // Store this step's changes to the quarantines, the archive pauses, the used archive ids and the
+        // budget of recalls.
         self.dispatch.movers.persist(&self.cx, effects);
         self.archive_usage.persist(&self.cx, effects);
         self.dispatch.persist_recall_budget(effects);
@@ -142,8 +143,9 @@ impl Coordinator {
         self.dispatch.review_tapes_and_pauses(&mut self.cx);
         self.dispatch_round(effects);
 
-        // Dispatching can leave a tape without work, which frees its mover for another tape. It can also
-        // start the trial request of a paused archive. Both need another review.
+        // Dispatching can leave a tape without work, which frees its mover for another tape. Dispatching can
+        // also start the trial request of a paused archive. In both cases, the tapes and the paused archives
+        // must be reviewed again.
         if self.dispatch.review_tapes_and_pauses(&mut self.cx) {
             self.dispatch_round(effects);
         }
@@ -260,7 +262,8 @@ impl Coordinator {
         let is_first_recv = self.dispatch.recv(&mut self.cx, peer, recv, effects);
         if is_first_recv {
             self.availability_changed = true;
-            // With failover, the store records each mover, so that the next term waits for its claims.
+            // With failover, the store records each mover, so that the next active daemon waits until the
+            // mover has reported its running requests.
             self.list_mover(peer.mover, effects);
         }
     }

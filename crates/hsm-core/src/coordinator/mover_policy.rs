@@ -35,7 +35,7 @@ impl Coordinator {
         self.review_quarantines();
     }
 
-    /// Ends the quarantine of movers that are now needed, because another mover has disconnected or was
+    /// Ends the quarantine of movers that are needed again because another mover has disconnected or was
     /// drained.
     pub(super) fn review_quarantines(&mut self) {
         for mover in self.dispatch.movers.quarantined() {

@@ -65,7 +65,7 @@ impl Coordinator {
                 return self.start_bulk_cancel(command_id, cancel, effects);
             }
 
-            // Failed requests. `Letters` is the reply with the number of selected ones.
+            // Failed requests. The reply `Letters` has the number of selected requests.
             OperatorCommand::Retry { select } => {
                 check_filter_for_failed(&select)?;
                 reply = OperatorReply::Letters(self.mdt.retry_failed(&mut self.cx, &select, effects));
@@ -118,8 +118,8 @@ impl Coordinator {
         self.set_lock_to(lock, effects);
     }
 
-    /// Changes the lock. A plain lock is stored and survives restarts. A lock-and-quit is not stored, because
-    /// it is fulfilled when the daemon exits. Unlocking also ends all holds.
+    /// Changes the lock. A plain lock is stored and survives restarts. A lock with the quit option is not
+    /// stored, because its only purpose is to make the daemon exit. Unlocking also ends all holds.
     fn set_lock_to(&mut self, lock: Lock, effects: &mut Effects) {
         let was_locked = self.cx.lock == Lock::Locked;
         let is_locked = lock == Lock::Locked;

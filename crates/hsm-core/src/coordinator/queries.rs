@@ -1,4 +1,4 @@
-//! Queries that the shell can make between two events. They do not affect scheduling.
+//! Queries that the daemon's I/O code can make between two events. They do not affect scheduling.
 
 use std::collections::BTreeMap;
 
@@ -30,8 +30,8 @@ impl Coordinator {
         self.inspect().explain(find)
     }
 
-    /// Like [`Self::explain`], in the form of the API. Only this form describes the wait for a recall, which
-    /// the released enum of reasons shows as a limit.
+    /// Like [`Self::explain`], but returns the API's type. Only that type describes the wait for a recall
+    /// from cold storage. The enum of reasons cannot change, and shows that wait as a limit.
     pub fn explain_for_api(&self, find: &Find, now: Now) -> Vec<ops::Explanation> {
         let mut explanations = Vec::new();
         for view in self.explain(find) {
@@ -47,7 +47,7 @@ impl Coordinator {
         explanations
     }
 
-    /// Returns the numbers of the recalls from cold storage.
+    /// Returns the statistics of the recalls from cold storage.
     pub fn recalls(&self, now: Now) -> RecallSummary {
         self.dispatch.view().recall_summary(now.wall)
     }

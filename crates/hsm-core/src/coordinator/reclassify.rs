@@ -37,10 +37,11 @@ impl Coordinator {
         match state {
             State::WaitsForFile => {
                 self.wait_for_file(handle);
-                // The request may have been blocked only by its predecessor in the old class.
+                // The request may have been waiting only for an earlier request of the same file in its old
+                // class.
                 self.dispatch.requeue_file_waiters(&mut self.cx, fid);
             }
-            // It was recovered, and a mover may still report that it is running it.
+            // The request was recovered, and a mover may still report that it is running the request.
             State::AwaitingClaim => self.cx.table.hold_for_claims(handle),
             State::Checking => self.mdt.set_aside_for_check(&mut self.cx, handle, effects),
             _ => {
@@ -52,15 +53,15 @@ impl Coordinator {
             }
         }
 
-        // Only one request per file and class is queued at a time. If this was that request, the next one of
-        // its old class may follow now.
+        // Only one request per file and class is queued at a time. If the moved request was the queued one,
+        // the file's next request in the old class may be queued now.
         if was_next_for_file {
             self.dispatch.requeue_file_waiters(&mut self.cx, fid);
         }
     }
 
-    /// Queues a detached request by its age. Its user's reporting file gets a line if it now waits for
-    /// another host.
+    /// Queues a detached request by its age. If the request now waits for another host, a line is added to
+    /// its user's reporting file.
     fn enqueue_in_new_class(&mut self, handle: Handle, old_host_filter: HostFilter, effects: &mut Effects) {
         self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::ByAge);
         if self.dispatch.key_of(&self.cx, handle).host_filter != old_host_filter {

@@ -32,8 +32,9 @@ impl Coordinator {
         // The requests got no keepalives while the daemon was down.
         self.mdt.keep_alive_soon(&self.cx);
 
-        // An outdated store can lack assignments. A request that it lists as unassigned would run twice if it
-        // were dispatched before its mover has had time to claim it.
+        // An outdated store can lack assignments, so a mover may be running a request that the store lists as
+        // unassigned. That request would run twice if it were dispatched before the mover has had time to
+        // claim it.
         let must_await_claims = may_be_outdated && !self.cx.config.settle.is_zero();
         if must_await_claims && !requests.is_empty() {
             self.begin_claim_period(effects);
@@ -80,14 +81,15 @@ impl Coordinator {
         // The stored item also records whether the MDT has yet to confirm that the request exists.
         let is_unconfirmed = take_unconfirmed_mark(&mut item);
 
-        // Look for another request with this cookie now, because `insert` makes the new one the latest.
+        // Look for another request with this cookie before `insert`. Afterwards, the lookup would return the
+        // new request.
         let earlier = self.cx.table.find_by_cookie(key);
         let handle = self.insert(&item, kind);
         self.cx.table.set_flags(handle, STORED | MAY_PREDATE_DAEMON);
         self.cx.table.assign_flags(handle, UNCONFIRMED_BY_MDT, is_unconfirmed);
 
-        // A restarted MDT may have given the cookie of `earlier` to this request. If this is a restore, a
-        // completion of `earlier` would then swap the data of the two files.
+        // A restarted MDT may have given the cookie of `earlier` to the new request. If the new request is a
+        // restore, a completion of `earlier` would swap the data of the two files.
         self.take_over_cookie(handle, earlier, effects);
         Some(handle)
     }

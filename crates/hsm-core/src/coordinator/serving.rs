@@ -90,7 +90,8 @@ impl Coordinator {
     }
 
     /// Builds a work list for a mover. The most urgent request determines the archive id and the flags, which
-    /// all requests of a list share. Its kind leads, and the other kinds fill the rest of the list.
+    /// all requests of a list share. Requests of its kind come first, and the other kinds fill the rest of
+    /// the list.
     ///
     /// The returned requests already count as running on the mover, so the caller must send them. Candidates
     /// that cannot run yet are set aside, and the list may be empty.
@@ -202,7 +203,8 @@ impl Coordinator {
     ) {
         self.write_report_line(handle, ReportLine::Sent(mover), effects);
         self.start_on_mover(handle, mover, effects);
-        // If the mover has failed to write to this archive before, this ARCHIVE tests whether it can again.
+        // If the mover has failed to write to this archive before, this ARCHIVE tests whether the mover can
+        // write again.
         self.dispatch.movers.mark_if_trial(&self.cx, handle, mover);
 
         let entry = self.dispatch.movers.at(mover);

@@ -36,8 +36,8 @@ enum ClaimRejection {
 }
 
 impl Coordinator {
-    /// Completes a mover's `ehlo`. It keeps the requests that it claims to be running, and its other requests
-    /// are requeued.
+    /// Completes a mover's `ehlo`. The mover keeps the requests that it claims to be running, and its other
+    /// requests are requeued.
     ///
     /// Also sends the reply, which tells a mover with our library which of its claims were rejected.
     pub(super) fn finish_ehlo(&mut self, mut accepted: AcceptedEhlo, effects: &mut Effects) {
@@ -67,7 +67,8 @@ impl Coordinator {
         if is_named {
             // Make the mover available, and give its free batch slots to waiting tags.
             self.dispatch.update_mover_availability(&mut self.cx, mover);
-            // After a takeover, the claims of the last awaited mover end the wait of the recovered requests.
+            // After a takeover, recovered requests wait until the previous daemon's movers have reconnected.
+            // If this is the last of those movers, that wait ends.
             self.mover_has_claimed(mover, effects);
         }
     }
@@ -100,8 +101,8 @@ impl Coordinator {
         }
 
         let Request { state, kind, .. } = *self.cx.table.at(handle);
-        // While the mover was away, another request for the file may have started. They must not run
-        // together.
+        // While the mover was disconnected, another request for the file may have started. The two requests
+        // must not run together.
         if state != State::Running && self.reject_if_file_is_busy(mover, key, kind) {
             return false;
         }
@@ -109,8 +110,8 @@ impl Coordinator {
         // The mover's `done` will use this data FID.
         self.cx.table.add_alias(handle, item.dfid);
         if state == State::Running {
-            // `check_claim` has shown that it runs on this mover. Keep it from being requeued as unclaimed,
-            // and send its cancel again if it has one.
+            // `check_claim` has shown that the request runs on this mover. Keep the request from being
+            // requeued as unclaimed, and send its cancel again if it has one.
             self.dispatch.movers.confirm_still_running(&mut self.cx, handle, mover);
         } else {
             self.take_from_queue(handle);
@@ -125,7 +126,7 @@ impl Coordinator {
             return Err(ClaimRejection::OtherAction);
         }
 
-        // A mover without lease support does not learn of a rejection. It gets a cancel instead.
+        // A mover without lease support cannot be told that its claim is rejected. It gets a cancel instead.
         if self.mdt.taken_cookie(handle).is_some() && self.dispatch.movers.at(mover).has_our_library() {
             return Err(ClaimRejection::CookieTaken);
         }
@@ -153,8 +154,8 @@ impl Coordinator {
             return false;
         }
 
-        // Only a REMOVE may lack an archive id. The mover may finish any other such request, but it is not
-        // tracked.
+        // Only a REMOVE may lack an archive id. The mover may finish an ARCHIVE or a RESTORE without one, but
+        // the coordinator does not track that request.
         if item.archive_id == 0 && item.action != Action::Remove {
             tracing::warn!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
@@ -171,8 +172,8 @@ impl Coordinator {
             NO_FLAGS
         };
 
-        // If another request for the file is running, the mover must abandon this one. The MDT may still be
-        // waiting for it, so it is queued.
+        // If another request for the file is running, the mover must abandon the claimed request. The MDT may
+        // still be waiting for the claimed request, so it is queued.
         if Kind::of(item.action).is_some_and(|kind| self.reject_if_file_is_busy(mover, key, kind)) {
             self.admit_and_queue(item, origin_flags | MAY_PREDATE_DAEMON, effects);
             return false;
@@ -200,8 +201,9 @@ impl Coordinator {
         );
     }
 
-    /// Logs the rejection of a claim if another request for the file was dispatched after the mover's lease
-    /// expired. Returns whether it did. A mover without lease support cannot be stopped.
+    /// Rejects and logs a claim if another request for the file was dispatched after the mover's lease
+    /// expired. Returns whether the claim is rejected. The claim of a mover without lease support is not
+    /// rejected, because that mover cannot be stopped.
     fn reject_if_file_is_busy(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
         let is_rejected = self.dispatch.movers.at(mover).has_our_library()
             && self.cx.table.is_blocked_by_file(key.fid, kind);

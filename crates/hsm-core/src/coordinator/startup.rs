@@ -64,8 +64,9 @@ impl StoreRecovery {
     }
 }
 
-/// Returns whether the reply to an `ehlo` is independent of the store's contents. It is not for a mover with
-/// lease support that claims requests, because the reply lists the requests that it must abandon.
+/// Returns whether an `ehlo` can be answered before the store has been read. The `ehlo` must wait if its
+/// mover supports leases and claims requests, because the reply lists the requests that the mover must
+/// abandon.
 fn can_be_answered(ehlo: &Ehlo) -> bool {
     !ehlo.features.lease || ehlo.hai_list.as_ref().is_none_or(Vec::is_empty)
 }
@@ -87,7 +88,7 @@ impl Coordinator {
     }
 
     /// Returns whether `message` would be handled immediately. If not, it is buffered until the store has
-    /// been read, and the shell should stop reading from that peer until then.
+    /// been read, and the caller should stop reading from that peer until then.
     pub fn takes_now(&self, message: &Message) -> bool {
         self.store_recovery.is_none()
             || matches!(
@@ -133,13 +134,13 @@ impl Coordinator {
             Event::Tick => {}
 
             Event::RecoveryEnded => {
-                // Give the movers of the previous failover term time to reconnect and claim their requests.
+                // Give the movers of the previous active daemon time to reconnect and claim their requests.
                 self.await_listed_movers(effects);
                 self.finish_recovery(effects);
                 return Some(Event::RecoveryEnded);
             }
 
-            // The shell holds all other events back until the store has been read.
+            // The daemon's I/O code sends no other events until the store has been read.
             other => {
                 tracing::error!(
                     "internal error: received an event that is not expected before the store has been \
@@ -167,8 +168,8 @@ impl Coordinator {
                 effects.refuse(conn, "ehlo", EINVAL, EHLO_TWICE);
             }
 
-            // If two connections claim the same id, the second waits, because the first may turn out to be
-            // dead.
+            // If two connections claim the same id, the second connection waits, because the first may turn
+            // out to be dead.
             Message::Ehlo(ehlo) if !store_recovery.is_id_claimed(ehlo) && can_be_answered(ehlo) => {
                 self.dispatch.movers.answer_early(&self.cx, peer, ehlo, effects);
                 store_recovery.push(DeferredMessage { conn, message, answered: true });

@@ -16,9 +16,10 @@ use crate::outcome::{CancelledBy, Outcome};
 use crate::table::{CANCELLING, State, UNCONFIRMED_BY_MDT};
 
 impl Coordinator {
-    /// Takes the cookie of a newly admitted request away from `earlier`, the request that had it before.
+    /// Handles a newly admitted request that has the same cookie as the older request `earlier`. The cookie
+    /// now belongs to the new request.
     pub(super) fn take_over_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
-        // A saved list can be older than the request that has the cookie now.
+        // A request from a saved list can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);
         if request.kind != Kind::Restore || request.has(UNCONFIRMED_BY_MDT) || !self.cx.config.ask_lustre {
             return;
@@ -59,8 +60,8 @@ impl Coordinator {
             return;
         }
 
-        // A mover with the C library can only be cancelled. Its error ends the restore too, but swaps no
-        // data.
+        // A mover with the C library can only be sent a cancel. The error that this mover then reports also
+        // ends the other file's restore, but swaps no data.
         if request.has(CANCELLING) {
             return;
         }
@@ -71,7 +72,7 @@ impl Coordinator {
             extra: Box::default(),
             ..self.cx.table.item(handle)
         };
-        // The MDT has no record of this cancel, as with that of an operator.
+        // The MDT has no record of this cancel, just as it has none of an operator's cancel.
         self.dispatch.cancel(&mut self.cx, handle, cancel, CancelledBy::Operator);
     }
 
@@ -80,8 +81,8 @@ impl Coordinator {
         self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
     }
 
-    /// Ends a request whose success the MDT has accepted, maybe as that of the restore. It is kept as a
-    /// failed request, which raises an alert.
+    /// Ends a request whose success the MDT has accepted, but may have applied to the restore that has reused
+    /// its cookie. The request is kept as a failed request, which raises an alert.
     pub(super) fn fail_as_maybe_swapped(
         &mut self,
         handle: Handle,

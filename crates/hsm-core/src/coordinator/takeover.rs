@@ -1,4 +1,5 @@
-//! The coordinator's part in a takeover (`failover on`): it holds only the requests that a mover may have.
+//! The coordinator's part in a takeover (`failover on`): it delays the dispatch of recovered requests only
+//! while a mover may be running them.
 //!
 //! Each mover that asks for work is listed in the store. If the store may have lost assignments, the
 //! recovered requests are held until every listed mover has reconnected and claimed its requests, and at most
@@ -52,24 +53,25 @@ impl ListedMovers {
 }
 
 impl Coordinator {
-    /// Makes this the coordinator of a failover term. Remove requests are held until
-    /// [`crate::Event::AllowRemoves`]. `intact` means that the store has every assignment that a mover has
-    /// received. Must be called before the first event, along with [`Self::read_store_first`].
+    /// Tells the coordinator that it serves one term of an active daemon (`failover on`). Remove requests are
+    /// held until [`crate::Event::AllowRemoves`]. `intact` means that the store has every assignment that a
+    /// mover has received. Must be called before the first event, along with [`Self::read_store_first`].
     pub fn lead(&mut self, leadership: Leadership, intact: bool) {
         self.cx.leadership = Some(leadership);
         self.cx.removes_held = true;
         self.listed_movers.store_is_suspect = !intact;
     }
 
-    /// Continues the hold of a term that ended before its movers had claimed their requests. The store may be
-    /// empty, and the requests that it has lost are adopted later.
+    /// Keeps delaying recovered requests if the previous term ended before its movers had claimed their
+    /// requests. The store may be empty, and the requests that the store has lost are adopted later.
     pub(super) fn inherit_hold(&mut self) {
         self.listed_movers.store_is_suspect |= self.cx.leadership.is_some();
     }
 
     /// Starts waiting for the listed movers, after the store has been read.
     pub(super) fn await_listed_movers(&mut self, effects: &mut Effects) {
-        // The store may have lost whole requests too. They must be held when they are adopted from a listing.
+        // The store may have lost whole requests too. When those are adopted from an MDT's listing, they must
+        // also wait for the movers' claims.
         if self.listed_movers.store_is_suspect {
             self.begin_claim_period(effects);
         }
@@ -78,7 +80,8 @@ impl Coordinator {
         }
     }
 
-    /// Ends the hold if this mover, whose claims have been processed, was the last one that was awaited.
+    /// Ends the wait of the recovered requests if this mover was the last one that had not reconnected. The
+    /// mover's claims must have been processed.
     pub(super) fn mover_has_claimed(&mut self, mover: MoverId, effects: &mut Effects) {
         let awaited = &mut self.listed_movers.awaited;
         let was_last = awaited.remove(&self.dispatch.movers.at(mover).id) && awaited.is_empty();

@@ -31,7 +31,7 @@ pub(super) enum CoordinatorTimer {
 /// A timer of any part.
 #[derive(Debug, Clone, Copy)]
 enum Timer {
-    /// Sliced background work continues.
+    /// Unfinished background work continues.
     Slice,
     Coordinator(CoordinatorTimer),
     Movers(MoverTimer),
@@ -75,7 +75,8 @@ impl Timer {
 }
 
 impl Coordinator {
-    /// Returns the earliest deadline of all parts. This runs for every event, so it does not compare ranks.
+    /// Returns the earliest deadline of all timers. This runs for every event, so to save time it does not
+    /// order timers with equal deadlines.
     pub(super) fn first_deadline(&self) -> Option<Mono> {
         let deadlines = [
             self.cx.next_slice(),

@@ -120,8 +120,8 @@ impl Dispatch {
             self.lookups.files.insert(handle, FileInfo { user: attributes.uid, size: attributes.size });
         }
 
-        // Until its owner is known, a request takes its turns in the share `unknown`. Only such a request
-        // moves.
+        // Until its owner is known, a request belongs to the share `unknown`. Only a request in that share
+        // has to move to another share.
         if !self.lacks_share(cx, handle) {
             return None;
         }
@@ -136,9 +136,9 @@ impl Dispatch {
         let request = cx.table.at(handle);
         let class = *self.key_of(cx, handle);
         if request.state == State::Running {
-            // The request is already running, so charge that turn to its real share.
+            // The request is already running, so charge its dispatch to the share of its real owner.
             self.charge_share(&ClassKey { share, ..class });
-            // The request keeps its class, so nothing may refer to that share yet.
+            // The request keeps its class, so possibly no class refers to the owner's share yet.
             self.shares.mark_idle_if_unused(share);
             return None;
         }

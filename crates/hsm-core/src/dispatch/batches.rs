@@ -71,7 +71,8 @@ impl Tag {
 pub(crate) struct Slot {
     /// The tag that holds the slot, or `NONE`.
     pub tag: TagId,
-    /// The tag has exceeded its idle time. The status still shows it, but any other tag may take the slot.
+    /// The tag has exceeded its idle time. The status still shows the tag in this slot, but any other tag may
+    /// take the slot.
     pub has_idled_out: bool,
     pub idle_deadline: Mono,
     pub yield_deadline: Option<Mono>,
@@ -262,7 +263,8 @@ impl Dispatch {
             return;
         };
 
-        // Prefer an empty slot, because an idle one still serves its tag if more requests arrive.
+        // Prefer an empty slot to an idle slot, because the idle slot can still serve its tag if more
+        // requests arrive.
         let slots = &self.capacities.at(mover).slots;
         let empty = slots.iter().position(|slot| slot.tag.is_none());
         let Some(slot) = empty.or_else(|| slots.iter().position(|slot| slot.has_idled_out)) else {
@@ -283,14 +285,14 @@ impl Dispatch {
         entry.slots_changed_at = sequence;
         let classes = entry.classes.clone();
 
-        // Requests that were too large for a mover's buffer are in no class's queue, so no class wakes the
-        // mover for them.
+        // Requests that were too large for a mover's buffer are in no class's queue. The usual wake-up by
+        // class misses them, so wake the mover here.
         if !entry.run_queue.oversized[Kind::Archive.array_index()].by_size.is_empty() {
             self.changed_movers.insert(mover);
         }
 
-        // The tag may need no further slot, the mover has one less, and the tag's requests can now be
-        // dispatched.
+        // Apply the effects of the assignment: the tag may need no further slot, the mover has one free slot
+        // less, and the tag's requests can now be dispatched.
         self.update_slot_waiting_list(cx, tag);
         self.schedule_slot_timer(cx, mover, slot);
         self.reindex_mover(cx, mover);
@@ -366,7 +368,7 @@ impl Dispatch {
             return;
         }
 
-        // A busy tag yields after its maximum time, but only if another tag is waiting.
+        // A busy tag gives up the slot after its maximum time, but only if another tag is waiting.
         if entry.yield_deadline.is_some_and(|max| max <= now) {
             // A disconnected mover could not run the other tag's requests.
             if self.movers.at(mover).is_connected()
@@ -408,8 +410,8 @@ impl Dispatch {
         entry.recv.and_then(|recv| recv.max_archive).map_or(u32::MAX, |max| max.div_ceil(slots))
     }
 
-    /// Frees the slots of tags that the mover cannot serve. A disconnected mover loses all its slots, except
-    /// that with `keeps_own_tags` it keeps those of tags that are mapped to its host.
+    /// Frees the slots of tags that the mover cannot serve. A disconnected mover loses all its slots, with
+    /// one exception: if `keeps_own_tags` is set, it keeps the slots of tags that are mapped to its host.
     pub(super) fn give_up_slots(&mut self, cx: &mut Context, mover: MoverId, keeps_own_tags: bool) {
         let mut evicted = Vec::new();
         for slot in 0..self.capacities.at(mover).slots.len() {

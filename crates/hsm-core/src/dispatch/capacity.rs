@@ -198,7 +198,8 @@ impl Dispatch {
         self.reindex_mover(cx, mover);
     }
 
-    /// Reviews the tapes of a mover whose allowance is zero, so that it does not keep them from other movers.
+    /// If a mover may take no more requests, reviews its tapes, so that it does not block them for other
+    /// movers.
     pub(super) fn review_if_exhausted(&mut self, mover: MoverId) {
         if self.movers.at(mover).allowance == Some(0) {
             self.review_tapes_of(mover);
@@ -207,11 +208,12 @@ impl Dispatch {
 
     /// Handles a disconnected mover whose grace period has expired and that runs no requests.
     ///
-    /// The mover loses its batch slots. While requests are queued for it, it keeps those of the tags that
+    /// The mover loses its batch slots. While requests are queued for it, it keeps the slots of the tags that
     /// only its host may serve.
     pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> ExpiredMover {
         let host = self.movers.at(mover).host;
-        // The status lists queued requests under a mover, so a mapping without connected hosts needs one too.
+        // The status lists each queued request under a mover. A host mapping without connected hosts
+        // therefore needs a mover entry too.
         let has_queued_requests = self.shows_requests(host);
         self.give_up_slots(cx, mover, has_queued_requests);
 

@@ -122,8 +122,8 @@ impl Dispatch {
             if entry.room(kind.array_index()) == 0 {
                 continue;
             }
-            // The mover gets no ARCHIVEs for an archive that it cannot write to. They are the last kind, so
-            // the restores and removes of that archive have already been considered.
+            // The mover gets no ARCHIVEs for an archive that it cannot write to. The loop handles ARCHIVEs
+            // last, so the restores and removes of that archive have already been considered.
             if kind == Kind::Archive && !paused_archives.is_empty() {
                 run_queues = self.run_queues_with_tags(mover, &tags, &paused_archives);
             }
@@ -165,8 +165,8 @@ impl Dispatch {
         }
     }
 
-    /// Adds an oversized request. It does not wait for its share's turn, because it has already reached the
-    /// head of its queue once.
+    /// Adds a request that was too large for another mover's buffer. The request does not wait for its
+    /// share's turn, because it has already reached the head of its queue once.
     fn add_oversized(&self, cx: &Context, handle: Handle, candidates: &mut Candidates<FirstPick>) {
         let waiting_since = cx.table.waiting_since(handle);
         let order = CandidateOrder::without_timestamp(NO_TURN, waiting_since);
@@ -224,7 +224,7 @@ impl Dispatch {
         self.tapes.next(class.key.tape, class.key.list_key()).unwrap_or(class.list.head)
     }
 
-    /// Returns how many movers could take the requests of this class; at least 1.
+    /// Returns how many movers could take the requests of this class. The result is at least 1.
     fn eligible_movers(&self, key: &ClassKey) -> u32 {
         let eligible_movers = match key.host_filter {
             _ if key.tag.is_some() => self.tags.at(key.tag).slots.len() as u32,
@@ -371,14 +371,15 @@ impl Dispatch {
         let request = cx.table.at(next);
         let key = self.classes.at(request.class).key;
 
-        // A tape that has been unmounted before goes behind the tapes that were waiting then.
+        // A tape that has been unmounted before goes behind the tapes that were waiting at the time of that
+        // unmount.
         let waiting_since = cx.table.waiting_since(next).max(self.tapes.at(tape).unmounted_at);
         let turn = self.shares.turn(key.share, key.priority);
         let order = CandidateOrder { turn, waiting_since, timestamp: request.timestamp };
         candidates.add(key.priority, waiting_since, order, ClassOffer { source, class: request.class });
     }
 
-    /// Adds the first class of each priority of a source that has many classes. `index` is that of the
+    /// Adds the first class of each priority of a source that has many classes. `index` is the index of the
     /// source.
     fn offer_group(
         &self,

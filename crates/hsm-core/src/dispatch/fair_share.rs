@@ -72,7 +72,8 @@ impl Owner {
 const TURN: u64 = 1 << 20;
 /// The maximum credit that a share can accumulate while no mover can serve it.
 const MAX_CREDIT: u64 = 4 * TURN;
-/// The maximum number of idle shares that are kept because they are still ahead of the clock.
+/// The maximum number of idle shares that are kept. An idle share is kept while its next turn is later than
+/// the virtual clock of a priority class.
 const MAX_IDLE_SHARES: usize = 65_536;
 
 #[derive(Debug, Default)]
@@ -226,15 +227,16 @@ impl Shares {
                 }
             }
 
-            // Only the list of idle shares leads to the removal of a share that no class refers to.
+            // A share that no class refers to must be in the list of idle shares. Otherwise it would never be
+            // removed.
             assert!(share.refs > 0 || share.idle, "share {:?} must be referenced or idle", share.owner);
         }
 
         assert_eq!(waiting_weights, self.waiting_weights, "total weight of the shares with queued requests");
     }
 
-    /// Examines one idle share, and removes it if the clock has caught up with it or too many shares are
-    /// idle.
+    /// Examines one idle share. Removes the share if the virtual clocks have reached its next turns, or if
+    /// too many shares are idle.
     fn clean_up_idle_share(&mut self) {
         let Some(share) = self.idle.pop_front() else {
             return;
@@ -375,7 +377,8 @@ impl Dispatch {
         self.tapes.is_offered(key.tape).then_some(sort_key)
     }
 
-    /// Returns whether the sort key of a class is outdated because its share has had a turn since.
+    /// Returns whether the sort key of a class is outdated, because its share has had a turn since the key
+    /// was computed.
     pub(super) fn has_outdated_sort_key(&self, class: ClassId) -> bool {
         let entry = self.classes.at(class);
         let turn = self.shares.turn(entry.key.share, entry.key.priority);

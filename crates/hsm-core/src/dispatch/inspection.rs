@@ -1,4 +1,4 @@
-//! Read-only access to the scheduler's state for other parts.
+//! Read-only access to the scheduler's state for the coordinator's other components.
 
 use std::collections::BTreeSet;
 

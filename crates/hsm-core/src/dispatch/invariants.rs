@@ -125,8 +125,8 @@ impl Dispatch {
             });
         }
 
-        // Each queued request is in one of those lists. The class of every request has its kind, archive id
-        // and flags.
+        // Each queued request is in the list of a class. The class of every request has that request's kind,
+        // archive id and flags.
         for handle in cx.table.handles() {
             let request = cx.table.at(handle);
             assert_eq!(request.state == State::Queued, queued.contains(&handle));
@@ -148,8 +148,8 @@ impl Dispatch {
                 "a class must be sorted by the due time of its first request"
             );
         } else {
-            // The unmount of a tape moves its classes back, and they leave the run queues while no mover may
-            // read it.
+            // A tape's classes move back in the order when the tape is unmounted. They are in no run queue
+            // while no mover may read the tape.
             assert!(
                 sorted_since.is_none() || sorted_since >= head_since,
                 "a tape's class must not be due before its first request"
@@ -199,7 +199,8 @@ impl Dispatch {
                 entry.wants_slot(),
                 "a tag must be waiting exactly while it needs a slot"
             );
-            // The requests of a batch must stay together. Only those without data need not.
+            // The requests of a batch must stay together in one slot. Only requests with an empty tag may use
+            // several slots.
             assert!(
                 entry.may_hold_several_slots || entry.slots.len() <= 1,
                 "a non-empty tag may hold only one slot"

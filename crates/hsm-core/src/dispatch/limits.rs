@@ -25,8 +25,8 @@ use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, MoverId};
 use crate::table::{State, hint_value, without_nuls};
 
-/// If requests were requeued for free capacity but have not used it after this time, further requests are
-/// requeued.
+/// When a limit has free capacity, waiting requests are requeued to use it. If they have not used it after
+/// this time, further requests are requeued.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests that share one limit.
@@ -94,7 +94,7 @@ pub(crate) struct ReachedLimit {
 /// Why a group may not start another request now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Obstacle {
-    /// It runs the maximum number of requests or bytes, so one of them must complete first.
+    /// The group runs the maximum number of requests or bytes, so one of its requests must complete first.
     RunningRequests,
     Rate {
         until: Mono,
@@ -121,7 +121,8 @@ impl LimitGroup {
     }
 }
 
-/// Users choose the extents of their requests. A longer one than this stands for the whole file.
+/// Users choose the extents of their requests. An extent that is longer than this is taken to mean the whole
+/// file.
 const MAX_EXTENT_BYTES: u64 = 1 << 48;
 
 impl Dispatch {
@@ -225,7 +226,8 @@ impl Dispatch {
         self.limited.waiting.insert(handle, group.clone());
         match until {
             Some(until) => self.wake_limit_at(until, group),
-            // The limit has capacity again, so no completion may come to wake the group. Use a timer.
+            // The limit has capacity again, so possibly no request is running whose completion would wake the
+            // group. Use a timer.
             None if self.obstacle(cx, &group).is_none() && !self.limited.review_times.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
@@ -262,7 +264,7 @@ impl Dispatch {
             return;
         };
         let rate = limit_of(cx, group).and_then(|limit| limit.rate);
-        // Keep the state of a rate limit until it has recovered. A timer removes it then.
+        // Keep the state of a rate limit until it allows a full burst again. A timer then removes the state.
         let rested = rate.is_none_or(|rate| usage.bucket.next_allowed_at(rate) <= cx.now.mono);
         if usage.running > 0 || !usage.waiting.is_empty() {
             return;
@@ -353,7 +355,7 @@ impl Dispatch {
             return cx.request_next_step();
         };
         match self.obstacle(cx, group) {
-            // The next request of the group that stops running causes another call.
+            // This function is called again when one of the group's running requests stops.
             Some(Obstacle::RunningRequests) => return,
             Some(Obstacle::Rate { until }) => return self.wake_limit_at(until, group.clone()),
             None => {}

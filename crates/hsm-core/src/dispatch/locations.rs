@@ -37,7 +37,7 @@ struct KnownLocation {
     position: u64,
 }
 
-/// The position of a copy that the locator has not given. It sorts last on its tape.
+/// The position of a copy for which the locator has returned no position. Such a copy sorts last on its tape.
 const UNKNOWN_POSITION: u64 = u64::MAX;
 
 /// What the location of its copy means for the scheduling of a request.
@@ -71,7 +71,8 @@ impl Locations {
         self.known.get(&handle).map_or(UNKNOWN_POSITION, |known| known.position)
     }
 
-    /// Queues the failed queries whose delay is over again. `scanned` counts them, up to `SLICE_SIZE`.
+    /// Queues the failed locator queries again once their retry delay is over. `scanned` counts the handled
+    /// queries, up to `SLICE_SIZE`.
     fn repeat_failed_queries(&mut self, now: Mono, scanned: &mut usize) {
         while *scanned < SLICE_SIZE && self.retries.front().is_some_and(|&(at, _, _)| at <= now) {
             *scanned += 1;
@@ -134,7 +135,7 @@ impl Dispatch {
             return RequestLocation { tape: TapeId::NONE, host_filter: redirected };
         }
 
-        // If the host that the locator named has disconnected, it may now name another one.
+        // If the host that the locator named has disconnected, the locator may now name another host.
         let is_host_away = match key.host_filter {
             HostFilter::Host(host) => self.movers.connected_of(&[host]).next().is_none(),
             HostFilter::Any | HostFilter::Set(_) => false,
@@ -233,7 +234,8 @@ impl Dispatch {
         let host = valid_name(&location.host).and_then(|name| self.required_host(cx, name, key.archive_id));
         let mut host_filter = host.map(HostFilter::Host);
 
-        // Only one mover can hold a tape, so all its requests have the eligible hosts of the first one.
+        // Only one mover can hold a tape, so all requests for the tape get the same eligible hosts as its
+        // first request.
         let mut tape = TapeId::NONE;
         if let Some(name) = valid_name(&location.tape) {
             tape = self.tapes.intern(key.archive_id, name, host_filter.unwrap_or(HostFilter::Any));
@@ -246,7 +248,7 @@ impl Dispatch {
     }
 
     /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request
-    /// is restricted, and pins its name.
+    /// is restricted, and keeps its name in the host table for good.
     fn required_host(&mut self, cx: &Context, name: &str, archive_id: u32) -> Option<HostId> {
         let is_required = match cx.config.locating.as_ref()?.host {
             HostRule::Ignore => false,

@@ -23,7 +23,7 @@ use crate::table::HostFilter;
 
 /// The maximum time between two scans of all classes.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
-/// The number of scans within `stranded_timeout`, if that is short.
+/// If `stranded_timeout` is short, the scans are spaced so that this many fit into it.
 const SCANS_PER_TIMEOUT: u32 = 8;
 /// How long a class may have no eligible mover before a warning is logged. This allows for mover restarts.
 const WARNING_DELAY: Duration = Duration::from_secs(60);
@@ -155,7 +155,7 @@ impl Dispatch {
                 scan.without_mover_since = self.track_class_without_mover(cx, scan.class);
             }
 
-            // Stay at this class for as long as it has requests that must fail.
+            // Continue with this class for as long as it has requests that must fail.
             if let Some(since) = scan.without_mover_since
                 && let Some((handle, errno)) = self.next_to_fail(cx, scan.class, since)
             {
@@ -235,8 +235,8 @@ impl Dispatch {
     /// Returns the next request to fail in a class without an eligible mover, and its errno. This is the
     /// first request if it has timed out, or the last request if the class is too long.
     fn next_to_fail(&self, cx: &Context, id: ClassId, since: Mono) -> Option<(Handle, i32)> {
-        // Without keepalives, never fail requests: there may be no MDT to notify, and no other copy of the
-        // requests.
+        // Without keepalives, never fail requests. There may be no MDT to notify, and the daemon may then be
+        // the only place that has these requests.
         cx.keepalive_interval()?;
 
         if !self.classes.in_use(id) {

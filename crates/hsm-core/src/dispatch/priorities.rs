@@ -168,7 +168,7 @@ fn is_hinted(data: &[u8], hint: &str) -> bool {
     }
 }
 
-/// The turn of a request without a fair share. It comes before the turns of all shares.
+/// The fair-share turn of a request that has no share. It sorts before the turns of all shares.
 pub(super) const NO_TURN: u64 = 0;
 
 /// Orders the candidates of one priority class. The lowest goes first.
@@ -183,7 +183,7 @@ pub(super) struct CandidateOrder {
 }
 
 impl CandidateOrder {
-    /// Returns an order with which equally old candidates are tied.
+    /// Returns this order without its timestamp, so that candidates of equal age compare as equal.
     pub(super) fn without_timestamp(turn: u64, waiting_since: u64) -> Self {
         Self { turn, waiting_since, timestamp: 0 }
     }
@@ -197,7 +197,7 @@ pub(crate) struct Candidates<P> {
 
 #[derive(Debug)]
 struct Candidate<P> {
-    /// Since when the oldest request of the whole priority class has been waiting.
+    /// The time since which the oldest request of the whole priority class has been waiting.
     oldest_since: u64,
     order: CandidateOrder,
     pick: P,
@@ -211,7 +211,8 @@ impl<P> Candidates<P> {
     /// Adds a candidate. On a tie, the candidate that was added first wins.
     ///
     /// Priority classes compete by their oldest request, even if fair share lets another one go first within
-    /// the class. `oldest_since` is since when the oldest request in the candidate's queue has been waiting.
+    /// the class. `oldest_since` is the time since which the oldest request in the candidate's queue has been
+    /// waiting.
     pub(super) fn add(&mut self, priority: Priority, oldest_since: u64, order: CandidateOrder, pick: P) {
         match &mut self.by_priority[priority.index()] {
             Some(best) => {
@@ -236,7 +237,7 @@ impl<P> Candidates<P> {
         let ranks = ALL_PRIORITIES.into_iter().filter_map(|priority| {
             let candidate = self.by_priority[priority.index()].as_ref()?;
             let due = candidate.oldest_since.saturating_add(dispatch.due_delay_ns(cx, priority));
-            // `false` sorts first.
+            // `false` sorts first, so a priority class that is behind its percentage wins.
             Some((!dispatch.is_behind(priority), due, priority))
         });
         let (_, _, winner) = ranks.min()?;

@@ -75,7 +75,7 @@ impl ClassKey {
 pub(crate) struct SortKey {
     /// The virtual time of the share's next turn, or [`NO_TURN`] if fair share is off.
     pub turn: u64,
-    /// Since when the class's first request has been waiting.
+    /// The time since which the class's first request has been waiting.
     pub waiting_since: u64,
 }
 
@@ -122,7 +122,8 @@ impl Oversized {
 pub(crate) struct PriorityQueue {
     /// All classes, in the order in which they are served.
     pub by_turn: BTreeSet<(SortKey, ClassId)>,
-    /// The classes that have a share, oldest first. `by_turn` cannot give the oldest one.
+    /// The classes that have a share, oldest first. `by_turn` is ordered by the shares' turns, so it cannot
+    /// give the oldest class.
     by_age: BTreeSet<(u64, ClassId)>,
 }
 
@@ -181,7 +182,7 @@ pub(crate) struct Group {
     pub by_priority: ByPriority,
     /// The classes of tapes that are ready to be mounted.
     pub tapes: ByPriority,
-    /// The number of queued requests that are not on a tape.
+    /// The number of queued requests for which no tape is known.
     pub queued: u32,
 }
 
@@ -195,7 +196,7 @@ impl Group {
 /// The work that is ready for a set of movers.
 #[derive(Debug, Default)]
 pub(crate) struct RunQueue {
-    /// The non-empty classes that are not on a tape.
+    /// The non-empty classes whose requests have no known tape.
     pub by_priority: ByPriority,
     /// The classes of tapes that are ready to be mounted.
     pub tapes: ByPriority,

@@ -37,8 +37,8 @@ impl RecallBudget {
     /// Returns the day against which a recall counts now.
     pub(super) fn day_at(&self, now: Wall) -> Day {
         let by_clock = Day(now.0.div_euclid(NANOS_PER_DAY));
-        // A clock that is set back over midnight, or that of another daemon after a takeover, must not begin
-        // the same day twice.
+        // A day's limit must not be granted twice. The clock can be set back across midnight, and after a
+        // takeover this daemon's clock can be behind that of the previous daemon.
         if by_clock.0.saturating_add(1) == self.usage.day.0 { self.usage.day } else { by_clock }
     }
 
@@ -46,10 +46,11 @@ impl RecallBudget {
         Wall(self.day_at(now).0.saturating_add(1).saturating_mul(NANOS_PER_DAY))
     }
 
-    /// Moves on to the present day. Returns whether the limits are unused again.
+    /// Advances to the present day. Returns whether a new day has begun, with unused limits.
     pub(super) fn advance(&mut self, now: Wall) -> bool {
         let today = self.day_at(now);
-        // If the day was far in the future, a clock was wrong. Its recalls then count against today.
+        // If the stored day is far in the future, a clock was wrong. The recalls of that day then count
+        // against today.
         let is_new_day = today > self.usage.day;
         if is_new_day {
             self.usage.bytes.clear();

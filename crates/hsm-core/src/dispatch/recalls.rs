@@ -3,8 +3,8 @@
 //!
 //! The coordinator cannot see an archive. It sets such a restore aside like one that has reached a limit, and
 //! dispatches it from time to time as a *check*. The mover then either restores the file or defers the
-//! request again. None of this is stored, except for the budget: after a restart, the first check finds the
-//! rest.
+//! request again. None of this is stored, except for the budget: after a restart, the first check of each
+//! restore shows the state of its recall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -36,7 +36,7 @@ struct Recall {
     /// The latest report of a mover.
     copy: DeferredRestore,
     stage: RecallStage,
-    /// When the present wait began: that for the limit, or that for the recall.
+    /// When the present wait began. The restore waits either for the daily limit or for the recall.
     since: Mono,
     /// The day whose limit includes this recall. The permit is valid only on that day.
     permitted_on: Option<Day>,
@@ -104,15 +104,16 @@ impl Dispatch {
             Recall { copy, stage: RecallStage::Starting, since: cx.now.mono, permitted_on: None };
         if let Some(earlier) = self.recalls.by_request.remove(&handle) {
             recall.stage = earlier.stage;
-            // The mover has chosen another copy if the first one has turned out to be damaged.
+            // If the first copy has turned out to be damaged, the mover has chosen another copy.
             if earlier.copy.location == recall.copy.location {
                 recall.since = earlier.since;
                 recall.permitted_on = earlier.permitted_on;
             }
         }
 
-        // If the copy is cold again later, its next recall must be counted too. A server that never shows its
-        // recalls gets the request again at each check, with the same permit.
+        // The permit is used up once the recall is running: if the copy becomes cold again, its next recall
+        // must be counted too. A server that never reports a running recall gets the recall request again at
+        // each check, under the same permit.
         if cause == DeferralCause::Recalling {
             recall.permitted_on = None;
         }
@@ -149,7 +150,7 @@ impl Dispatch {
     }
 
     /// Gives a new day's limit to the oldest restores first. Otherwise small copies could keep a large one
-    /// waiting forever. The restores beyond one slice get their permits at their next checks.
+    /// waiting forever. Restores that do not fit into this step get their permits at their next checks.
     fn begin_recall_day_if_due(&mut self, cx: &mut Context) {
         if cx.store_full || !self.recalls.budget.advance(cx.now.wall) {
             return;
@@ -209,8 +210,8 @@ impl Dispatch {
         self.recalls.budget.recover(name, value)
     }
 
-    /// Checks that a request has a timer exactly while it is set aside for a recall, and that the oldest
-    /// restores over the limit can be found.
+    /// Checks that a request has a timer exactly while it is set aside for a recall, and that `over_limit`
+    /// lists the restores that wait for the daily limit.
     pub(super) fn check_recall(&self, cx: &Context, handle: Handle, is_set_aside: bool) {
         let request = cx.table.at(handle);
         let recall = self.recalls.by_request.get(&handle);

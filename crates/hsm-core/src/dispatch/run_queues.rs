@@ -38,7 +38,7 @@ impl Dispatch {
             return class;
         }
 
-        // A new class keeps its tag and its tape from being removed.
+        // A new class refers to its tag and its tape, which keeps them from being removed.
         if tag.is_some() {
             self.tags.at_mut(tag).refs += 1;
         }

@@ -21,7 +21,7 @@ use crate::ids::{ClassId, Handle, MoverId};
 const MAX_ITEMS_PER_KIND: u32 = 100;
 
 /// The maximum number of requests that are set aside while one reply is built. Further work waits for the
-/// next slice.
+/// next step.
 const MAX_SET_ASIDE: u32 = 256;
 
 /// A reply to `recv` that is being built.
@@ -38,7 +38,7 @@ pub(crate) struct WorkListDraft {
     full: bool,
     /// The priority classes that had a candidate for the mover.
     waiting_priorities: [bool; PRIORITIES],
-    /// The class that must be served first.
+    /// The class (queue) from which the reply must take its first request.
     first_class: Option<ClassId>,
     /// The sources of the current kind, each with this mover's remaining quota.
     sources: Vec<Source>,
@@ -50,7 +50,7 @@ pub(crate) struct WorkListDraft {
 pub(crate) struct WorkListStart {
     /// The kind of the most urgent request.
     pub first_kind: Kind,
-    /// That request, if it had been set aside as too large for another mover. It is detached.
+    /// The most urgent request, if it had been set aside as too large for another mover. It is detached.
     pub oversized: Option<Handle>,
 }
 
@@ -202,8 +202,8 @@ impl Dispatch {
                 break;
             }
 
-            // A class whose share has had a turn since it was sorted may not be first any more, so choose
-            // again.
+            // If the class's share has had a turn since the class was sorted, the class may no longer be
+            // first. Choose again in that case.
             let mut offer = self.choose_class(cx, draft, blocked)?;
             if self.has_outdated_sort_key(offer.class) {
                 self.resort_class(cx, offer.class);

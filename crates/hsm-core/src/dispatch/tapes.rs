@@ -51,8 +51,8 @@ pub(crate) struct Tape {
     queued: BTreeSet<(ListKey, TapePosition)>,
     /// The position of the most recently dispatched request.
     cursor: TapePosition,
-    /// When the tape was last unmounted. Its requests count as waiting since then at the earliest, which puts
-    /// it behind the tapes that were already waiting.
+    /// When the tape was last unmounted. Its requests count as waiting since that time at the earliest. This
+    /// puts the tape behind the tapes that were already waiting.
     pub(super) unmounted_at: u64,
     refs: u32,
     running: u32,
@@ -372,7 +372,7 @@ impl Dispatch {
         match entry.state {
             // A tape is never taken from a mover that is still running requests for it.
             TapeState::Draining { mover } if !has_running => self.unmount(cx, tape, mover),
-            // Its mover has disconnected, may take no requests, or no longer serves the archive.
+            // The tape's mover has disconnected, may take no requests, or no longer serves the archive.
             TapeState::Mounted { mover, .. } if !has_running && !self.can_use(mover, entry.archive_id) => {
                 self.unmount(cx, tape, mover);
             }
@@ -388,7 +388,7 @@ impl Dispatch {
                 }
             }
 
-            // Its requests have completed or moved before it was mounted.
+            // The tape's requests have completed or moved to another queue before the tape was mounted.
             TapeState::Gathering | TapeState::AwaitingMover if !has_queued => {
                 self.timers.clear(&DispatchTimer::Tape(tape));
                 self.set_tape(cx, tape, TapeState::Idle);

@@ -70,7 +70,8 @@ impl Dispatch {
             }
 
             if cx.effective_lock() != Lock::Unlocked {
-                // The classes can be dropped, because unlocking wakes all movers.
+                // While dispatch is locked, the changed classes need not be remembered, because unlocking
+                // wakes all movers.
                 self.changed_classes.clear();
             }
             round.class = Some(self.changed_classes.pop_first()?);

@@ -16,9 +16,11 @@ pub(super) struct SeenLease {
     pub text: Option<String>,
     /// `None` if the record is missing or cannot be parsed. Such a record still has to time out.
     pub lease: Option<Lease>,
-    /// When this text was first read from this process. The record was written before then.
+    /// When this content of the record was first read from this redis process. The record was written before
+    /// that time.
     pub first_seen: Mono,
-    /// The record was written after this time. Unknown for the first record read from a process.
+    /// The record was written after this time. It is unknown for the first record that is read from a redis
+    /// process.
     pub written_after: Option<Mono>,
     /// When the latest read was sent.
     last_read: Mono,
@@ -47,7 +49,8 @@ impl SeenLease {
         }
     }
 
-    /// Returns the record if its term wrote it to this redis process, so that no later write can be missing.
+    /// Returns the lease if its holder wrote it to this redis process. Only then can no later write of that
+    /// holder be missing.
     pub(crate) fn written_to_this_redis(&self) -> Option<&Lease> {
         self.lease.as_ref().filter(|lease| lease.redis_process == self.process)
     }

@@ -46,7 +46,8 @@ pub struct Config {
     pub timeout: Duration,
     /// How long a mover may keep working without a reply from its daemon (`lease_ms`).
     pub mover_lease: Duration,
-    /// Whether the mount supports the witness. It needs the mount option `flock`.
+    /// Whether the mount supports the file locks with which daemons see each other's epochs. They need the
+    /// mount option `flock`.
     pub has_epoch_locks: bool,
 }
 

@@ -27,7 +27,8 @@ pub struct Lease {
     pub mover_lease_ms: u64,
     /// The term has recovered the queue and is serving.
     pub serving: bool,
-    /// The redis process has every assignment that a mover has received, or a record that it may not.
+    /// The redis process has every assignment that a mover has received, or else it has a record that
+    /// assignments may be missing.
     #[serde(rename = "complete")]
     pub has_all_assignments: bool,
     /// No mover runs a remove request that the store does not list as assigned.

@@ -17,7 +17,7 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::failover::Epoch;
 
-/// Added to a mover's lease, as in the coordinator's own accounting.
+/// The safety margin that is added to a mover's lease. The coordinator adds the same margin.
 const MOVER_LEASE_MARGIN: Duration = Duration::from_secs(1);
 
 /// The times that the rules depend on.
@@ -37,9 +37,10 @@ pub(super) struct RemovePermit {
     last_exclusive: Option<Mono>,
     /// The predecessor's epoch, until the first witness check has shown that no term came in between.
     inherited_from: Option<Epoch>,
-    /// The end of the wait of rule 2.
+    /// The earliest time for removes under rule 2 of the module's documentation: the movers of other terms
+    /// have stopped by then.
     not_before: Mono,
-    /// The end of the validity of the last witness check (rule 1).
+    /// Until when the last witness check is valid (rule 1 of the module's documentation).
     valid_until: Mono,
 }
 
@@ -67,7 +68,7 @@ impl RemovePermit {
         self.valid_until = sent + timing.validity;
     }
 
-    /// Starts the wait of rule 2.
+    /// Starts the wait until the movers of other terms have stopped (rule 2 of the module's documentation).
     pub(crate) fn restart_wait(&mut self, now: Mono, timing: Timing) {
         self.not_before = now + timing.timeout + timing.mover_lease + MOVER_LEASE_MARGIN;
     }

@@ -85,7 +85,8 @@ impl Election {
         let daemons = self.daemons(now, active.as_deref());
 
         // A new daemon needs some time to see its peers, and raises no alerts about them while it is
-        // `starting`. It already knows enough once it has replaced a silent one.
+        // `starting`. A daemon that has already replaced an unresponsive active daemon has seen enough, and
+        // is no longer `starting`.
         let has_taken_over = own_lease.is_some()
             && self.members.iter().any(|(_, peer)| peer.is_silent(now, self.config.timeout));
 
@@ -109,7 +110,8 @@ impl Election {
         let mut daemons = vec![describe(&self.config.name, &self.config.identity, own_problem, active)];
 
         for (name, peer) in self.members.iter() {
-            // Its lease shows that the active daemon is running, even before its member record has changed.
+            // The lease shows that the active daemon is running, even before that daemon's member record has
+            // changed.
             let is_running = active == Some(name) && self.redis_error.is_none();
             let problem = if is_running { peer.record.problem.clone() } else { self.problem_of(peer, now) };
             daemons.push(describe(name, &peer.record.identity, problem, active));

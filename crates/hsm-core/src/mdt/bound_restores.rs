@@ -57,7 +57,7 @@ pub(super) struct Bound {
     stage: UnbindStage,
     /// The mover to which the store still assigns the restore, so that no other mover gets it after a crash.
     mover: Option<Box<str>>,
-    /// The MDT delivered the restore again under the same cookie, without the binding.
+    /// The MDT delivered the restore again under the same cookie, and this delivery is not bound to a mover.
     was_redelivered_unbound: bool,
     /// The MDT did not know the restore when it was failed.
     was_unknown_when_failed: bool,
@@ -142,7 +142,7 @@ impl Mdt {
     fn fail_bound_restore(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         cx.counts.unbound += 1;
         let item = cx.table.item(handle);
-        // The restore itself stays in the store, so its completion needs no record.
+        // The restore itself stays in the store, so its pending completion needs no store record.
         let has_store_record = false;
         self.send_completion(item, ETIMEDOUT, has_store_record, effects);
     }
@@ -229,7 +229,7 @@ impl Mdt {
         bound.stage = UnbindStage::Resubmitting;
         bound.was_unknown_when_failed = errno == ENOENT;
         if errno == 0 {
-            // The completion also applied to the repeated delivery.
+            // The error that the MDT has accepted also ended the repeated delivery.
             bound.was_redelivered_unbound = false;
         } else if bound.was_redelivered_unbound {
             return Decision::RequeueUnbound(handle);
@@ -261,8 +261,9 @@ impl Mdt {
         self.bound_restores.open_queries.take(&handle, number)?;
         let bound = self.bound_restores.by_request.get_mut(&handle)?;
 
-        // The MDT did not know the old restore when it was failed, and has delivered it again since. It has
-        // therefore dropped the new request as a duplicate, and the old one must run.
+        // The MDT did not know the old restore when the coordinator failed it, and has delivered the old
+        // restore again since. The MDT has therefore dropped the new request as a duplicate, and the old
+        // restore must run.
         if bound.was_redelivered_unbound && bound.was_unknown_when_failed {
             return Some(Decision::RequeueUnbound(handle));
         }
@@ -280,8 +281,8 @@ impl Mdt {
             _ => tracing::error!(%key, errno, "MDT rejected the resubmitted restore; dropping it"),
         }
 
-        // The old restore has been failed with ETIMEDOUT. It is dropped even after a success, because the new
-        // one arrives with its own cookie.
+        // The old restore has been failed with ETIMEDOUT. Drop it even if the resubmission succeeded, because
+        // the new restore arrives with its own cookie.
         Some(Decision::DropWithOutcome(handle, Outcome::Dropped, ETIMEDOUT))
     }
 

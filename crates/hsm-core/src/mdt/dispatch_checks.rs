@@ -31,8 +31,8 @@ use crate::table::{MAY_BE_DUPLICATE, MAY_PREDATE_DAEMON, State, Table, UNCONFIRM
 
 /// How long the result of a check is valid, measured from when its queries were sent.
 pub(super) const CHECK_LIFETIME: Duration = Duration::from_secs(10);
-/// The maximum number of checks started while one mover is served. It is also the depth to which a queue is
-/// checked in advance.
+/// The maximum number of checks started while one mover is served. It is also the number of requests of a
+/// queue that are checked in advance.
 pub(crate) const CHECK_AHEAD_COUNT: u32 = 64;
 /// The maximum number of checks in progress. This prevents an unresponsive MDT from accumulating queries for
 /// every queued request.
@@ -169,7 +169,7 @@ impl Checks {
 pub(crate) struct FinishedCheck {
     pub handle: Handle,
     pub decision: Decision,
-    /// Whether the limit on checks in progress was reached and no longer is.
+    /// Whether the number of checks in progress has just fallen below its limit.
     pub has_room_again: bool,
 }
 
@@ -238,7 +238,8 @@ impl Mdt {
     }
 
     fn is_fresh(&self, cx: &Context, handle: Handle, check: &Check) -> bool {
-        // While removes were held, a mover of another term may have completed this one.
+        // While this daemon was not dispatching removes, a mover of another daemon may have completed this
+        // REMOVE.
         if cx.table.at(handle).kind == Kind::Remove && check.sent_at < cx.hold_changed_at {
             return false;
         }
@@ -272,7 +273,8 @@ impl Mdt {
     }
 
     fn result(&self, cx: &Context, handle: Handle, check: &Check) -> CheckResult {
-        // The replies can be older than the MDT's restart.
+        // The request's cookie now belongs to a restore, so the MDT has restarted. The replies can be older
+        // than that restart.
         if self.taken_cookie(handle).is_some() {
             return CheckResult::UnknownToMdt;
         }
@@ -404,15 +406,16 @@ impl Mdt {
             return None;
         };
 
-        // A purge removes all requests of an MDT, and all files of a FID sequence are on one MDT. One logged
-        // request therefore spares the others of its sequence this query.
+        // A purge removes all requests of an MDT, and all files of a FID sequence are on one MDT. If one
+        // request is still in the log, the other requests of its sequence therefore do not need this query.
         if let LustreAnswer::Logged { logged: Ok(Some(_)), .. } = answer {
             self.checks.unpurged.insert(key.fid.seq);
         }
 
         let handle = cx.table.find(key)?;
         let check = self.checks.by_request.answered_by(&handle, number)?;
-        // A keepalive of the periodic sweep has the same form, so the check may not have sent this query.
+        // The periodic keepalives get the same kind of reply, so this reply may not be for a query of the
+        // check.
         let was_awaited = match *answer {
             LustreAnswer::KeptAlive { errno, .. } => check.keepalive.set_answer(errno),
             LustreAnswer::State { state, .. } => check.state.set_answer(state),
@@ -455,14 +458,14 @@ impl Mdt {
                     %key,
                     "copy has already been removed; completing the REMOVE successfully without a mover"
                 );
-                // An investigation is used only because it sends the success to the MDT and repeats it until
-                // it is accepted.
+                // Nothing is in doubt here. An investigation is started only because it sends the success to
+                // the MDT, and repeats it until the MDT accepts it.
                 Decision::Investigate(handle, Investigation::new(InvestigationStage::ReportRemoval))
             }
 
-            // The ARCHIVE needs a new request at the MDT. That would get a new cookie, and so run after a
-            // newer REMOVE and undo it. End the ARCHIVE instead, with the only error that leaves its file
-            // unchanged.
+            // The ARCHIVE needs a new request at the MDT. The new request would get a new cookie, so it would
+            // run after the file's newer REMOVE and undo it. End the ARCHIVE instead with EALREADY, the only
+            // error that leaves its file unchanged.
             CheckResult::ReplaceArchive if has_newer_remove(cx, key) => Decision::Fail(handle, EALREADY),
             CheckResult::ReplaceArchive => {
                 tracing::info!(
@@ -509,8 +512,8 @@ impl Mdt {
             self.send_check_queries(cx, handle, tries, effects);
             return Some(Decision::NoAction);
         }
-        // The request needs no check now, or is not set aside and will be checked when it reaches the head of
-        // its queue.
+        // Either the request needs no check now, or it is still queued and will be checked when it reaches
+        // the head of its queue.
         Some(Decision::PassedCheck(handle))
     }
 

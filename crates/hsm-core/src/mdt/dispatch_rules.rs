@@ -97,8 +97,8 @@ impl RequestFacts {
         match keepalive {
             // ENOSYS means that there is no MDT to query.
             None | Some(SUCCESS | ENOSYS) => {}
-            // A user has cancelled the request. That is too late for a REMOVE whose copy is gone: the MDT
-            // must stop listing the file as archived.
+            // A user has cancelled the request. Ignore the cancel if the request is a REMOVE whose copy is
+            // already gone, because the MDT must stop listing the file as archived.
             Some(ECANCELED) if self.is_copy_gone => {}
             Some(ECANCELED) => return CheckResult::Fail(ECANCELED),
             Some(ENOENT) => return self.evaluate_unknown_request(state),

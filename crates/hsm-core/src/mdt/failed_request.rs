@@ -290,7 +290,7 @@ impl Failure {
         let stage = record.stage(now)?;
         let target = (item.fid, kind, item.archive_id);
 
-        // The limits keep a damaged record from breaking the assumptions of the retry code.
+        // Limit the values, so that a damaged record cannot break the assumptions of the retry code.
         let failure = Self {
             attempts: record.attempts.into_iter().take(MAX_ATTEMPTS_KEPT).map(attempt_from_record).collect(),
             uncounted_failures: record.uncounted_failures.min(record.failures),

@@ -86,8 +86,8 @@ impl Mdt {
             let Some(handle) = self.investigations.next_query.pop(cx.now.mono) else { break };
             let Some(investigation) = self.investigations.by_request.get(&handle) else { continue };
 
-            // A restarted MDT has given this REMOVE's cookie to a restore, which the success would complete.
-            // Find out instead whether the file needs a new REMOVE.
+            // A restarted MDT has given this REMOVE's cookie to a restore, and reporting the REMOVE's success
+            // would complete that restore. Find out instead whether the file needs a new REMOVE.
             if investigation.stage == InvestigationStage::ReportRemoval && self.taken_cookie(handle).is_some()
             {
                 self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterAttempt);
@@ -113,7 +113,8 @@ impl Mdt {
                 }
                 InvestigationStage::Resubmit | InvestigationStage::ReplaceArchive => {
                     let mut item = Box::new(cx.table.item(handle));
-                    // A REMOVE is marked, so that its new cookie does not put it behind a newer ARCHIVE.
+                    // Mark a REMOVE as resubmitted, so that its new cookie does not make it run after a newer
+                    // ARCHIVE.
                     self.prepare_resubmission(cx, &mut item, effects);
                     LustreCall::Request { item, number }
                 }

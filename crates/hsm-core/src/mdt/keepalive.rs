@@ -71,7 +71,8 @@ impl KeepAlive {
         self.spare_ns = (self.spare_ns + gained_ns).min(MAX_BURST_NS);
         self.stepped = now;
 
-        // At a low rate, one keepalive costs more than the budget can accumulate.
+        // At a low rate, one keepalive costs more than the largest budget that can accumulate. Allow one
+        // keepalive whenever enough time has passed since the last one.
         if self.sent_at.is_none_or(|at| now.since(at) >= Duration::from_nanos(cost_ns)) {
             self.spare_ns = self.spare_ns.max(cost_ns);
         }
@@ -261,8 +262,8 @@ impl Mdt {
         Sweep::ReachedTarget
     }
 
-    /// Starts the next round. It keeps the rhythm of the earlier rounds, unless this one was hurried or is a
-    /// whole interval late.
+    /// Starts the next round, one interval after the start of the finished round. If the finished round was
+    /// hurried or is a whole interval late, the next round starts now.
     fn finish_round(&mut self, cx: &Context, interval: Duration) {
         let now = cx.now.mono;
         let due = self.keepalive.began + interval;
@@ -303,7 +304,7 @@ impl Mdt {
             | State::Checking => {}
         }
 
-        // An unresponsive MDT must not use up the unanswered keepalives that all MDTs share.
+        // An unresponsive MDT must not use up the limit on unanswered keepalives, which all MDTs share.
         let key = request.key();
         if self.keepalive.unanswered.contains(&key) {
             return false;

@@ -128,8 +128,8 @@ impl Near for InvestigatedError {
     }
 }
 
-/// Recently investigated errors. A repeated error is final; otherwise a copytool that always returns it would
-/// be retried forever.
+/// Errors that were investigated recently. If such an error occurs again, it is final. Otherwise a copytool
+/// that always returns the error would be retried forever.
 #[derive(Debug, Default)]
 pub(crate) struct RecentInvestigations(Recent<InvestigatedError, Mono>);
 
@@ -155,7 +155,7 @@ pub(crate) struct SecondCopytoolDetector {
 }
 
 impl SecondCopytoolDetector {
-    /// Counts one such request, and logs an error if there are many.
+    /// Counts a request that was already done when a mover reached it, and logs an error if there are many.
     pub(super) fn count_request_done_elsewhere(&mut self, now: Mono) {
         if self.add(now) {
             tracing::error!(
@@ -166,8 +166,8 @@ impl SecondCopytoolDetector {
         }
     }
 
-    /// Counts one such request. Returns whether to log a warning, which needs several of them, because an MDT
-    /// restart also causes a few.
+    /// Counts a request that was already done when a mover reached it. Returns whether to log a warning. That
+    /// takes several such requests, because an MDT restart also causes a few.
     fn add(&mut self, now: Mono) -> bool {
         const COUNT_WINDOW: Duration = Duration::from_secs(600);
         const WARNING_THRESHOLD: u32 = 10;

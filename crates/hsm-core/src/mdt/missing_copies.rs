@@ -254,7 +254,7 @@ impl Mdt {
                          elsewhere; `lfs hsm_set --lost` makes reads fail immediately"
                 );
 
-                // Other failures must not displace the report of a lost copy from the list.
+                // Other failures must not push the entry for a lost copy out of the list of failed requests.
                 failure.path_of_unfound_copy = None;
                 failure.path_of_lost_copy = Some(path);
                 self.failed.expendable.remove(&failure.order);
@@ -282,8 +282,8 @@ impl Mdt {
                 // The search can continue, unless the request's data is incomplete and cannot be resubmitted.
                 UntriedMover::Available => can_resubmit && !failure.truncated,
                 UntriedMover::Unavailable => false,
-                // The last untried mover is gone for good, so a copy that was only not found now counts as
-                // lost.
+                // The last untried mover has been removed for good, so a copy that has not been found now
+                // counts as lost.
                 UntriedMover::NoneLeft => {
                     change == MoverSetChange::Removal && failure.path_of_unfound_copy.is_some()
                 }

@@ -161,7 +161,7 @@ impl Mdt {
         self.arm_keepalive(cx);
     }
 
-    /// Detaches a request that this part had set aside.
+    /// Detaches a request that the `mdt` module had set aside.
     pub(crate) fn take_out(&mut self, cx: &mut Context, handle: Handle) {
         match cx.table.at(handle).state {
             State::Investigating => self.investigations.remove(handle),
@@ -208,7 +208,7 @@ impl Mdt {
         self.tombstones.get(&key).is_some()
     }
 
-    /// Loads a store record. Returns `false` if it belongs to another part.
+    /// Loads a store record. Returns `false` if the record does not belong to the `mdt` module.
     pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
         match name.split_once('/') {
             Some((failed_request::RECORD, _)) => self.recovered_failure(cx, name, value),

@@ -44,15 +44,15 @@ impl Mdt {
             }
         };
 
-        // The action is done although our mover has failed, so a copytool that bypasses this daemon may have
-        // done it.
+        // The file's state shows that the action is done, although our mover has failed. A copytool that
+        // bypasses this daemon may have done it.
         if stage == InvestigationStage::CheckFileAfterAttempt && state.is_ok() && !is_needed && !is_copy_gone
         {
             self.investigations.second_copytool.count_request_done_elsewhere(cx.now.mono);
         }
 
         if !is_needed || is_duplicate_delivery(cx.table.at(handle)) {
-            // No further REMOVE follows that would report the removal to the MDT.
+            // The request is dropped, so no later REMOVE will report the removal to the MDT.
             if is_copy_gone {
                 self.forget_removed_copy(key.fid, effects);
             }
@@ -138,8 +138,8 @@ impl Mdt {
         let key = request.key();
 
         match stage {
-            // The MDT has reported the request as unknown once. A request from a saved list may not even
-            // belong to this MDT, which its log reveals.
+            // The MDT has reported the request as unknown once. A request from a saved list may never have
+            // been on this MDT, so query the MDT's log.
             InvestigationStage::CheckFileBeforeConfirming if request.has(UNCONFIRMED_BY_MDT) => {
                 self.enter_stage(cx, handle, InvestigationStage::CheckLogForUnconfirmed)
             }

@@ -67,8 +67,8 @@ pub(crate) struct PendingCompletions {
 
 impl PendingCompletion {
     /// Returns whether the completion could mark an archived file dirty. A cancel counts too, because it may
-    /// refer to an ARCHIVE. So does a REMOVE: until the MDT accepts the error, an earlier mover can still
-    /// report success, which clears the flag `exists`.
+    /// refer to an ARCHIVE. The error of a REMOVE also counts: until the MDT accepts that error, an earlier
+    /// mover can still report success, which clears the flag `exists`.
     fn is_harmful(&self) -> bool {
         self.item.action != Action::Restore && self.errno != EALREADY
     }
@@ -146,7 +146,7 @@ fn key_of(name: &str) -> Option<RequestKey> {
 impl Mdt {
     /// Fails a request at its MDT. Call this before the request is removed.
     pub(crate) fn fail_at_mdt(&mut self, cx: &Context, item: ActionItem, errno: i32, effects: &mut Effects) {
-        // The error would end the restore that has the cookie now.
+        // The MDT has given the request's cookie to a restore, so the error would end that restore.
         if self.reused_cookies.is_taken(cx, item.key()) {
             return;
         }

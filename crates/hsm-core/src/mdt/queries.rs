@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::action::RequestKey;
 
 use crate::table::Table;
 
-/// Stands in for the number of a reply that has none. It satisfies any open query.
+/// The query number to use for a reply that carries no number. It satisfies any open query.
 pub(super) const ANY_QUERY: u64 = u64::MAX;
 
 /// An MDT's reply to a query about a request.

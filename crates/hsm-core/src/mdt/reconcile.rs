@@ -161,7 +161,7 @@ impl Mdt {
                     reason,
                     "reconciliation aborted: the MDT's request listing is incomplete"
                 );
-                // `run` is not put back, so the reconciliation ends here.
+                // The reconciliation `run` was taken out of `self` and is not put back, so it ends here.
                 return refuse(command_id, CommandError::ListingAborted(reason), effects);
             }
         }
@@ -211,7 +211,7 @@ impl Mdt {
         run.report.listed += 1;
         run.listed_sequences.insert(key.fid.seq);
 
-        // Skip cancels: keepalives for the cancelled request reveal them.
+        // Skip the listed cancels. The keepalive for the cancelled request reveals the cancel.
         if record.item.action == Action::Cancel {
             return;
         }

@@ -180,7 +180,7 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        // The reply to a completion has no query number.
+        // The MDT's reply to a completion carries no query number.
         let Some(handle) =
             self.close_investigation_query(cx, key, ANY_QUERY, InvestigationStage::ReportRemoval)
         else {
@@ -190,7 +190,7 @@ impl Mdt {
         match errno {
             SUCCESS => return self.removal_accepted(cx, handle, effects),
 
-            // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's flags.
+            // The MDT has forgotten the request, so a new REMOVE may be needed to clear the file's HSM flags.
             ENOENT => self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterAttempt),
             _ if self.should_repeat_call(cx, handle, errno) => {
                 cx.counts.unanswered += 1;

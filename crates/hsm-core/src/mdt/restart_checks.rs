@@ -18,7 +18,7 @@ const MAX_SEQUENCES: usize = 1024;
 /// A period during which an MDT did not restart.
 #[derive(Debug, Clone, Copy)]
 struct Uptime {
-    /// When the request arrived that the MDT has confirmed.
+    /// The arrival time of the request that the MDT has confirmed.
     from: Mono,
     /// When the MDT was queried.
     until: Mono,

@@ -72,8 +72,8 @@ impl Mdt {
             InvestigationStage::Resubmit if has_open_query => investigation.was_redelivered = true,
             // This stage replaces a request that the MDT still has, so the evidence changes nothing.
             InvestigationStage::ReplaceArchive => {}
-            // A mover has completed the request, so this evidence may be outdated. Remember it, because it
-            // may also be a new delivery.
+            // A mover has completed the request, so the evidence that the MDT knows it may be outdated.
+            // Remember the evidence anyway, because it may also be a new delivery.
             InvestigationStage::CheckFileAfterAttempt | InvestigationStage::ReportRemoval => {
                 investigation.was_redelivered = true
             }
@@ -95,8 +95,8 @@ impl Mdt {
     ) -> Decision {
         let request = cx.table.at(handle);
         match request.state {
-            // The request may have just completed, with its `done` still on the way. So only mark it: the
-            // mark matters if the mover fails or disappears.
+            // The request may have just completed, with its `done` still on the way. So only mark it as
+            // unknown to the MDT. The mark is used if the mover fails or disappears.
             State::Running => {
                 if !request.has(UNKNOWN_TO_MDT) {
                     tracing::info!(key = %request.key(), "MDT no longer knows a running request");
@@ -113,7 +113,8 @@ impl Mdt {
                 if is_duplicate_delivery(request) {
                     self.drop_duplicate_delivery(cx, handle)
                 } else if self.investigations.is_full() {
-                    // The request's next keepalive gets the same reply, and tries again.
+                    // No investigation can start now. The request's next keepalive gets the same reply, and
+                    // this function then tries again.
                     Decision::NoAction
                 } else {
                     Decision::Investigate(handle, Investigation::forgotten())

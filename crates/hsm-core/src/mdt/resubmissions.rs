@@ -24,7 +24,8 @@ impl Mdt {
         reply: MdtReply<Result<Option<Action>, i32>>,
     ) -> Decision {
         let MdtReply { key, number, value: logged } = reply;
-        // The same query is used with failover, before a forgotten REMOVE is resubmitted.
+        // With failover, the same query is also sent before a forgotten REMOVE is resubmitted. Handle that
+        // case first.
         if let Some(handle) =
             self.close_investigation_query(cx, key, number, InvestigationStage::CheckLogBeforeResubmit)
         {
@@ -44,7 +45,7 @@ impl Mdt {
                 self.confirm_loss_later(cx, handle);
             }
             Err(errno) if TRANSIENT_ERRNOS.contains(&errno) => self.repeat_query_later(cx, handle),
-            // The log has no action or another one for the file, or the query has failed permanently.
+            // The log has no action or a different action for the file, or the query has failed permanently.
             _ => {
                 tracing::warn!(
                     %key, %action,
@@ -99,7 +100,8 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
-        // The same call also replaces an ARCHIVE that the MDT still has, which is handled differently.
+        // The same call is also used to replace an ARCHIVE that the MDT still has. That reply is handled
+        // differently.
         if let Some(handle) =
             self.close_investigation_query(cx, key, number, InvestigationStage::ReplaceArchive)
         {
@@ -117,7 +119,8 @@ impl Mdt {
             .is_some_and(|investigation| investigation.was_redelivered);
 
         match errno {
-            // The MDT has delivered the old request in the meantime, so that one still has to run.
+            // The MDT has delivered the old request again in the meantime, so the old request still has to
+            // run.
             _ if was_redelivered => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
                 Decision::RequeueAtFront(handle)

@@ -226,7 +226,7 @@ impl Mdt {
             self.drop_oldest_failed(cx, effects);
         }
 
-        // A full list keeps its reports of lost copies, so it may have dropped the new entry at once.
+        // A full list never drops its entries for lost copies, so it may have dropped the new entry instead.
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         failure.add_attempt(item, truncated, failed_attempt(cx, completion));
         // The archive is at fault, so this failure does not count against `retry_limit`.
@@ -284,8 +284,8 @@ impl Mdt {
         self.resubmit_due_failures(cx, effects);
     }
 
-    /// Corrects a failure that was marked as being retried, when the presumed new attempt was only the failed
-    /// request itself and has now completed.
+    /// Corrects a failed request that was marked as being retried. The request that looked like a new attempt
+    /// was the failed request itself, and has now completed.
     pub(crate) fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) =
@@ -380,7 +380,8 @@ impl Mdt {
     }
 
     fn schedule_retries(&mut self, cx: &Context) {
-        // At the limit, the next reply from an MDT sets the timer again.
+        // While the limit on resubmissions in progress is reached, no timer is set. The next reply from an
+        // MDT sets it again.
         let has_room = self.failed.resubmissions.len() < MAX_RESUBMISSIONS_IN_PROGRESS;
         let due = if has_room { self.failed.due.next() } else { None };
         self.timers.arm(MdtTimer::Retry, due.map(|due| due.max(cx.now.mono)));
@@ -407,8 +408,9 @@ impl Mdt {
             return self.failed.set_stage(target, RetryStage::Retrying);
         }
 
-        // A retry gets a new cookie. It would run after a newer opposite request for the file, such as a
-        // REMOVE after this ARCHIVE, and undo it. If that request succeeds, it deletes this entry.
+        // A retry gets a new cookie, so it would run after a newer opposite request for the file, such as a
+        // REMOVE after this ARCHIVE, and undo that request. If the newer request succeeds, this entry is
+        // deleted.
         if self.failed.all.get(&target).is_some_and(|failure| is_outdated(cx, target, failure.item.key())) {
             return self.set_and_store_stage(cx, target, RetryStage::GivenUp, effects);
         }
@@ -422,7 +424,7 @@ impl Mdt {
             "resubmitting a failed request to the MDT"
         );
 
-        // A REMOVE is marked, so that its new cookie does not put it behind a newer ARCHIVE.
+        // Mark a REMOVE as resubmitted, so that its new cookie does not make it run after a newer ARCHIVE.
         let mut item = Box::new(failure.item.clone());
         self.prepare_resubmission(cx, &mut item, effects);
         effects.call_mdt(LustreCall::Request { item, number });

@@ -1,4 +1,4 @@
-//! Keeps a request away from its cookie, once that belongs to another request.
+//! Stops a request from using its cookie once the MDT has given that cookie to another request.
 //!
 //! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the
 //! cookies of requests that were purged, have expired, or were not yet on its disk. It finds a request by the
@@ -50,7 +50,8 @@ enum Doubt {
 pub(crate) struct TakenCookie {
     /// The file of the RESTORE.
     pub restored_file: Fid,
-    /// The coordinator has cancelled the request on its mover, although nobody has withdrawn the request.
+    /// The coordinator has sent the request's mover a cancel, although no user or operator has cancelled the
+    /// request.
     pub is_interrupted: bool,
 }
 
@@ -81,7 +82,7 @@ impl ReusedCookies {
     }
 
     fn doubt_of(&self, cx: &Context, key: RequestKey) -> Option<Doubt> {
-        // This spares each keepalive a search of the table.
+        // This shortcut avoids a search of the table for each keepalive.
         if self.doubts.is_empty() {
             return None;
         }
@@ -94,7 +95,8 @@ impl ReusedCookies {
         match self.doubt_of(cx, key) {
             None => return LustreCall::KeepAlive { key, number },
             Some(Doubt::Unverified) => decoy.fid.oid ^= DECOY_OBJECT_BIT,
-            // The MDT answers as for any request that it has forgotten.
+            // Send a cookie that no request has, so that the MDT answers as for any request that it has
+            // forgotten.
             Some(Doubt::Taken(_)) => decoy.cookie ^= DECOY_COOKIE_BIT,
         }
 
@@ -116,8 +118,9 @@ impl ReusedCookies {
 }
 
 impl Mdt {
-    /// Marks a request from a store that may be outdated. A RESTORE needs no decoy: its own keepalive binds
-    /// another restore with that cookie to its file, so the MDT rejects the FID of its volatile file.
+    /// Marks the cookie of a request as unverified, because the request comes from a store that may be
+    /// outdated. A RESTORE needs no decoy. If another restore has its cookie, the keepalive binds that other
+    /// restore to this request's file, and the MDT then rejects the FID of the volatile file.
     pub(crate) fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);

@@ -23,8 +23,8 @@ use crate::table::{CLAIMED_BY_MOVER, MAY_BE_DUPLICATE, MAY_PREDATE_DAEMON, State
 pub(super) const RECORD: &str = "resubmitted";
 /// The format version, which is the first word of a record's value.
 const VERSION: &str = "1";
-/// A resubmitted REMOVE must not follow a newer ARCHIVE to any archive, because its success clears the file's
-/// flags.
+/// The archive id that matches all archives. A resubmitted REMOVE must not run after a newer ARCHIVE to any
+/// archive, because the REMOVE's success clears the file's flags.
 pub(super) const ANY_ARCHIVE: u32 = 0;
 /// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT
 /// delivers the extent unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of
@@ -139,10 +139,10 @@ pub(super) fn has_newer_remove(cx: &Context, archive: RequestKey) -> bool {
 /// Returns whether a request that arrived later has a lower cookie because its MDT has started to count
 /// again.
 ///
-/// The other cause is that the MDT has passed over the request to make room for a restore
-/// (`mdt_cdt_waiting_cb`). That cookie is close to the earlier one. An MDT that starts with an empty log
-/// counts from the time in seconds instead (`cdt_last_cookie` in mdt_coordinator.c), which the cookies of a
-/// busy MDT have left far behind.
+/// A later request can also have a lower cookie because the MDT has delayed it to make room for a restore
+/// (`mdt_cdt_waiting_cb`). The two cookies are then close to each other. An MDT that starts with an empty log
+/// counts from the time in seconds instead (`cdt_last_cookie` in mdt_coordinator.c), and that time is far
+/// below the cookies that a busy MDT had reached.
 fn have_cookies_restarted(cx: &Context, earlier_cookie: u64, later_cookie: u64) -> bool {
     let seconds = Duration::from_nanos(cx.now.wall.0.max(0).unsigned_abs()).as_secs();
     later_cookie.abs_diff(seconds) < earlier_cookie.saturating_sub(later_cookie)
@@ -208,8 +208,8 @@ impl Mdt {
         let was_resubmitted = item.extent_length == RESUBMITTED_LENGTH;
         item.extent_length = RESUBMITTED_LENGTH;
 
-        // A file has one record. It keeps its cookie through repeated resubmissions, and is replaced only for
-        // a newer REMOVE from a user.
+        // A file has one record. The record keeps the original cookie through repeated resubmissions, and is
+        // replaced only for a newer REMOVE from a user.
         let (original_cookie, was_superseded) = match self.resubmitted.by_file.get(&item.fid) {
             Some(earlier) if was_resubmitted || item.cookie <= earlier.original_cookie => {
                 (earlier.original_cookie, earlier.is_superseded)

@@ -133,7 +133,8 @@ impl Mdt {
         let request = cx.table.at(handle);
         let key = request.key();
         let kind = request.kind;
-        // While the request was running, the MDT has replied to a keepalive that it does not know it.
+        // While the request was running, the MDT has replied to a keepalive that it does not know the
+        // request.
         let lost_at_mdt = request.has(UNKNOWN_TO_MDT);
         let was_rejected = acknowledgement == Acknowledgement::Rejected;
 
@@ -142,8 +143,8 @@ impl Mdt {
         let may_be_evicted =
             EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
 
-        // A restarted MDT rejects a completion with ENOENT. If it is known to have forgotten the request, it
-        // has not received any other error either.
+        // A restarted MDT rejects a completion with ENOENT. If the MDT is known to have forgotten the
+        // request, it has not received the mover's error, whatever that error is.
         let may_have_missed_mdt =
             status == ENOENT || may_be_evicted || (lost_at_mdt && ![SUCCESS, ECANCELED].contains(&status));
         // Restores have their own rules, because the MDT delivers them again by itself.
@@ -156,7 +157,8 @@ impl Mdt {
             self.restart_checks.suspect_restart(cx.now.mono);
         }
 
-        // Without evidence against the MDT, a repeated error is the copytool's own, and is final.
+        // If nothing shows that the MDT has lost the request, an error that occurs again comes from the
+        // copytool, and is final.
         let error = InvestigatedError { fid: key.fid, kind, may_be_evicted };
         let is_new_error = self.investigations.recent_investigations.insert(error, cx.now.mono);
         if !is_new_error && !lost_at_mdt && !was_rejected {
@@ -193,9 +195,9 @@ impl Mdt {
             return None;
         }
 
-        // The coordinator has not followed this attempt from its start if it began before the daemon started,
-        // or before its mover claimed it or reconnected. It may then have missed that the MDT delivered the
-        // restore again.
+        // If this attempt began before the daemon started, or before its mover claimed the request or
+        // reconnected, the coordinator has not seen all of it. The coordinator may then have missed that the
+        // MDT delivered the restore again.
         let request = cx.table.at(handle);
         let key = request.key();
         let may_have_missed_delivery = request.has(MAY_PREDATE_DAEMON | CLAIMED_BY_MOVER | MOVER_RECONNECTED);
@@ -207,8 +209,8 @@ impl Mdt {
             return None;
         }
 
-        // Only an attempt that the coordinator has followed from its start counts as one of the two. The next
-        // one will start under this daemon.
+        // A restore gets two attempts. Only an attempt that the coordinator has seen from its start counts.
+        // The next attempt will start under this daemon.
         let is_second_attempt = !may_have_missed_delivery && request.has(FAILED_ONCE);
         cx.table.clear_flags(handle, MAY_PREDATE_DAEMON);
         if !may_have_missed_delivery {
@@ -267,7 +269,8 @@ impl Mdt {
 
     /// Fails a restore at its MDT with the error of its last mover.
     fn report_restore_error(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> Decision {
-        // The errors of the movers do not reach the MDT, and readers would wait until its timeout.
+        // The movers' errors for this restore have not reached the MDT, so readers would wait until the MDT's
+        // timeout.
         let (mover, status) = self.reported_failure(handle);
         let item = cx.table.item(handle);
         tracing::warn!(
@@ -310,8 +313,8 @@ impl Mdt {
             return Decision::NoAction;
         }
 
-        // If the MDT rejected the mover's completion, it had forgotten the restore before. It delivers the
-        // restore again if a restart was the cause.
+        // If the MDT rejected the mover's completion, the MDT had already forgotten the restore. If a restart
+        // was the cause, the MDT delivers the restore again.
         if self.was_rejected(handle) {
             self.enter_stage(cx, handle, InvestigationStage::CheckFileAfterLoss);
             return Decision::NoAction;

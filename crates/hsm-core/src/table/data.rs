@@ -80,8 +80,8 @@ impl DataTable {
     /// Returns the entry for these bytes, which is created if necessary, and takes a reference to it.
     /// [`Table::add`] transfers the reference to a request.
     ///
-    /// `truncated` means that the bytes are only the start of the user's data. They are then treated
-    /// differently by host mappings, and get an entry of their own.
+    /// `truncated` means that the bytes are only the start of the user's data. Host mappings treat truncated
+    /// data differently, so it gets an entry of its own.
     pub(crate) fn intern(&mut self, bytes: &[u8], truncated: bool) -> DataId {
         let hash = hash_data(bytes, truncated);
         let found = self.index.find(hash, |at| {

@@ -115,8 +115,8 @@ impl Table {
                 .range((fid, from, i64::MIN, Handle::FIRST)..=(fid, ClassId::NONE, i64::MAX, Handle::NONE));
             let &(_, class, _, _) = waiting.clone().next()?;
 
-            // Requests can arrive in another order than that of their cookies, so the first one that waits
-            // may be blocked by a later one.
+            // Requests can arrive in a different order from that of their cookies, so the first waiting
+            // request may be blocked by one that arrived later.
             let unblocked = waiting
                 .take_while(|&&(_, other_class, _, _)| other_class == class)
                 .take(MAX_REQUESTS_PER_FILE)
@@ -135,8 +135,8 @@ impl Table {
         }
     }
 
-    /// Returns the request that has the turn for this file and class. The other requests of the class wait
-    /// behind it.
+    /// Returns the request that runs next for this file and class. The file's other requests of that class
+    /// wait behind it.
     pub(crate) fn next_of_file(&self, fid: Fid, class: ClassId) -> Option<Handle> {
         self.next_for_file.get(&(fid, class)).copied()
     }

@@ -81,7 +81,8 @@ impl Table {
             self.check_no_conflict(fid, &running);
         }
 
-        // Only the completion of another request ends a wait, so without one the request would wait forever.
+        // A wait for a file ends only when another request of that file completes. Without such a request,
+        // this one would wait forever.
         for &(fid, class, _, handle) in &self.file_waits {
             let is_blocked =
                 self.must_wait_for_file(handle) || self.next_for_file.contains_key(&(fid, class));
@@ -95,7 +96,7 @@ impl Table {
 
     /// Checks that a file has at most one running request, or else one restore and one archive.
     fn check_no_conflict(&self, fid: Fid, running: &[Handle]) {
-        // Claimed requests are exempt, because the coordinator did not choose to run them.
+        // Requests that a mover has claimed are exempt, because the coordinator did not choose to run them.
         let requests = running.iter().map(|&handle| self.at(handle));
         let chosen: Vec<Kind> =
             requests.filter(|request| !request.has(CLAIMED_BY_MOVER)).map(|request| request.kind).collect();

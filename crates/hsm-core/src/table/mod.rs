@@ -178,8 +178,8 @@ impl Table {
         request.state_sequence = state_sequence;
     }
 
-    /// Marks a waiting request as detached. If another part holds it in a queue, that part must remove it
-    /// there.
+    /// Marks a waiting request as detached. If another component has the request in a queue, that component
+    /// must remove it from the queue.
     pub(crate) fn leave(&mut self, handle: Handle) {
         let request = self.slab.at_mut(handle);
         match std::mem::replace(&mut request.state, State::Detached) {

@@ -68,7 +68,7 @@ impl RequestSlab {
 
     /// Takes an entry from the free list, which grows if it is empty.
     pub(super) fn allocate(&mut self) -> Handle {
-        // In a new slab, `free` is the default handle, not `NONE`.
+        // In a new slab, `free` is the default handle and not `NONE`, so also check for an empty slab.
         if self.chunks.is_empty() || self.free.is_none() {
             self.add_chunk();
         }

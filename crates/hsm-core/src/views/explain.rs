@@ -84,7 +84,7 @@ impl Inspector<'_> {
         let offset = table.at(handle).state_sequence.saturating_sub(first).min(span);
         let ahead = u128::from(of) * u128::from(offset) / u128::from(span);
 
-        // The failed counts have shown that the request is not near an end.
+        // Both counts have reached their limit, so the request is not near either end of the queue.
         let most = of.saturating_sub(MAX_COUNTED_REQUESTS + 1);
         Position { ahead: (ahead as u64).clamp(MAX_COUNTED_REQUESTS.min(most), most), of, exact: false }
     }
@@ -143,7 +143,8 @@ impl Inspector<'_> {
             let until = self.wall_time(reached.until);
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
-        // A request that is set aside for a limit is offered to no mover, so the movers are not its obstacle.
+        // A request that is set aside for a limit is offered to no mover, so no mover can be a reason for its
+        // wait.
         if state != State::Limited {
             self.why_no_mover(handle, self.queues.classes.at(class).key, reasons);
         }
@@ -289,7 +290,8 @@ impl Inspector<'_> {
             && largest < buffer_bytes
         {
             reasons.push(Reason::TooLarge { bytes: buffer_bytes, largest });
-            // Cap the size, so that `TooLarge` is not repeated for each mover.
+            // Cap the size at the largest buffer, so that the reason `TooLarge` is not repeated for each
+            // mover.
             buffer_bytes = largest;
         }
 
@@ -382,20 +384,21 @@ impl Inspector<'_> {
             return Some(barred);
         }
         let quarantine = self.movers.policy(mover).and_then(|policy| policy.quarantine);
-        // After a quarantine, it runs a single trial request.
+        // After a quarantine, the mover runs only a single trial request.
         if matches!(quarantine, Some(Quarantine::Trial(trial)) if trial.is_some()) {
             return Some(Reason::OnTrial { mover: self.name(mover) });
         }
         let entry = self.movers.at(mover);
-        // It has not asked for work since it connected.
+        // The mover has not asked for work since it connected.
         let Some(recv) = entry.recv else { return Some(Reason::MoverNotAsking { mover: self.name(mover) }) };
 
-        // It has no capacity for this kind of request, because of its own limit or one of the coordinator's.
+        // The mover has no capacity for this kind of request, because of its own limit or a limit of the
+        // coordinator.
         if entry.room(key.kind.array_index()) == 0 {
             return Some(self.why_no_room(mover, key.kind, recv));
         }
 
-        // It has no capacity for this particular request.
+        // The mover has no capacity for this particular request.
         let running = self.queues.capacities.at(mover).running_of(key.tag);
         let most = self.dispatch.slot_limit(mover);
         if key.tag.is_some() && running >= most {
@@ -405,7 +408,7 @@ impl Inspector<'_> {
             return Some(Reason::TooLarge { bytes: buffer_bytes, largest: recv.max_bytes });
         }
 
-        // It could take the request, but has not asked for more work since its last list.
+        // The mover could take the request, but has not asked for more work since it received its last list.
         if entry.waiting.is_none() {
             return Some(Reason::MoverNotAsking { mover: self.name(mover) });
         }
@@ -424,8 +427,8 @@ impl Inspector<'_> {
             return Reason::MoverFull { mover: self.name(mover), running, most };
         }
 
-        // The allowance combines the configured limit and the operator's. If that is not used up, the cause
-        // is the slow start of ARCHIVEs.
+        // The allowance combines the configured limit and the operator's limit. If the allowance is not used
+        // up, the mover is limited by the slow start of ARCHIVEs.
         let until = if entry.allowance == Some(0) {
             self.movers.rate_limit_opens_at(self.cx, mover)
         } else {
@@ -485,7 +488,7 @@ impl Inspector<'_> {
             }
         }
 
-        // No holder of a slot and no restriction of a mover can be named.
+        // No specific reason was found: no other batch holds a slot, and no mover is restricted.
         if reasons.len() == before {
             reasons.push(Reason::NoSlot);
         }

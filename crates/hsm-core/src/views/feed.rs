@@ -103,8 +103,8 @@ impl Views {
         mover: Option<&Arc<str>>,
         change: RequestChange,
     ) {
-        // The log follows a request from its admission over its dispatch to its completion. The caller logs
-        // the completion, with details that the feed lacks.
+        // The log has a line for a request's admission, dispatch and completion. The caller logs the
+        // completion, because it has details that the feed lacks.
         match (change, mover) {
             (RequestChange::Admitted, _) => log_admitted(cx, handle),
             (RequestChange::Sent, Some(mover)) => log_sent(cx, handle, mover),

@@ -235,7 +235,8 @@ impl Views {
         // `paces` has the recent rates of completion, and `flows` has the totals since the start.
         self.history.paces.entry(key).or_default().add(RATE_WINDOW, cx.now.mono, has_succeeded);
 
-        // Every request ends as a waiting one, because a running one is first taken from its mover.
+        // Every request counts as waiting when it ends, because a running request is first taken from its
+        // mover.
         let flow = self.history.flows.entry(key).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {

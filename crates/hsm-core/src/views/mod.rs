@@ -80,7 +80,7 @@ pub(super) struct Inspector<'a> {
     pub views: &'a Views,
     /// The number of requests loaded so far, while the store is being read.
     pub read_so_far: Option<u64>,
-    /// When recovered requests without a mover are released to their queues.
+    /// When the recovered requests that no mover has claimed are put into their queues.
     pub claim_period_end: Option<Mono>,
 }
 

@@ -225,8 +225,8 @@ impl Views {
             // Several movers are eligible, so there is none to name yet.
             (ReportLine::Queued, _) => {}
             (ReportLine::Sent(mover), host_filter) => {
-                // Among the hosts of a mapping, the mover is chosen only now, so its `assign` line is still
-                // missing.
+                // If a host mapping allows several movers, the mover is chosen only at dispatch. Write its
+                // `assign` line now.
                 if let HostFilter::Set(_) = host_filter {
                     write(format!("assign {dfid} {}", movers.at(mover).id));
                 }

@@ -210,7 +210,7 @@ impl Inspector<'_> {
         let Some(&(since, tag)) = waiting.next() else { return };
         chunk.scan_budget -= 1;
 
-        // A batch that already holds a slot is written there.
+        // A batch that already holds a slot is written with that slot.
         if self.queues.tags.at(tag).slots.is_empty() {
             chunk.next_steps.push(StatusStep::Tag(tag));
         }
@@ -332,8 +332,9 @@ impl Inspector<'_> {
     fn add_steps_for_shared_queues(&self, kind: Kind, started_at: u64, next_steps: &mut Vec<StatusStep>) {
         self.add_steps_for_hosts(HostFilter::Any, kind, next_steps);
         for (index, set) in self.queues.sets.iter().enumerate() {
-            // The requests of a set without connected hosts are listed under one of them. If that has changed
-            // since the reply started, they may already have been written there.
+            // The requests of a host set without connected hosts are listed under one of the set's hosts. If
+            // that listing place has changed since the reply started, the requests may already have been
+            // written under the host.
             if set.shown_at.is_none() && set.shown_at_changed <= started_at {
                 self.add_steps_for_hosts(HostFilter::Set(HostSetId::new(index as u32)), kind, next_steps);
             }
@@ -359,7 +360,8 @@ impl Inspector<'_> {
     ) {
         self.add_steps_for_hosts(HostFilter::Host(host), kind, next_steps);
         for &id in &self.queues.hosts.at(host).sets {
-            // A set that has moved here since the reply started may already have been written elsewhere.
+            // A host set that has moved to this host since the reply started may already have been written
+            // elsewhere.
             let set = &self.queues.sets[id.index()];
             if set.shown_at == host && set.shown_at_changed <= started_at {
                 self.add_steps_for_hosts(HostFilter::Set(id), kind, next_steps);

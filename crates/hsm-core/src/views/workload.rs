@@ -56,7 +56,7 @@ impl Inspector<'_> {
 
         // A mover stops serving an archive id whose destination (a directory or a bucket) is unavailable, but
         // reports only the destination. Every id without a usable mover then counts as paused. Without such a
-        // report, that id may just be a user's typing error.
+        // report, an id without a mover may just be a user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));

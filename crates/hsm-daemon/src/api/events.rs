@@ -148,7 +148,8 @@ pub async fn events(State(context): State<Context>, Query(parameters): Query<Eve
     let follow = context.follow.clone();
     Ok(follow.followers.answer(|follower| async move {
         let subscription = Subscription { follower, filter, sent_alerts: SentAlerts::default() };
-        // The stream ends when the subscriber disconnects, or after a final event that gives the reason.
+        // The stream ends when the subscriber disconnects, or after a final event that gives the reason. The
+        // result needs no handling.
         let _ = subscription.stream(&context, core_events, alerts).await;
     }))
 }

@@ -76,7 +76,8 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
     let started_at = Instant::now();
     let before = view.borrow().status.clone();
 
-    // The active term chooses the standby and stops. A standby drops the request, and with it `reply`.
+    // The active daemon chooses the standby and stops serving. If this daemon is a standby, it drops the
+    // request, which also drops `reply`.
     let (reply, choice) = oneshot::channel();
     let _ = switchovers.send(SwitchoverRequest { who: caller.to_string(), to, reply }).await;
     let Ok(choice) = choice.await else { return Err(standby_problem(&view.borrow())) };

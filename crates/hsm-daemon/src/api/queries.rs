@@ -74,7 +74,7 @@ async fn at_mdt(context: &Context, fid: Fid) -> Option<AtMdt> {
     let lookup = tokio::task::spawn_blocking(move || reconciler.action_of(fid));
     let (action, started) = tokio::time::timeout(MDT_QUERY_TIMEOUT, lookup).await.ok()?.ok()??;
 
-    // A request that the MDT has already sent is not held up there.
+    // If the MDT has already sent the request, no setting of the MDT is delaying it.
     let mdt = super::mdts::mdt_indexes(context, [fid.seq].into()).await.get(&fid.seq).copied();
     let mdts = super::mdts::gather(context).await.unwrap_or_default();
     let affects_file = |warning: &&MdtWarning| !started && (mdt.is_none() || warning.mdt() == mdt);

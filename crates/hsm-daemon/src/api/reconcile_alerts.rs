@@ -82,7 +82,8 @@ fn unobserved_mdt_alert(mdt: &str, last_observer: Option<&str>, observer_errors:
     warning(AlertKind::MdtNotObserved, mdt, text, None)
 }
 
-/// Returns the alert for a daemon with `failover on` whose successor could not read the MDTs' lists.
+/// Returns the alert for a daemon that has `failover on` but no source for the MDTs' request lists, which a
+/// daemon needs after a takeover.
 pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
     if condition.has_listing_source || !condition.has_lustre {
         return None;

@@ -45,7 +45,7 @@ impl Handler for Users {
         let mount =
             mount.ok_or_else(|| RefusalKind::Unavailable.because("this daemon runs without Lustre"))?;
 
-        // The thread keeps the slot while Lustre or the name service hangs.
+        // The thread keeps its concurrency slot for as long as Lustre or the name service hangs.
         let verb = command.verb;
         let thread_slot = slot.clone();
         let lookup = tokio::task::spawn_blocking(move || look_up(&mount, thread_slot.uid(), &command));
@@ -138,8 +138,8 @@ fn look_up(mount: &Mount, uid: u32, command: &FileCommand) -> Result<Vec<FileRes
 
     let look_up_one = |path: &Vec<u8>| {
         let file = view.regular_file(path).map_err(file_error)?;
-        // Lustre does not record who has requested a restore, and merges the requests of all users. Only the
-        // owner can take the file away from the others anyway.
+        // Lustre does not record who has requested a restore, and merges the requests of all users. So only
+        // the file's owner may cancel it: the owner can deny the others access to the file anyway.
         if command.verb == FileVerb::Cancel && file.permissions.uid != uid {
             return Err(FileError::NotOwner);
         }
@@ -171,7 +171,8 @@ fn without_data_of_users(mut report: FileReport) -> FileReport {
     report
 }
 
-/// Keeps the text only for the kinds that are known to name nothing but movers, archives and tapes.
+/// Replaces the text of a reason that could reveal other users' data. The text is kept only for the kinds of
+/// reason that name nothing but movers, archives and tapes.
 fn remove_private_text(reason: &mut Reason) {
     let text = match reason.kind.as_str() {
         "running" | "mover_away" | "locked" | "settling" | "removes_held" | "doubtful" | "asking"

@@ -18,13 +18,14 @@ pub(crate) enum ValueError {
     /// The key belongs to another group of keys, or to none.
     #[error("`{0}` is not a key of the daemon")]
     UnknownKey(String),
-    /// The message of a parser that all programs share. Those parsers are released with text as their error.
+    /// The error message of a parser that all programs share. These parsers return text, and their public
+    /// interface cannot change.
     #[error("{0}")]
     Shared(String),
-    /// One of several words of a value is invalid.
+    /// The value has several words, and one of them is invalid.
     #[error("{part}: {source}")]
     Part { part: &'static str, source: Box<ValueError> },
-    /// A defect, followed by what to write instead.
+    /// An error in the value, followed by advice on what to write instead.
     #[error("{source}; {advice}")]
     WithAdvice { source: Box<ValueError>, advice: &'static str },
 

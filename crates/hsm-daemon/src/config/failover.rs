@@ -2,7 +2,8 @@
 
 use super::{Lustre, Redis, Settings, StoreKind};
 
-/// A mover must notice a silent daemon and reach its successor well within its lease.
+/// `lease_ms` should be at least this many failover timeouts. A mover must notice an unresponsive daemon and
+/// reach its successor well before the mover's lease expires.
 const MIN_TIMEOUTS_PER_LEASE: u32 = 3;
 
 #[derive(Debug)]

@@ -113,7 +113,7 @@ impl Loader {
             return self.warn_at(place, format!("skipping {key} `{value}`, which lists no hosts"));
         }
 
-        // A tag normally contains `=`, so it only looks like a typo if it starts with one.
+        // A tag normally contains `=`, so warn about a typo only if the tag starts with `=`.
         let odd_tag = mapping.tag.starts_with('=').then_some(&mapping.tag);
         for warning in mapping.hosts.iter().chain(odd_tag).filter_map(|name| movers::name_warning(name)) {
             self.warn_at(place, format!("{key}: {warning}"));

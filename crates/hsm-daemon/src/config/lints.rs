@@ -142,7 +142,7 @@ fn octal_warning(key: &str, words: &[&str]) -> Option<String> {
         "archive_on_hosts" | "role" | "locator" => return None,
         "archive_on_hosts_ch" => words.get(1..2)?,
         "limit_mover" | "limit_hint" | "share_weight" => words.get(1..)?,
-        // Each of its two times can have a unit.
+        // Each of this key's two durations can have a unit.
         "batch_archives_slices_sec" => {
             let mut plain_numbers = words.iter().filter(|word| !is_duration_with_unit(key, &[word]));
             return plain_numbers.find_map(|word| octal_word_warning(word));

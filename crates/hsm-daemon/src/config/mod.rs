@@ -324,8 +324,8 @@ impl Loader {
         }
         self.notes.extend(warnings.into_iter().map(|text| Note::Warn(format!("failover: {text}"))));
 
-        // A warning about a line may explain an error. The warnings of this function are left out, because
-        // they may only be consequences of an error.
+        // Add the warnings about single lines, because they may explain an error. Leave out the warnings of
+        // this function, because they may only be consequences of an error.
         if !self.problems.is_empty() {
             self.problems.append(&mut self.line_warnings);
         }
@@ -371,7 +371,7 @@ impl Loader {
     fn finish_timeouts(&mut self) {
         let hsm = &mut self.settings.hsm;
         if self.settings.lustre == Lustre::None {
-            // Without an MDT, requests need no keepalives and cannot be handed back.
+            // Without an MDT, requests need no keepalives, and cannot be returned to an MDT as failed.
             hsm.request_timeout = Duration::ZERO;
         }
 

@@ -113,8 +113,8 @@ fn first_word(text: &str) -> Option<(&str, &str)> {
 pub(super) fn host_mapping(value: &str) -> Result<HostMapping, ValueError> {
     let (tag, names) = first_word(value).ok_or(ValueError::Empty)?;
 
-    // Drop duplicates. In the C coordinatool they only double a host's chance of being the random starting
-    // point.
+    // Drop duplicate hosts. In the C coordinatool, a duplicate only doubles the chance that the random search
+    // for a host starts at that host.
     let mut hosts = Vec::new();
     for host in movers::names(names)? {
         if !hosts.contains(&host) {

@@ -84,7 +84,7 @@ pub struct Connection {
     half_closed: Cell<bool>,
     close_reason: Cell<Option<&'static str>>,
     is_probe_requested: Cell<bool>,
-    /// The time limit of a failover term. It is checked before each write.
+    /// How long this daemon may act as the active daemon, with failover. It is checked before each write.
     tenure: Option<Tenure>,
 }
 

@@ -38,7 +38,7 @@ const BAD_ITEMS_LOGGED: u64 = 10;
 /// After reading has stopped, the connection is closed if the peer accepts no output for this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// Replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
+/// The value that replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
 const PROBE_DEAD_AFTER: Duration = Duration::from_millis(2000);
 
 /// How long a task waits for a store that is behind before it checks again.
@@ -390,7 +390,7 @@ impl Task {
         }
         self.connection.remember_id(&message);
 
-        // A mover that has seen a later term proves that this daemon has been replaced.
+        // A mover that has seen a higher epoch proves that this daemon has been replaced.
         if let (Message::Ehlo(ehlo), Some(tenure)) = (&message, &self.connection.tenure)
             && let Some(epoch) = ehlo.features.highest_epoch
             && self.connection.identity.access.get() != Access::ReadOnly

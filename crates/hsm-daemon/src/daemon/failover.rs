@@ -66,7 +66,8 @@ impl Daemon<'_> {
         let endpoint = stores::redis_endpoint(&self.settings)?;
         let namespace = &self.settings.redis_server.namespace;
         let random = coordinatool_system::random()? as u32;
-        // A silent connection must leave time for a second attempt before the lease expires.
+        // Keep the timeout short, so that after a connection that does not respond there is time for a second
+        // attempt before the lease expires.
         let timeout = self.settings.failover.timeout / 3;
 
         let mut wait = PromotionWait::default();
@@ -151,7 +152,7 @@ impl Daemon<'_> {
 
         let config = Config {
             name,
-            // Tells this process from an earlier one with the same name.
+            // Distinguishes this process from an earlier process with the same name.
             run: coordinatool_system::random()?,
             identity,
             timeout: self.settings.failover.timeout,
@@ -213,8 +214,9 @@ impl Daemon<'_> {
                 self.announce_standby(&active);
                 self.discard_state_of_earlier_terms(channel);
 
-                // A killed daemon may have left a registration on this mount. It must not be ended if the
-                // active daemon uses the same mount, because they share it.
+                // A killed daemon may have left a copytool registration on this mount. Do not end the
+                // registration if the active daemon uses the same mount, because a mount has only one
+                // registration.
                 if is_first_active_daemon
                     && active.identity.lustre_client != reconciler.client_uuid()
                     && let Some(mount) = mount
@@ -231,7 +233,8 @@ impl Daemon<'_> {
                     }
                 }
                 Ok(()) = view.changed() => {}
-                // A standby can neither hand over nor run the API's calls. Dropping them tells the callers.
+                // A standby can neither hand over nor run the API's calls. It drops these requests, which
+                // notifies their callers.
                 Some(request) = participant.switchovers.recv() => drop(request),
                 () = api_calls.reject() => {}
                 Err(error) = &mut forwarding => return Err(error.into()),
@@ -341,7 +344,8 @@ impl Daemon<'_> {
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
         let term = self.start_term(resources, listeners, outputs, channel, Some(tenure.clone())).await?;
 
-        // The next term trusts a serving one to have stored its hold of the recovered requests.
+        // A term that reports itself as serving must already have stored that its recovered requests wait for
+        // the movers' claims. The next term relies on that.
         let recovery = term.shell.last_commit();
         while !term.shell.is_stored(recovery) && tenure.is_valid() {
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
@@ -379,8 +383,8 @@ fn announce_term_and_add_predecessors(term: &failover::Term, reconciler: &Reconc
     }
 }
 
-/// Tells the election why a term could not start. An error after the end of the tenure is only its
-/// consequence.
+/// Tells the election why a term could not start. An error that occurs after the lease has ended is only a
+/// consequence of that end.
 fn failed_start(tenure: &Tenure, error: &DaemonError) -> Finish {
     match tenure.store_failure() {
         Some(cause) => Finish::NotStored(cause.to_owned()),

@@ -90,7 +90,8 @@ impl Daemon<'_> {
                 let stale_registrations = std::mem::take(&mut self.stale_registrations);
                 let mount = mount.clone();
                 let send = Arc::clone(&send);
-                // This waits for every MDT, and the election must keep running in the meantime.
+                // Registering waits for every MDT. Do it on another thread, because the election must keep
+                // running in the meantime.
                 let register = tokio::task::spawn_blocking(move || {
                     Copytool::replace(stale_registrations, mount, ids, send)
                 });
@@ -141,8 +142,8 @@ impl Daemon<'_> {
             Err(error) => tracing::warn!("cannot pass {passed} to the next run: {error}"),
         }
 
-        // In case the service manager did not keep them, close the pipe first. That unblocks the kernel
-        // before the registration ends.
+        // If the service manager did not keep the descriptors, closing them may end the registration. Close
+        // the pipe first, which unblocks the kernel before that happens.
         if let Some(Registration { pipe, root }) = registration {
             drop(pipe);
             if result.is_err() {

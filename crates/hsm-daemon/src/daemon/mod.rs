@@ -133,7 +133,7 @@ pub fn run(
         Lustre::Mount(path) => match Mount::open(path, settings.fsname.as_deref()) {
             Ok(mount) => Some(mount),
             Err(error) => {
-                // Otherwise the MDTs would keep sending requests to the previous run's registration.
+                // End the previous run's registration, or the MDTs would keep sending requests to it.
                 end_registrations(inherited.give_up());
                 return Err(error.into());
             }
@@ -323,8 +323,8 @@ impl Daemon<'_> {
         let at_stop = if keep_registration { AtStop::KeepRegistration } else { AtStop::Unregister };
         let stopped = term.stop(at_stop, signals).await;
 
-        // While the registration remains, the MDTs may still send requests to this mount. A claim file that
-        // is left behind makes the next daemon adopt them.
+        // While the registration remains, the MDTs may still send requests to this mount. Leave the claim
+        // file behind, so that the next daemon adopts those requests.
         if let Some(guard) = guard
             && (stopped.is_err() || !term.has_unregistered)
         {

@@ -12,7 +12,7 @@ use tokio::time::Instant;
 const DUPLICATE_SIGNAL_WINDOW: Duration = Duration::from_secs(1);
 
 /// The signal with which the systemd units announce a restart (`RestartKillSignal=`). Earlier versions of the
-/// daemon also stop cleanly on it, which the restart after an upgrade needs.
+/// daemon also stop cleanly on this signal, so the restart after an upgrade works.
 const RESTART_SIGNAL: SignalKind = SignalKind::interrupt();
 
 pub(super) struct Signals {
@@ -49,8 +49,8 @@ impl StopSignals {
         self.last.is_some()
     }
 
-    /// Returns whether the last signal announced a restart. It means that only if it came from the service
-    /// manager.
+    /// Returns whether the last signal was [`RESTART_SIGNAL`]. That signal announces a restart only if the
+    /// service manager has sent it.
     pub(super) fn is_restart(&self) -> bool {
         self.is_restart
     }

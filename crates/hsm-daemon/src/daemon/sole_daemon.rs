@@ -13,7 +13,7 @@ use tokio::sync::mpsc::{UnboundedReceiver, unbounded_channel};
 use super::DaemonError;
 use super::signals::Signals;
 
-/// If there is no outcome after this time, a log message explains the delay.
+/// If the check for a second daemon has no result after this time, a log message explains the delay.
 const SLOW_OUTCOME_DELAY: Duration = Duration::from_secs(10);
 
 /// The exclusive right to serve a file system.

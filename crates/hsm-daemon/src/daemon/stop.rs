@@ -34,7 +34,7 @@ impl Term {
         self.listeners = None;
         self.shell.stop();
 
-        // Lustre is read to the end first, so that its last requests still reach the store.
+        // Read the kernel pipe to its end first, so that the last requests from Lustre still reach the store.
         let mut stop = std::pin::pin!(async {
             self.stop_reading_lustre(at_stop).await;
             self.close_outputs().await

@@ -87,7 +87,8 @@ pub(super) struct Term {
     pub input_task: JoinHandle<Closed>,
     /// Description of the store, or empty if there is none.
     pub store_description: String,
-    /// If so, a mover may be running a request that was recovered as unassigned.
+    /// Whether the store may have lost assignments. A mover may then be running a request that was recovered
+    /// as unassigned.
     pub may_have_lost_assignments: bool,
 }
 
@@ -136,7 +137,7 @@ impl Daemon<'_> {
             outputs.store.as_ref().map(|opened| opened.store.describe()).unwrap_or_default();
         let (shell, recovered_parts) = self.start_shell(outputs, resources.clock, &inputs, tenure)?;
 
-        // Accept movers immediately. They are dispatched requests once recovery has finished.
+        // Accept movers immediately. They get requests once recovery has finished.
         let open = self.open_listeners(listeners, &shell, &resources.names)?;
 
         let may_have_lost_assignments = match recovered_parts {
@@ -206,7 +207,8 @@ impl Daemon<'_> {
     }
 
     fn open_listeners(&self, listeners: Listeners, shell: &Rc<Shell>, names: &Names) -> io::Result<Open> {
-        // Each connection needs a file descriptor. A limit of 0 means that only those limit the connections.
+        // Each connection needs a file descriptor. With a configured limit of 0, only the available
+        // descriptors limit the connections.
         let limits = self.settings.limits;
         let free_files = self.peer_descriptors - listeners.handshakes();
         let max_connections =

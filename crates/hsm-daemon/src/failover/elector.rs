@@ -24,8 +24,8 @@ use tokio::sync::{Notify, watch};
 
 use super::View;
 
-/// How long an exiting daemon waits for redis to confirm its release. Without it, a standby waits for the
-/// timeout.
+/// How long an exiting daemon waits for redis to confirm the release of its lease. If the lease is not
+/// released, a standby must wait for the timeout.
 const LEAVE_TIMEOUT: Duration = Duration::from_secs(2);
 
 /// A longer time between two events means that the process was not running.
@@ -121,7 +121,8 @@ impl Elector {
     pub(crate) fn handle(&self, event: Event) {
         let now = self.clock.now();
         let mut effects = Vec::new();
-        // After a pause, the peers and Lustre appear silent only because this daemon has not listened.
+        // After this process was paused, the peers and Lustre only seem unresponsive, because this daemon was
+        // not reading their replies.
         let was_paused = now.mono.since(self.last_step.replace(now.mono)) >= PAUSE_THRESHOLD;
 
         let mut election = self.election.borrow_mut();
@@ -169,7 +170,8 @@ impl Elector {
     }
 
     fn interrupt_term(&self, reason: Interruption) {
-        // End the tenure here, so that the term cannot write or dispatch until it receives the decision.
+        // End the tenure here, so that the term can no longer write or dispatch while the decision is on its
+        // way to it.
         if let Some(tenure) = &*self.tenure.borrow() {
             tenure.end();
         }

@@ -46,7 +46,8 @@ pub(crate) async fn evict_if_silent(template: Vec<String>, predecessor: Predeces
     }
 }
 
-/// Returns `None` unless `client` looks like a UUID. It comes from redis, and `ssh` passes it to a shell.
+/// Returns the command with `client` in place of the placeholder, or `None` unless `client` looks like a
+/// UUID. The value comes from redis, and `ssh` passes it to a shell.
 fn fill_in(template: &[String], client: &str) -> Option<Vec<String>> {
     let is_uuid = client.starts_with(|first: char| first.is_ascii_hexdigit())
         && client.bytes().all(|byte| byte.is_ascii_hexdigit() || byte == b'-');

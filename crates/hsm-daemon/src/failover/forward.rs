@@ -93,7 +93,8 @@ pub(crate) async fn serve(
             continue;
         };
 
-        // Disconnect the movers of a replaced daemon. The C version's library would not notice a silent one.
+        // Disconnect the movers of a replaced daemon. The C version's library would not notice that its
+        // daemon has stopped responding.
         if forwarded_epoch.replace(active.epoch) != Some(active.epoch) {
             peers.tasks.abort_all();
         }

@@ -63,7 +63,7 @@ impl Phobos {
                     return Err(LoadError::Init { library: name.to_owned(), source });
                 }
             }
-            // Phobos 3 must have the function.
+            // Phobos 3 always has `phobos_init`, so a missing function is an error there.
             Err(error) if has_copy_name => return Err(error.into()),
             Err(_) => {}
         }

@@ -24,7 +24,7 @@ use super::predecessors::StoreOf;
 
 /// Minimum time between the two listings that prove a departure.
 pub(super) const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
-/// The copytool of a record that must not be adopted. It is not a valid UUID.
+/// The value that replaces the copytool's UUID in a record that must not be adopted. It is not a valid UUID.
 const WITHHELD: &str = "(withheld)";
 /// Maximum number of other copytools that are tracked per listing.
 const MAX_OTHER_COPYTOOLS: usize = 1024;
@@ -148,7 +148,7 @@ impl Rule {
             return;
         }
 
-        // The limits bound the memory that a listing can use.
+        // These limits bound the memory that a listing can use.
         let other_copytools = &mut self.seen.other_copytools;
         if !is_predecessor
             && other_copytools.len() < MAX_OTHER_COPYTOOLS
@@ -177,9 +177,9 @@ impl Rule {
             return false;
         }
 
-        // A mover may still run the request, unless it is missing from a store that has every dispatched
-        // request. Running a remove twice can destroy data, so it waits for the movers' claims even with a
-        // shared store.
+        // A mover may still be running the request. That is ruled out only if the predecessor used this
+        // daemon's store, which has every dispatched request. Running a remove twice can destroy data, so a
+        // remove waits for the movers' claims even with a shared store.
         let was_store_shared = self.predecessors.get(agent) == Some(&StoreOf::ThisDaemon);
         self.is_claim_period_over || (was_store_shared && record.item.action != Action::Remove)
     }

@@ -5,8 +5,8 @@ use std::time::{Duration, Instant};
 
 use super::predecessors::Predecessor;
 
-/// How long an MDT that was served may be missing before it is reported. One failed query is not worth an
-/// alert.
+/// How long an MDT that an observer has served may be missing before an alert is raised. One failed query is
+/// not worth an alert.
 const UNSERVED_GRACE: Duration = Duration::from_secs(15);
 
 #[derive(Debug, Clone, Default)]

@@ -19,7 +19,7 @@ pub(crate) enum ListingError {
     Observer { address: Address, source: ObserverError },
     #[error("no observer serves an MDT of {fsname}{}", quote_observer_errors(.observer_errors))]
     NoMdt { fsname: String, observer_errors: Vec<String> },
-    /// The observers have failed, and so has the command that replaces them.
+    /// The observers have failed, and so has `reconcile_command`, which is the fallback.
     #[error("{observers}; reconcile_command: {command}")]
     BothSources { observers: Box<ListingError>, command: Box<ListingError> },
     #[error("MDT {0} was unmounted before its lists could be read")]

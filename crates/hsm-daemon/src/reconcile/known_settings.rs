@@ -14,7 +14,8 @@ const MAX_SEQUENCES: usize = 1024;
 pub(crate) enum RegistrationState {
     /// The daemon is registering. A renewal first removes the old registration.
     InProgress,
-    /// The time tells one registration from the next. An inherited registration has none.
+    /// The daemon is registered. The time distinguishes this registration from the next. An inherited
+    /// registration has no time.
     Complete(Option<Instant>),
 }
 
@@ -54,7 +55,8 @@ impl KnownSettings {
         let mut warnings = self.tunables.remarks(&previous);
         warnings.retain(|warning| !matches!(warning, MdtWarning::NoAgent(_)));
 
-        // A reading that overlaps a registration can find the MDT between the old one and the new one.
+        // If the settings were read while the daemon renewed its registration, the MDT may have had neither
+        // the old registration nor the new one.
         let was_registered_throughout = before == after && after != RegistrationState::InProgress;
 
         for (mdt, settings) in found.mdts() {

@@ -300,9 +300,10 @@ impl Reconciler {
     }
 
     /// Records the MDTs' tunables and logs each suspicious setting once. Returns the shortest request
-    /// timeout, which determines the keepalive interval. `before` was taken before the tunables were read.
+    /// timeout, which determines the keepalive interval. `before` is the state of the registration before the
+    /// tunables were read.
     ///
-    /// Also has the registration renewed if an MDT has dropped it.
+    /// Also requests a renewal of the registration if an MDT has dropped it.
     pub(crate) fn record_tunables(&self, found: &Tunables, before: RegistrationState) -> Option<Duration> {
         let after = self.registration_state();
         let mut known = self.mdts.lock();

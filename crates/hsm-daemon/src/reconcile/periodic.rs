@@ -28,8 +28,9 @@ use crate::shell::Shell;
 const SYSFS_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between reads of the settings from the observers.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
-/// How long a fast watch may rely on the counters in `hsm.agents` alone. An MDT can skip entries of a list
-/// that changes while it is read, so the list is read again even if the counters stay the same.
+/// While listings are read in quick succession after a takeover, a listing is skipped if the counters in
+/// `hsm.agents` have not changed, but for no longer than this time. An MDT can skip entries of a list that
+/// changes while it is read.
 const MAX_COUNTER_AGE: Duration = Duration::from_secs(30);
 /// How often a due listing checks whether an administrator's upload has finished.
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
@@ -71,7 +72,7 @@ struct History {
     reading_time: Duration,
     /// See [`Previous::unfinished_rounds`].
     unfinished_rounds: u32,
-    /// Set after a listing that left nothing to do.
+    /// The request counts from before the last listing. Set only if that listing left nothing to do.
     counts_before_listing: Option<RequestCounts>,
 }
 
@@ -190,12 +191,14 @@ impl Periodic {
             Previous { reading_time: history.reading_time, unfinished_rounds: history.unfinished_rounds };
         let scheduled = schedule::pause(result, watch, previous.settings.interval).map(|pause| now + pause);
 
-        // An unsettled round holds back some requests, which the first settled one adopts.
+        // A round during the claim period does not adopt some requests. The first round after that period
+        // adopts them.
         if !previous.is_claim_period_over {
             return Some(scheduled.map_or(claim_period_end, |at| at.min(claim_period_end)));
         }
 
-        // After the last urgent round, count the requests that wait at the MDTs, which those rounds left out.
+        // Urgent rounds do not count the requests that wait at the MDTs. After the last urgent round, run one
+        // more round that counts them.
         if previous.is_urgent && watch != Watch::Fast && self.reconciler.observers().is_some() {
             return Some(now);
         }
@@ -286,7 +289,8 @@ impl Periodic {
             Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         if round.is_urgent {
             // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
-            // can take days, so an administrator's request must not depend on it.
+            // can take days, so a round that an administrator has requested reads all lists even while the
+            // predecessor is registered.
             let source = if is_requested { all } else { active };
             return self.reconcile_unless_unchanged(source, &survey, round, history).await;
         }
@@ -294,7 +298,8 @@ impl Periodic {
         history.require_listing();
         let result = self.reconcile(all, round, history).await;
         if result.is_err() {
-            // A request log that is too long to read must not prevent adoption. The first error is reported.
+            // If the long list `actions` cannot be read, the requests in `active_requests` must still be
+            // adopted. The first error is reported.
             let _ = self.reconcile(active, round, history).await;
         }
         Some(result)

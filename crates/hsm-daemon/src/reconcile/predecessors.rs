@@ -47,7 +47,8 @@ pub(crate) struct Predecessor {
 /// Which store a predecessor has used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreOf {
-    /// It stored every request in this daemon's store before dispatching it, and listed every mover there.
+    /// The predecessor stored every request in this daemon's store before dispatching it, and listed every
+    /// mover there.
     ThisDaemon,
     Unknown,
 }
@@ -57,17 +58,20 @@ pub(super) enum StoreOf {
 pub(crate) enum Registration {
     Unknown,
     Present,
-    /// One listing of all MDTs lacked it. A request may have arrived while that listing was read.
+    /// One listing of all MDTs lacked the registration. A request may have arrived while that listing was
+    /// read.
     MissingOnce,
-    /// Two listings in a row lacked it. From now on, a copytool on that mount is foreign.
+    /// Two listings in a row lacked the registration. From now on, a copytool on that mount counts as an
+    /// unrelated copytool.
     Gone,
     /// The mount has registered again. That can be the hung daemon after an eviction, or another copytool.
     RegisteredAgain,
-    /// It was on this daemon's mount, so this daemon's registration has replaced it.
+    /// The predecessor ran on this daemon's mount, so this daemon's registration has replaced the
+    /// predecessor's.
     ReplacedByOwn,
 }
 
-/// How closely the listings must follow the predecessors.
+/// How often listings must be read to follow the predecessors.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) enum Watch {
     None,
@@ -121,7 +125,8 @@ impl Predecessors {
         }
     }
 
-    /// Reports a predecessor of an earlier daemon. Its store is unknown.
+    /// Reports a predecessor that an earlier daemon has recorded in Lustre. The store that the predecessor
+    /// used is unknown.
     pub(super) fn add_stored(&self, stored: &StoredPredecessor) {
         let uuid = Some(stored.uuid());
         let is_known = self.0.list.lock().iter().any(|predecessor| predecessor.is(uuid, stored.host()));
@@ -194,7 +199,8 @@ impl Predecessors {
         });
     }
 
-    /// Follows the registrations between reconciliations, for the predecessors that have been gone.
+    /// Between reconciliations, checks whether the mount of a predecessor whose registration was gone has
+    /// registered again.
     pub(super) fn update_gone(&self, copytools: &Copytools, now: Instant) {
         self.0.list.lock().retain_mut(|predecessor| {
             !predecessor.has_been_gone() || predecessor.update_gone(copytools, now)
@@ -239,7 +245,8 @@ impl Predecessor {
 
         // Without a UUID, no listing can show the end of its registration, so it is forgotten after a time.
         let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
-        // This daemon's registration has replaced one on the same mount, so only its requests still matter.
+        // The predecessor ran on the same mount, so this daemon's registration has replaced its registration.
+        // Only its requests still matter.
         if self.registration == Registration::ReplacedByOwn || evidence.own_uuid == Some(uuid) {
             return !self.is_reconciled;
         }
@@ -253,7 +260,8 @@ impl Predecessor {
         true
     }
 
-    /// The registration counts as gone after two conclusive listings of all MDTs in a row without it.
+    /// Records that a listing lacks the registration. It counts as gone after two conclusive listings of all
+    /// MDTs in a row lack it.
     fn record_absence(&mut self, evidence: &Evidence<'_>, now: Instant) {
         if !evidence.covers_all_mdts || !evidence.is_conclusive {
             self.registration = Registration::Unknown;

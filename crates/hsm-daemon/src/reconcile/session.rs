@@ -89,7 +89,8 @@ impl Session {
         let contents = self.feed.contents();
 
         if let Some(last @ Reconcile::End) = steps.last_mut() {
-            // An abort makes the core discard the listing, with the records that the rule has allowed.
+            // An abort makes the core discard the listing, including the records that the adoption rule has
+            // already allowed.
             if let Err(contradiction) = self.rule.verify(&contents.copytools) {
                 *last = Reconcile::Abort(contradiction.to_string());
             }

@@ -31,8 +31,9 @@ pub(super) async fn follow(reconciler: &Reconciler) {
     }
 }
 
-/// Adds the predecessors that are stored in Lustre to the list in memory. From then on, keeps exactly those
-/// stored that may still be registered, except any on this daemon's own mount. Returns only with an error.
+/// Adds the predecessors that are stored in Lustre to the list in memory. From then on, keeps the stored list
+/// equal to the predecessors that may still be registered, except any on this daemon's own mount. Returns
+/// only after an error.
 async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::Result<()> {
     let archive_ids = reconciler.state.lock().archive_ids.clone();
     let served_archive_ids = archive_ids.clone();

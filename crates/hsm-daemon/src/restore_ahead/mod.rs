@@ -22,11 +22,11 @@ use crate::space;
 
 /// Interval between rounds that check files and request restores.
 const ROUND_INTERVAL: Duration = Duration::from_secs(1);
-/// Every this many rounds, one restore is looked up in its MDT's action log to detect whether it failed. That
-/// lookup is expensive.
+/// Once in this many rounds, one restore is looked up in its MDT's action log to detect whether it failed.
+/// That lookup is expensive.
 const ROUNDS_PER_MDT_CHECK: usize = 5;
-/// Capacity of the thread's queue. Restore-ahead ignores further requests, but the daemon still processes
-/// them.
+/// Capacity of the thread's queue. While the queue is full, restore-ahead ignores new requests, but the
+/// daemon still processes them.
 const QUEUE_CAPACITY: usize = 65_536;
 /// Minimum interval between logged errors.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -121,7 +121,8 @@ impl Worker {
         }
         self.detect_finished_restores(mount);
 
-        // At the limit, the plan drops all its files. The restores that are already requested continue.
+        // If the file system is too full, the plan drops all its files. The restores that were already
+        // requested continue.
         let used_percent = space::used(mount)?;
         let has_dropped_files = self.plan.space_used(used_percent);
         if has_dropped_files {

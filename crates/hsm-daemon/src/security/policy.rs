@@ -107,8 +107,9 @@ impl Policy {
         match peer.role {
             Some(Role::Admin) => Ok(Access::Admin),
             Some(Role::Mover) => Ok(Access::Mover),
-            // This is the certificate of another service, such as the policy engine. The daemon's own has
-            // become an administrator's in `Credentials::with_effective_role`.
+            // This is the certificate of another service, such as the policy engine. The daemon's own
+            // certificate does not get here, because `Credentials::with_effective_role` has given it the role
+            // `admin`.
             Some(Role::ReadOnly | Role::Web | Role::Server) => Ok(Access::ReadOnly),
             Some(role @ (Role::Agent | Role::Manager)) => {
                 Err(AccessDenied::HaRole { peer: Box::new(peer.clone()), role })
@@ -132,7 +133,7 @@ impl Policy {
             });
         }
 
-        // Otherwise a mover could take over the id, and with it the requests, of another mover.
+        // Without this check, a mover could take over another mover's id, and with it that mover's requests.
         if self.bind_ids
             && access == Access::Mover
             && let Principal::Certificate(peer) = principal
@@ -149,13 +150,13 @@ impl Policy {
 /// Returns whether `peer` has the server certificate of this daemon or of one of its standbys. `own` is the
 /// daemon's certificate, and `hosts` the value of `host`.
 ///
-/// A server certificate with one of these names could also pose as the daemon to its movers.
+/// Trusting such a certificate adds no risk: its holder could already pose as the daemon to the movers.
 pub(super) fn is_daemon_certificate(peer: &Peer, own: &Peer, hosts: &str) -> bool {
     let is_listed = |host: &str| match host.parse() {
         Ok(address) => peer.addresses.contains(&address),
         Err(_) => peer.dns_names.contains(&host.to_ascii_lowercase()),
     };
-    // `localhost` is another host in each certificate.
+    // `localhost` does not count as a shared name, because it means a different host in each certificate.
     let shares_a_name = peer.dns_names.intersection(&own.dns_names).any(|name| name != "localhost");
     peer.role == Some(Role::Server)
         && (peer == own || shares_a_name || hosts.split(',').map(str::trim).any(is_listed))

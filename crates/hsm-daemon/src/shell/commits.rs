@@ -67,7 +67,7 @@ impl Shell {
         }
     }
 
-    /// Releases everything that was waiting for the commits up to `upto`, also for those that have `failed`.
+    /// Releases everything that was waiting for the commits up to `upto`, including the commits in `failed`.
     fn commits_processed(&self, upto: u64, failed: &[(u64, i32)]) {
         let mut inner = self.inner.borrow_mut();
         inner.mark_stored(upto);
@@ -85,7 +85,8 @@ impl Shell {
         self.inner.borrow().store_health.clone()
     }
 
-    /// Returns whether the store has received a whole snapshot. It requests one when its tenure ends.
+    /// Returns whether the store has received a whole snapshot. The store requests a snapshot when its
+    /// failover term ends.
     pub(crate) fn snapshot_is_complete(&self) -> bool {
         self.inner.borrow().snapshot_complete
     }
@@ -112,8 +113,8 @@ impl Shell {
             if self.may_act() {
                 self.carry_out(effect);
             } else if let Effect::Operator { ask, .. } = effect {
-                // The change is only on the local disk, and the next term may not have it. Dropping the reply
-                // channel tells the operator that the daemon is stopping.
+                // The change is only on the local disk, and the next active daemon may not have it, so do not
+                // confirm it. Dropping the reply channel tells the operator that the daemon is stopping.
                 self.inner.borrow_mut().operator_replies.remove(&ask);
             }
         }
@@ -121,7 +122,8 @@ impl Shell {
 
     fn next_released_effect(&self) -> Option<Effect> {
         let mut inner = self.inner.borrow_mut();
-        // A recovered request can complete before the mount is ready. Such effects must wait for the mount.
+        // A recovered request can complete before the mount is ready. Effects that need Lustre must wait for
+        // the mount.
         let is_mounted = inner.mount.is_some();
         inner.gate.release(|effect| is_mounted || !needs_mount(effect))
     }
@@ -181,8 +183,8 @@ impl Inner {
         let mut immediate_sends_left = MAX_IMMEDIATE_SENDS;
         for (commit, conns) in ready {
             let errno = failed.iter().find(|(number, _)| *number == commit).map(|(_, errno)| *errno);
-            // Iterate in reverse, so that a mover receives a request before the client that queued it
-            // receives its reply, which was added first.
+            // Iterate in reverse. A client that has queued a request was added to the list before the mover,
+            // and the mover should receive the request before the client receives its reply.
             for conn in conns.into_iter().rev() {
                 let Some(connection) = self.connections.get(&conn) else { continue };
                 // A client must not be told that its requests are stored if they are not.

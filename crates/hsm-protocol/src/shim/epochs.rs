@@ -1,4 +1,4 @@
-//! Rejects a daemon that a later one has replaced.
+//! Rejects a daemon that has been replaced by a daemon with a higher epoch.
 
 use crate::failover::{Epoch, Leadership};
 
@@ -21,8 +21,8 @@ impl Epochs {
         self.highest
     }
 
-    /// Checks the term of a daemon that has answered the handshake. A daemon without failover has no epoch
-    /// and is always accepted, because the guard against a second daemon applies to it.
+    /// Checks the epoch of a daemon that has answered the handshake. A daemon without failover has no epoch
+    /// and is always accepted, because its claim file in Lustre already keeps a second daemon from serving.
     pub(super) fn accept(&mut self, leadership: Option<Leadership>) -> Result<(), StaleEpoch> {
         let Some(Leadership { epoch: offered, .. }) = leadership else { return Ok(()) };
         if let Some(highest) = self.highest.filter(|highest| offered < *highest) {

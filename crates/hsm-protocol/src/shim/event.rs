@@ -88,8 +88,8 @@ pub enum Effect {
     /// Check whether the file of a request that the copytool never began still exists, then send
     /// [`Event::Probed`].
     Probe { key: RequestKey },
-    /// Report to the MDT that a request failed with `errno`, because the copytool silently dropped it. It
-    /// comes with [`Effect::Refused`], which blocks any later begin.
+    /// Report to the MDT that a request failed with `errno`, because the copytool silently dropped it. This
+    /// effect comes with [`Effect::Refused`], which blocks any later begin.
     EndAtLustre {
         item: Box<ActionItem>,
         /// A positive errno.

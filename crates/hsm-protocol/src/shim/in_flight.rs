@@ -66,8 +66,8 @@ impl InFlight {
     /// Records an item from the daemon. Returns whether to pass it to the copytool, which is false for a
     /// duplicate.
     pub(super) fn receive(&mut self, item: &ActionItem) -> bool {
-        // If the copytool read the request but never began it, assume that it dropped the request and accept
-        // the new dispatch.
+        // If the copytool read the request but never began it, assume that the copytool has dropped the
+        // request, and accept the new dispatch.
         let is_new = !self.holds(&item.key()) || self.read_but_not_begun(&item.key()).is_some();
         if is_new {
             self.requests.insert(

@@ -23,8 +23,8 @@ const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
 /// connects to a slow server.
 const ROUNDS_PER_TIMEOUT_STEP: u32 = 4;
 
-/// After this many redirects per server, the active daemon is evidently not among the servers that this mover
-/// reaches, and a standby may forward the connection.
+/// After this many rejections by standbys per server, the active daemon is evidently not among the servers
+/// that this mover reaches. The mover then lets a standby forward its connection.
 const MAX_REDIRECTS_PER_SERVER: usize = 4;
 
 /// The kind of server that last accepted a handshake.
@@ -147,13 +147,14 @@ impl Link {
         let retry_at = if let State::Ready { since, .. } = self.state {
             self.failures = 0;
             let (stable_after, delay) = if let ServerKind::Failover(_) = self.kind {
-                // Another server is the more likely to be active now.
+                // It is now more likely that another server is the active one.
                 self.current = (self.current + 1) % self.servers.max(1);
                 (FAILOVER_BACKOFF, Duration::ZERO)
             } else {
                 (MAX_BACKOFF, self.jitter)
             };
-            // Back off if the connection failed soon after its handshake, because that may happen every time.
+            // Back off if the connection failed soon after its handshake, because every new connection may
+            // fail in the same way.
             now + if now.since(since) >= stable_after { delay } else { self.backoff(1) }
         } else {
             self.failures = self.failures.saturating_add(1);

@@ -429,7 +429,8 @@ impl<'de> Member<'de> for TermFields {
 }
 
 impl TermFields {
-    /// An invalid epoch becomes 0, which is lower than that of every term.
+    /// Returns the daemon's epoch and timeout. An invalid epoch becomes 0, which is lower than the epoch of
+    /// every term.
     fn leadership(self) -> Leadership {
         let epoch = Epoch::checked(self.epoch).unwrap_or_default();
         Leadership { epoch, timeout: Duration::from_millis(self.timeout_ms) }

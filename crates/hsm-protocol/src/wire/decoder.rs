@@ -361,7 +361,8 @@ impl Decoder {
                 // Clear the lowest bit.
                 brackets &= brackets - 1;
                 let ends_object = self.scan_structural_byte(self.buffer[at], at)?;
-                // The check above guarantees a quote after each `{`, unless that byte is in the next block.
+                // The check above has verified that a quote follows each `{`, except a `{` in the last byte
+                // of the block.
                 self.after_open_brace = false;
                 if ends_object {
                     return Ok(Scanned::ObjectEnd(at + 1));
@@ -387,7 +388,7 @@ impl Decoder {
         }
 
         match kind {
-            // A plain byte gets here only directly after `{`, and that case is rejected above.
+            // This function gets a plain byte only directly after `{`, and that case is rejected above.
             Class::Whitespace | Class::Plain => return Ok(false),
             Class::Quote => self.state = State::InString,
             Class::Open => {

@@ -297,7 +297,7 @@ impl ItemFields {
         let gid = required(self.gid, "hai_gid", INT)?;
 
         // `hai_data` is required even if `hai_data_b64` has the exact bytes, because the C programs read only
-        // it.
+        // `hai_data`.
         let text = required(self.data, "hai_data", "a string")?;
         let data = match self.base64_data {
             Field::Missing => text,

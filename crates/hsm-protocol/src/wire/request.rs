@@ -235,7 +235,7 @@ impl Fields<'_> {
                 0 => Some(Lock::Unlocked),
                 1 => Some(Lock::Locked),
                 2 => Some(Lock::LockedQuit),
-                // The core replies with an error.
+                // The core replies to any other value with an error.
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),

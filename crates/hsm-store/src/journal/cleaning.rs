@@ -53,8 +53,8 @@ impl<S: Segments> Journal<S> {
         moved
     }
 
-    /// Returns whether the oldest segment should be cleaned. A segment without live records always should be.
-    /// Otherwise the answer depends on the dead space in the whole journal, not on that in the oldest
+    /// Returns whether the oldest segment should be cleaned. It always should be if it has no live records.
+    /// Otherwise the answer depends on the dead space in the whole journal, and not only in the oldest
     /// segment.
     pub(super) fn wants_cleaning(&self) -> bool {
         // The last segment receives the new records, so it is never cleaned.
@@ -76,8 +76,9 @@ impl<S: Segments> Journal<S> {
             return capacity_bytes > 2 * live_bytes + 3 * usable_segment_bytes;
         }
 
-        // The disk is full. Clean only if there is space to copy to, and the live records are certain to
-        // fit into one segment fewer. A weaker condition would copy the same records forever.
+        // The disk is full. Clean only if there is space to copy to, and if the live records are certain to
+        // need one segment less than they occupy now. With a weaker condition, cleaning would copy the same
+        // records forever.
         let can_copy = !self.spares.is_empty() || oldest.live_bytes <= self.free_bytes() as u64;
         let unusable_at_segment_ends = self.segments.len() * (END_RESERVE_BYTES + self.max_frame_bytes);
         let estimated_commit_frames = capacity_bytes as usize / 64;

@@ -38,8 +38,8 @@ impl<S: Segments> Journal<S> {
             source: io::ErrorKind::InvalidInput.into(),
         })?;
 
-        // Remove the spares that are too small. Their numbers are lower than that of the larger segment to be
-        // created, so they could not be used afterwards.
+        // Remove the spare segments that are too small. They could not be used later, because their numbers
+        // are lower than the number of the larger segment that is about to be created.
         while let Some(spare) = self.spares.front()
             && spare.size < size
         {

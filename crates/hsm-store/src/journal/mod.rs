@@ -301,7 +301,8 @@ impl<S: Segments> Journal<S> {
         let id = before.head.id;
         let written = self.disk.write(id, start, &self.unsynced_frames).and_then(|()| self.disk.sync(id));
         if let Err(error) = written {
-            // Take back only the end frame. The next flush writes the other frames to the same offsets again.
+            // Remove only the end frame from the buffer. The next flush writes the other frames to the same
+            // offsets again.
             self.unsynced_frames.truncate(kept);
             if let Some(segment) = self.segments.back_mut() {
                 segment.end = before.end;

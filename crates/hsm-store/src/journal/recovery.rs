@@ -233,7 +233,7 @@ impl<S: Segments> Journal<S> {
         {
             self.spares.extend(self.segments.pop_back());
         }
-        // They were taken from the back, but are used in ascending order.
+        // The spares were taken from the back of the list, but are used in ascending order.
         self.spares.make_contiguous().reverse();
 
         let tail = self.segments.len().checked_sub(1).and_then(|last| tails.get(last));
@@ -264,8 +264,8 @@ impl<S: Segments> Journal<S> {
         Ok(())
     }
 
-    /// Overwrites everything after the last segment's valid frames with zeros. A crash during this is safe:
-    /// the remaining data still starts with an invalid frame and contains no end of batch, so recovery
+    /// Overwrites everything after the last segment's valid frames with zeros. A crash during this write is
+    /// safe: the remaining data still starts with an invalid frame and contains no end of batch, so recovery
     /// ignores it.
     fn zero_tail(&mut self) -> Result<(), StoreError> {
         let Some(last) = self.segments.back().copied() else { return Ok(()) };

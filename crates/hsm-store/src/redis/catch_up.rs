@@ -158,7 +158,8 @@ impl RedisStore {
         let has_lost_data = fault == Fault::WrongData && self.other_daemon_stamp.is_none();
         let event = has_lost_data.then_some(DATA_LOST_EVENT);
         if let Some(tenure) = &self.tenure {
-            // This must precede the report that the changes in the spill are durable.
+            // End the term before the changes in the spill are reported as durable, because the next active
+            // daemon cannot read them.
             tenure.end_for_store(format!("{}: {reason}", self.server));
             tracing::error!(event, "{}: {reason}; saving the queue in {spill}", self.server);
         } else {
@@ -183,9 +184,9 @@ impl RedisStore {
             connecting: None,
             next_attempt_at: now,
             snapshot: if needs_snapshot { SnapshotState::ScheduledAt(now) } else { SnapshotState::NotNeeded },
-            // `WrongData` was found by reading the server's stamp, so `check_server` need not read it again.
-            // If the stamp was another daemon's, the check must run: it is what stops this daemon from
-            // overwriting the keys. A new connection is checked in any case.
+            // If the fault is `WrongData`, the server's stamp has just been read, so `check_server` need not
+            // read it again. But if that stamp was another daemon's, the check must run, because it stops
+            // this daemon from overwriting the keys. A new connection is checked in any case.
             is_server_checked: has_lost_data,
             replay: None,
             replayed_changes: 0,
@@ -277,8 +278,8 @@ impl RedisStore {
         match behind.snapshot {
             SnapshotState::ScheduledAt(at) if now >= at => {
                 self.last_snapshot_number += 1;
-                // The committer learns of this through `wants_snapshot`, and asks the coordinator for the
-                // parts.
+                // The committer sees this request through `wants_snapshot`, and asks the coordinator for the
+                // snapshot's parts.
                 behind.snapshot = SnapshotState::Requested(self.last_snapshot_number);
                 return Ok(IDLE);
             }
@@ -287,7 +288,7 @@ impl RedisStore {
             SnapshotState::ScheduledAt(_) | SnapshotState::NotNeeded | SnapshotState::Complete => {}
         }
 
-        // The keys may belong to the next term by now.
+        // This daemon's term has ended, so the keys may belong to the next active daemon by now.
         if self.term_has_ended() {
             return Ok(IDLE);
         }
@@ -379,7 +380,8 @@ impl RedisStore {
         if found.stamp == Some(self.confirmed_stamp) && fields < self.field_count.expected {
             return Ok(Some(EVICTED));
         }
-        // Changes whose replies were lost make the expected number inexact, so it could hide an eviction.
+        // Some changes were sent without a reply, so the expected number of fields is inexact and may not
+        // reveal an eviction.
         if may_evict(self.usable_link()?)? {
             return Ok(Some("redis may have evicted keys during the outage; rewriting all requests"));
         }

@@ -75,7 +75,8 @@ impl Dial<'_> {
         Ok((connection, kind))
     }
 
-    /// The crate can log in by itself, but then it discards the server's reason for a rejection.
+    /// Logs in. The `redis` crate can log in by itself, but then it discards the server's reason for a
+    /// rejection.
     fn log_in(&self, connection: &mut Connection, password: &str) -> Result<(), ConnectError> {
         match run_command(connection, redis::cmd("AUTH").arg(&self.login.user).arg(password)) {
             Ok(()) => Ok(()),
@@ -124,7 +125,8 @@ impl Dial<'_> {
         Ok(match (self.address, self.tls) {
             (Address::Unix(path), None) => vec![ConnectionAddr::Unix(path.clone())],
             (Address::Unix(_), Some(_)) => return Err(ConnectError::TlsOnUnixSocket),
-            // The certificate is checked against the name, so the crate must resolve it.
+            // The certificate is checked against the host name, so the `redis` crate must get the name and
+            // resolve it itself.
             (Address::Tcp { host, port }, Some(_)) => {
                 let host = host.clone();
                 vec![ConnectionAddr::TcpTls { host, port: *port, insecure: false, tls_params: None }]
@@ -178,7 +180,8 @@ fn resolve(host: &str, port: u16) -> io::Result<Vec<SocketAddr>> {
 
 fn tcp_target(address: SocketAddr) -> ConnectionAddr {
     let host = match address {
-        // Linux connects a wildcard address to the loopback address, but the crate rejects it.
+        // Linux connects a wildcard address to the loopback address, but the `redis` crate rejects a wildcard
+        // address.
         SocketAddr::V4(v4) if v4.ip().is_unspecified() => Ipv4Addr::LOCALHOST.to_string(),
         SocketAddr::V6(v6) if v6.ip().is_unspecified() => Ipv6Addr::LOCALHOST.to_string(),
         SocketAddr::V6(v6) if v6.scope_id() != 0 => format!("{}%{}", v6.ip(), v6.scope_id()),

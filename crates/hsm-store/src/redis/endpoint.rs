@@ -134,7 +134,8 @@ impl Endpoint {
             }
             ServerKind::ClusterNode => return Err(ConnectError::IsClusterNode),
             ServerKind::Replica if self.uses_sentinels() => return Err(ConnectError::IsReplica),
-            // A replica at a direct address counts as a server that rejects writes.
+            // A replica that is configured directly, without Sentinels, is treated as a server that rejects
+            // writes.
             ServerKind::Master | ServerKind::Replica | ServerKind::Unknown => {}
         }
 

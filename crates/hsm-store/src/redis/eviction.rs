@@ -14,7 +14,8 @@ use super::names::{Hash, Names};
 pub(super) const EVICTED: &str = "redis has evicted stored keys, or another client has deleted them; \
                                   rewriting all requests (set `maxmemory-policy noeviction` in redis)";
 
-/// The effect of each command of a pipeline on the number of fields: 1, -1 or 0 per unit of its reply.
+/// For each command of a pipeline, the factor (1, -1 or 0) that converts its integer reply into the change in
+/// the number of fields.
 #[derive(Debug, Default)]
 pub(super) struct FieldCountSigns(Vec<i64>);
 

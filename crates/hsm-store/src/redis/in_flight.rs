@@ -25,8 +25,8 @@ pub(super) const OPS_PER_TRANSACTION: usize = 1000;
 const MAX_IN_FLIGHT: usize = 8;
 /// A sync with at least this many operations indicates high load.
 const HIGH_LOAD_OPS: usize = 64;
-/// Under high load with nothing in flight, how long a sync that is smaller than the previous one waits for
-/// more operations.
+/// How long a sync waits for more operations if it is smaller than the previous sync. This applies only under
+/// high load, while no transaction is in flight.
 const BATCHING_DELAY: Duration = Duration::from_micros(300);
 
 /// The operations of one `begin_sync` call.
@@ -119,8 +119,8 @@ impl RedisStore {
     }
 
     /// Decides whether to delay a sync. Each transaction has a fixed cost, so under high load it pays to wait
-    /// until it is as large as the previous one. Returns the number of missing operations and the deadline
-    /// for waiting.
+    /// until the sync is as large as the previous sync. Returns the number of missing operations and the
+    /// deadline for waiting.
     pub(super) fn batching_delay(&self) -> Option<(usize, Instant)> {
         let InFlight { last_activity, last, .. } = self.in_flight;
         let missing = last.min(OPS_PER_TRANSACTION).saturating_sub(self.pending_ops);
@@ -180,7 +180,7 @@ impl RedisStore {
         // Some of these operations may have reached redis. Replaying them is idempotent.
         let spilled = self.sync_to_spill(&ops);
         if spilled.is_err() {
-            // After the error, the caller appends all operations that are not durable again.
+            // After the error, the caller again appends all operations that are not durable.
             self.pending.clear();
             self.pending_ops = 0;
         }
@@ -204,8 +204,8 @@ impl RedisStore {
             in_flight.last_activity = Some(Instant::now());
             self.field_count.apply(&sent.field_count_signs, &results);
 
-            // Each transaction returns the stamp that it has replaced, which must be that of the previous
-            // one.
+            // Each transaction returns the stamp that it has replaced. That must be the stamp of the previous
+            // transaction.
             let replaced_stamp = meta::parse_stamp_reply(results);
             if replaced_stamp.is_some_and(|stamp| stamp.is_from_later_daemon_than(self.confirmed_stamp)) {
                 // The other daemon will find this daemon's stamp and rewrite all of its own requests.

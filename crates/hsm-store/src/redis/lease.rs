@@ -23,7 +23,7 @@ const FIELD_LEASE: &str = "lease";
 const FIELD_GROUP: &str = "group";
 /// How often the Sentinels are queried, to notice a new master while the old one still responds.
 const SENTINEL_CHECK_INTERVAL: Duration = Duration::from_secs(1);
-/// The timeout of the first connection, which is not on the path of a takeover.
+/// The timeout of the first connection. It can be long, because no takeover waits for that connection.
 const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// The output of `INFO replication`, the lease, the member records, and the stamp of the queue.
@@ -117,7 +117,8 @@ impl LeaseClient {
         };
         let mut observation = self.update_and_read(&mut session, exchange)?;
 
-        // The swap applies only to the master and the lease that the election has based it on.
+        // The swap applies only if the redis master and the lease are still those that the election has last
+        // seen.
         if let Some(swap) = &exchange.swap
             && swap.process == observation.process
             && swap.expected == observation.lease
@@ -130,7 +131,8 @@ impl LeaseClient {
         Ok(observation)
     }
 
-    /// Returns `None` if the Sentinels report another master. A master remains usable while they are down.
+    /// Returns `None` if the Sentinels report another master. The master remains usable while the Sentinels
+    /// are down.
     fn if_still_master(&self, mut session: Session) -> Option<Session> {
         if session.master.is_none() || session.master_checked.elapsed() < SENTINEL_CHECK_INTERVAL {
             return Some(session);

@@ -19,8 +19,8 @@ use super::error::{RedisError, not_connected, timed_out};
 use super::exchange::{Reply, Request, only_result};
 use super::link_threads::{self, CONNECT_TIMEOUT, Event, Job, SOCKET_TIMEOUT, Shared};
 
-/// Timeout for the complete reply to a request. The socket's timeout normally expires first; this one ends a
-/// reply that trickles in.
+/// Timeout for the complete reply to a request. The socket's timeout normally expires first. This timeout is
+/// for a reply whose bytes keep arriving very slowly.
 pub(super) const REPLY_TIMEOUT: Duration = SOCKET_TIMEOUT.saturating_add(Duration::from_secs(1));
 
 /// An open connection. It must not be used after an I/O error.

@@ -95,7 +95,8 @@ pub(super) fn start(
 
 impl Context {
     fn report(&self, event: Event) {
-        // The link may have been dropped, and the eventfd's counter cannot overflow.
+        // Both errors can be ignored: the send fails only if the link was dropped, and the eventfd's counter
+        // cannot overflow.
         let _ = self.events.send(event);
         let _ = rustix::io::write(&self.shared.wakeup, &1_u64.to_ne_bytes());
     }

@@ -16,7 +16,8 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error that may come from the loss of the master.
 pub trait MasterLoss: Display {
-    /// Returns whether the master has failed or was replaced, so that its successor may not give this error.
+    /// Returns whether the error means that the master has failed or was replaced. The next master may then
+    /// not give this error.
     fn is_master_lost(&self) -> bool;
 }
 

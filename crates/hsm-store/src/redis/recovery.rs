@@ -93,8 +93,8 @@ impl RedisStore {
     /// The third argument of `on_request` is `Recovery::suspect`: a mover may be running a request that is
     /// recovered without an assignment.
     ///
-    /// Once a request has been passed on, the loss of a master with Sentinels is no longer an error. So the
-    /// caller can repeat this after such an error.
+    /// With Sentinels, the loss of the master is an error only before the first request has been passed on.
+    /// The caller can therefore repeat this call after such an error.
     fn recover_from_master(
         &mut self,
         mut recovery: Recovery,
@@ -124,7 +124,7 @@ impl RedisStore {
             .map_err(|error| self.error("cannot read the stored requests", error))?;
         match self.delete_leftovers(leftovers) {
             Ok(()) => {}
-            // The takeover then finds no connection, and starts spilling.
+            // `take_over` then finds no connection, and starts buffering changes on the local disk.
             Err(error) if self.awaits_promotion(&error) => self.link = None,
             Err(error) => return Err(self.error("cannot delete leftover fields", error)),
         }
@@ -167,8 +167,8 @@ impl RedisStore {
     /// Marks the namespace as owned by this run. If the server rejects writes or is being replaced, the store
     /// starts spilling and catches up later.
     ///
-    /// The mark is a stamp with a higher generation than that in redis and that of the replayed spill. In a
-    /// failover term, falling behind ends the term.
+    /// The mark is a stamp with a higher generation than the stamps in redis and in the replayed spill. In a
+    /// failover term, spilling ends the term.
     fn take_over(&mut self, meta: &Meta, spill_generation: Option<u64>) -> Result<(), StoreError> {
         // An earlier run that is still alive stops writing when it finds a higher generation.
         let stored_generation = meta.stamp.map_or(0, |stamp| stamp.generation);
@@ -236,9 +236,9 @@ impl RedisStore {
         recovery.suspect |= self.notes.contains_key(SETTLING);
         let may_have_lost_changes = recovery.suspect;
 
-        // A place is a hash and a field in it. A request can be stored twice, if redis rejected the
-        // transaction that removed it from its old place but executed the one that stored it in the new
-        // place.
+        // A place is a hash and a field in it. A request can be stored in two places: redis may have rejected
+        // the transaction that removed it from its old place, but executed the transaction that stored it in
+        // the new place.
         let mut duplicates = Vec::new();
         let mut previous_key = None;
         for item in requests.in_order() {
@@ -280,15 +280,16 @@ impl RedisStore {
             return own_mover;
         }
 
-        // The assignment of a shared request is stored apart if the C coordinatool cannot read the mover id.
+        // For a request in the hashes that are shared with the C coordinatool, the assignment is in a
+        // separate hash if the C coordinatool cannot read the mover id.
         if own_mover.is_some() {
             self.request_places.set_mover_unreadable_for_c(key);
         }
         take_mover(&mut assignments.shared, place, &key).or(own_mover)
     }
 
-    /// Call this only if redis has the complete state. Otherwise the spill may have the request of an
-    /// assignment that looks orphaned.
+    /// Deletes duplicate requests and assignments without a request. Call this only if redis has the complete
+    /// state. Otherwise an assignment may seem to have no request only because that request is in the spill.
     fn delete_leftovers(
         &mut self,
         Leftovers { duplicates, assignments }: Leftovers,
@@ -375,7 +376,7 @@ impl RedisStore {
         self.scan(recovery, hash, |field, value| {
             let item = values::parse_request(hash, field, value)?;
             // A request in the wrong hash could never be found for removal. An earlier version may have
-            // stored it there, or it is a value that the C coordinatool could not have written.
+            // stored it there. It may also be a value that the C coordinatool could not have written.
             if (values::place_of(&item) == Place::Own) != (hash == Hash::OwnRequests) {
                 return Err(ValueError::WrongHash);
             }

@@ -1,5 +1,5 @@
-//! Keeps released names working: deprecated wrappers around the `redis` crate for the former built-in client,
-//! and functions that return their error as text. The store does not use them.
+//! Keeps the names of earlier releases working: deprecated wrappers around the `redis` crate for the former
+//! built-in client, and functions that return their error as text. The store does not use them.
 #![allow(deprecated)]
 
 use std::collections::HashMap;
@@ -362,43 +362,43 @@ pub fn read_mover(text: &[u8]) -> Result<&str, String> {
 }
 
 impl CommitStamp {
-    /// The released name of [`Self::is_from_later_daemon_than`].
+    /// The name of [`Self::is_from_later_daemon_than`] in earlier releases.
     pub fn is_strange_to(self, ours: Self) -> bool {
         self.is_from_later_daemon_than(ours)
     }
 }
 
 impl Meta {
-    /// The released name of [`Self::stamp_if_complete`].
+    /// The name of [`Self::stamp_if_complete`] in earlier releases.
     pub fn stamp_of_all(&self) -> Option<CommitStamp> {
         self.stamp_if_complete()
     }
 }
 
 impl Names {
-    /// The released name of [`Self::temporary_hash`].
+    /// The name of [`Self::temporary_hash`] in earlier releases.
     pub fn hash_in_the_making(&self, hash: Hash) -> String {
         self.temporary_hash(hash)
     }
 }
 
 impl Places {
-    /// The released name of [`Self::undo_position`].
+    /// The name of [`Self::undo_position`] in earlier releases.
     pub fn now(&self) -> u64 {
         self.undo_position()
     }
 
-    /// The released name of [`Self::count_unreadable_for_c`].
+    /// The name of [`Self::count_unreadable_for_c`] in earlier releases.
     pub fn own(&self) -> u64 {
         self.count_unreadable_for_c()
     }
 
-    /// The released name of [`Self::roll_back`].
+    /// The name of [`Self::roll_back`] in earlier releases.
     pub fn take_back(&mut self) {
         self.roll_back()
     }
 
-    /// The released name of [`Self::set_mover_unreadable_for_c`].
+    /// The name of [`Self::set_mover_unreadable_for_c`] in earlier releases.
     pub fn set_odd_mover(&mut self, key: RequestKey) {
         self.set_mover_unreadable_for_c(key)
     }

@@ -131,8 +131,9 @@ impl RedisStore {
                 Ok(count) => {
                     tracing::warn!("{}: replayed {count} buffered changes from a previous run", self.server)
                 }
-                // The daemon can start from a merge in memory, unless another run's changes are involved.
-                // That result cannot be computed without writing to redis.
+                // The daemon can start by merging the spill with the data of redis in memory. That is not
+                // possible if another run has written to redis since, because that merge cannot be computed
+                // without writing to redis.
                 Err(ReplayError::Redis(error)) if rejects_writes(&error) && plan != ReplayPlan::Merge => {
                     let rejected =
                         RejectedSpill { head: spill.head, file_numbers, plan, reason: error.to_string() };
@@ -231,7 +232,8 @@ impl RedisStore {
         let mut batch = self.batch(KeySet::Live);
         let mut count = 0;
         for op in file.ops() {
-            // The later run has more recent assignments.
+            // Skip the spilled assignments, because the run that has written to redis since has more recent
+            // ones.
             if plan == ReplayPlan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
                 continue;
             }

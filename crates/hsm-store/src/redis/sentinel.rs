@@ -22,8 +22,8 @@ use super::tls::TlsFiles;
 const WAIT_AFTER_FIRST_REPORT: Duration = Duration::from_millis(250);
 /// How long to wait for the other Sentinels after a majority has reported a master.
 const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
-/// The age at which a majority overrules the last report of an unresponsive Sentinel. This matters only if
-/// the Sentinels were set up again, which resets their epochs.
+/// After this time, the last report of an unresponsive Sentinel can be overruled by a majority of the
+/// Sentinels. This matters only if the Sentinels were set up again, which resets their epochs.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
 
 /// The Sentinels, and the name under which they monitor the master.

@@ -64,7 +64,8 @@ impl SpillHead {
     /// Returns whether the spill can be replayed on a server with this stamp: the server has all confirmed
     /// commits, and no other run has written since.
     pub fn follows(&self, stamp: Option<CommitStamp>) -> bool {
-        // Allow one extra commit, which ends a replay whose spill files could not be removed.
+        // Allow one extra commit. A replay ends with such a commit, and its spill files remain if they could
+        // not be removed.
         stamp.is_some_and(|stamp| {
             stamp.at(0) == self.confirmed.at(0)
                 && (self.confirmed.sequence..=self.attempted.saturating_add(1)).contains(&stamp.sequence)

@@ -98,13 +98,13 @@ pub(super) enum KeySet {
 
 /// How the stamp in redis compares with the expected one.
 pub(super) enum StampCheck {
-    /// It is the stamp of the previous commit.
+    /// The stamp is that of the previous commit.
     Intact,
-    /// It is older or missing, so redis has lost data.
+    /// The stamp is older or missing, so redis has lost data.
     DataLost,
-    /// It belongs to another daemon that started later.
+    /// The stamp belongs to another daemon that started later.
     OtherDaemon,
-    /// It is intact, but fields of the hashes are missing.
+    /// The stamp is as expected, but fields of the hashes are missing.
     Evicted,
 }
 
@@ -298,7 +298,8 @@ impl RedisStore {
         }
         self.last_stamp_check = Some(now);
 
-        // Count first. If another daemon has removed fields, the stamp that is read afterwards is its stamp.
+        // Count the fields before reading the stamp. If another daemon has removed fields, the stamp then
+        // shows that daemon, and the loss is not mistaken for an eviction.
         let fields = self.count_fields()?;
         let mut pipe = redis::pipe();
         meta::read_stamp(&self.names, &mut pipe);
@@ -339,7 +340,8 @@ impl RedisStore {
     }
 
     fn record_clean_shutdown(&mut self) -> Result<(), RedisError> {
-        // The next run trusts a clean store to have all assignments.
+        // Do not record a clean shutdown if fields are missing, because the next run would then assume that
+        // redis has all assignments.
         if self.count_fields()? < self.field_count.expected {
             let reason = "redis has evicted stored keys; reconcile with the MDTs after the next start";
             return Err(std::io::Error::other(reason).into());
@@ -477,7 +479,8 @@ impl Store for RedisStore {
         if self.behind.is_some() {
             return Some(self.catch_up(now));
         }
-        // The check needs the connection for itself, and each reply in flight is checked anyway.
+        // The check needs exclusive use of the connection. It can wait, because the reply to each transaction
+        // in flight is checked anyway.
         if !self.in_flight.is_empty() {
             return Some(STAMP_CHECK_INTERVAL);
         }
@@ -514,7 +517,7 @@ impl Store for RedisStore {
     }
 
     fn close(&mut self) -> Result<(), StoreError> {
-        // The keys may belong to the next term by now.
+        // This daemon's term has ended, so the keys may belong to the next active daemon by now.
         if self.term_has_ended() {
             return Ok(());
         }
@@ -528,7 +531,7 @@ impl Store for RedisStore {
         }
 
         if let Err(error) = self.record_clean_shutdown() {
-            // The next run delays dispatching briefly, as after a crash.
+            // The next run then delays dispatching briefly, as it does after a crash.
             tracing::warn!("{}: cannot record the clean shutdown: {error}", self.server);
         }
         Ok(())

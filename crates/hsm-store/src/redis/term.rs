@@ -47,8 +47,8 @@ impl RedisStore {
         meta.canary && self.tenure.as_ref().is_some_and(Tenure::began_intact)
     }
 
-    /// Returns the lowest generation that this run may use. A failover term uses its epoch, so that an
-    /// outdated term always gives way to it.
+    /// Returns the lowest generation that this run may use. A failover term uses its epoch, so that its
+    /// generation is higher than that of any outdated term.
     pub(super) fn first_generation(&self) -> u64 {
         self.tenure.as_ref().map_or(0, |tenure| tenure.epoch().0)
     }

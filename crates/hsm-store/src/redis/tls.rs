@@ -101,7 +101,8 @@ fn read_key(path: &Path, chain: Vec<CertificateDer<'static>>) -> Result<Vec<u8>,
     }
     let key = PrivateKeyDer::from_pem_slice(&pem).map_err(|_| FileDefect::NoKey)?;
 
-    // rustls deprecates ring for its lack of post-quantum key exchange, but all programs use it.
+    // rustls deprecates its ring provider because ring lacks post-quantum key exchange, but all coordinatool
+    // programs use ring.
     #[allow(deprecated)]
     let provider = rustls::crypto::ring::default_provider();
     CertifiedKey::from_der(chain, key, &provider).map_err(FileDefect::KeyMismatch)?;

@@ -11,8 +11,8 @@ use crate::dispatch::Dispatch;
 use crate::ids::MoverId;
 use crate::outcome::UntriedMover;
 
-/// How many copies a mover may miss in a row if `quarantine_errors` is not set. One miss can be a stale cache
-/// on its host.
+/// How many existing copies a mover may fail to find in a row if `quarantine_errors` is not set. A single
+/// miss can be caused by a stale cache on the mover's host.
 const DEFAULT_MAX_MISSES: u32 = 3;
 
 /// A mover's reports of missing copies since it last found one, or since its quarantine changed.
@@ -69,15 +69,15 @@ impl Dispatch {
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
     /// local disk.
     ///
-    /// Returns the change if a quarantine starts. None starts unless other movers can do all the work of this
-    /// one.
+    /// Returns the change if a quarantine starts. A quarantine starts only if other movers can do all the
+    /// work of this mover.
     pub(crate) fn blame_for_missed_copy(&mut self, cx: &mut Context, mover: MoverId) -> Option<MoverChange> {
         let name = self.movers.entries.at(mover).id.clone();
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
 
-        // A success of the mover or the end of its quarantine resets both counts. If no report is left to
-        // blame, this one is from before that reset.
+        // Both counts are reset when the mover succeeds or its quarantine ends. If every counted report has
+        // already been blamed, the report in question is from before that reset.
         if misses.found_by_others >= misses.reported {
             return None;
         }
@@ -85,7 +85,8 @@ impl Dispatch {
         // The miss also counts as one of the mover's recent errors.
         policy.recent_results.add_error(cx.config.quarantine.window, cx.now.mono);
 
-        // Misses cause a quarantine even if `quarantine_errors` is 0. In the trial phase, one is enough.
+        // Missed copies cause a quarantine even if `quarantine_errors` is 0. In the trial phase, one miss is
+        // enough.
         let max_misses = match (policy.quarantine, cx.config.quarantine.errors) {
             // The mover is already in quarantine.
             (Some(Quarantine::Until(_)), _) => return None,

@@ -35,8 +35,8 @@ impl Movers {
         host
     }
 
-    /// Pins a host that the locator returned. Returns `None` for a new name if the table is full, which real
-    /// movers would never cause.
+    /// Pins a host that the locator returned, so that its name is never removed. Returns `None` for a new
+    /// name if the table is full. The names of real movers would never fill the table.
     pub(in crate::dispatch) fn pin_if_room(&mut self, name: &str) -> Option<HostId> {
         if self.hosts.find(name).is_none() && self.hosts.end().index() >= MAX_HOST_NAMES {
             return None;

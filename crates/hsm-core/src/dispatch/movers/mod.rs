@@ -59,8 +59,8 @@ pub(crate) struct Movers {
     disconnected: BTreeMap<u64, MoverId>,
     conns: FxHashMap<ConnId, MoverId>,
     hosts: Interned<HostId, Box<str>, Host>,
-    /// Connections that claim the id of a connected mover, each with its `ehlo` and the deadline for probing
-    /// the first connection.
+    /// Connections that claim the id of a connected mover. Each entry has the new connection, its `ehlo`, and
+    /// the deadline for probing the existing connection.
     claims: BTreeMap<HostId, (ConnId, Ehlo, Mono)>,
     refused: Refused,
     /// The names of the movers that use our library. Their restores can be moved to other movers.
@@ -83,10 +83,10 @@ pub(crate) struct MoversView<'a> {
     movers: &'a Movers,
 }
 
-/// The result of a [`MoverTimer`] that concerns other parts.
+/// The result of a [`MoverTimer`] that the coordinator's other components must act on.
 pub(crate) enum MoverTimerResult {
-    /// The allowance of the named mover may have changed. The second field reports a change of its
-    /// quarantine.
+    /// The number of requests that the named mover may get may have changed. The second field reports a
+    /// change of the mover's quarantine.
     Policy(Box<str>, Option<MoverChange>),
     /// Movers have had time to reconnect after a restart, so check whether the quarantined ones are needed.
     /// This is the timer's last result.
@@ -102,7 +102,8 @@ pub(crate) enum MoverTimerResult {
 pub(crate) enum MoverTimer {
     /// The grace period of a disconnected mover is over.
     Grace(MoverId),
-    /// The probe of a connection whose name a second connection claims is over.
+    /// The probe of a connection has ended. It was started because a second connection claims the same mover
+    /// name.
     Probe(HostId),
     /// A mover's rate limit, slow start or quarantine may admit more requests.
     Policy,
@@ -228,7 +229,8 @@ impl Movers {
     pub(super) fn check(&self, cx: &Context) {
         let mut active = BTreeSet::new();
         for mover in self.everyone() {
-            // The mover's list has only requests that run on it, as many of each kind as it has counted.
+            // The mover's list has only requests that run on this mover, and their numbers by kind match the
+            // mover's counters.
             let entry = self.entries.at(mover);
             let mut running = [0; 3];
             cx.table.walk(entry.active, |handle| {
@@ -239,7 +241,7 @@ impl Movers {
             });
             assert_eq!(running, entry.running, "running counts of mover {}", entry.id);
 
-            // Its connection, its name and its unsent cancels are in their indexes.
+            // The mover's connection, name and unsent cancels are in their indexes.
             match entry.conn {
                 Some(conn) => assert_eq!(self.conns.get(&conn), Some(&mover)),
                 None => assert!(entry.waiting.is_none(), "a disconnected mover must not be waiting in recv"),

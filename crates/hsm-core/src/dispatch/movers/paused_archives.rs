@@ -40,7 +40,8 @@ const AMBIGUOUS_ERRNOS: [i32; 7] = [EPERM, ENOENT, ENXIO, EACCES, ENODEV, ENOTCO
 const AMBIGUOUS_ERROR_THRESHOLD: usize = 3;
 /// The upper bound for a pause, unless `archive_pause_ms` is longer.
 const MAX_PAUSE: Duration = Duration::from_secs(3600);
-/// If several movers have failed, the one whose last trial is oldest gets this head start for the next trial.
+/// If several movers have failed, the mover whose last trial is oldest may start the next trial this much
+/// earlier than the others.
 const TRIAL_HEAD_START: Duration = Duration::from_secs(10);
 /// After a restart, movers get this long to reconnect before a trial is allowed.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
@@ -212,16 +213,17 @@ impl Movers {
         // be caused by single files.
         let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
 
-        // The mover is already paused. To recognize a trial, also compare the handle: another mover may have
-        // failed after this trial started, which makes the trial look older than the pause.
+        // The mover is already paused. The sequence number alone does not identify a trial request: if
+        // another mover has failed after this trial started, the trial looks older than the pause. So also
+        // compare the handle.
         let was_trial = started_after_pause || pause.trial == handle;
         if was_trial {
             pause.failed_trials = pause.failed_trials.saturating_add(1);
             pause.trial = Handle::NONE;
             pause.errno = errno;
         }
-        // Start another pause. An error such as ENOSPC does so even for a request that is older than the
-        // pause, because it shows that the archive is still unwritable now.
+        // Start another pause after a failed trial. An error such as ENOSPC starts one even if its request is
+        // older than the pause, because that error shows that the archive is still unwritable.
         if was_trial || is_archive_error(errno) {
             pause.block_until_next_trial(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
@@ -467,8 +469,8 @@ impl Movers {
             }
         };
 
-        // Pauses have been turned off. The record of a changed archive without a pause is deleted at the end
-        // of the step.
+        // Pauses have been turned off. Mark the archive as changed, so that its store record is deleted at
+        // the end of the step.
         if cx.config.archive_pause.is_zero() {
             self.pauses.changed.insert(archive_id);
             return true;
@@ -484,7 +486,8 @@ impl Movers {
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
-            // Every request of this run is dispatched after the failure, and so is a trial.
+            // Every request of this daemon run is dispatched after the stored failure, and therefore counts
+            // as a trial.
             failure_sequence: 0,
             failed_trials: record.failed_trials,
             next_trial_at: Some(cx.now.mono + left),

@@ -83,8 +83,8 @@ impl Policy {
         smaller(by_quarantine, self.most.map(|most| most.saturating_sub(load)))
     }
 
-    /// Returns whether the policy restricts the mover, so that it must be kept and shown even while the mover
-    /// is unknown.
+    /// Returns whether the policy restricts the mover. Such a policy must be kept and shown even while the
+    /// coordinator has no record of the mover.
     pub(crate) fn is_restrictive(&self) -> bool {
         self.drained || self.most.is_some() || self.quarantine.is_some()
     }
@@ -163,8 +163,8 @@ impl Movers {
         self.policies.get(&self.entries.at(mover).id)
     }
 
-    /// Returns whether a mover is drained, in quarantine or unresponsive. All of these can last long, so
-    /// batches should not wait for the mover.
+    /// Returns whether a mover is drained, in quarantine or unresponsive. These states can last a long time,
+    /// so batches should not wait for the mover.
     pub(in crate::dispatch) fn is_out_of_service(&self, mover: MoverId) -> bool {
         let is_barred =
             |policy: &Policy| policy.drained || matches!(policy.quarantine, Some(Quarantine::Until(_)));
@@ -258,7 +258,8 @@ impl Movers {
             let policy = self.policies.get_mut(&name);
             policy.bytes = policy.bytes.saturating_sub(bytes);
         }
-        // If this was a trial request that gave no verdict, the next request becomes the trial.
+        // If this was a trial request that neither proved nor disproved the mover's health, the next request
+        // becomes the trial.
         self.move_trial(&name, handle, Handle::NONE);
         self.refresh_allowance(cx, mover);
     }

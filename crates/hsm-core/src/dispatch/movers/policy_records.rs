@@ -25,7 +25,7 @@ const MAX_OPERATOR_POLICIES: usize = 4096;
 /// After a restart, movers get this long to reconnect before a quarantine is lifted for lack of other movers.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 
-/// Ends the record of a quarantine with the cause [`QuarantineCause::MissedCopies`].
+/// The suffix of the store record of a quarantine whose cause is [`QuarantineCause::MissedCopies`].
 const MISSED_COPIES: &str = " cause=missed_copies";
 
 /// The content of the record of a quarantine.
@@ -50,7 +50,8 @@ impl StoredQuarantine {
         })
     }
 
-    /// Returns `until=NANOSECONDS times=N` or `trial times=N`, which [`MISSED_COPIES`] may follow.
+    /// Returns `until=NANOSECONDS times=N` or `trial times=N`, followed by [`MISSED_COPIES`] if that is the
+    /// cause.
     fn to_record(self) -> String {
         let times = self.consecutive_quarantines;
         let cause = match self.cause {
@@ -93,8 +94,8 @@ impl Movers {
     }
 
     /// Loads the stored quarantine of the mover `name`. A quarantine that has expired continues with its
-    /// trial phase. One for errors is discarded if `quarantine_errors` is 0. `record` is the name of the
-    /// store record, for the log.
+    /// trial phase. A quarantine that errors have caused is discarded if `quarantine_errors` is 0. `record`
+    /// is the name of the store record, for the log.
     fn recovered_quarantine(&mut self, cx: &Context, record: &str, name: &str, value: &str) {
         let Some(StoredQuarantine { until, consecutive_quarantines, cause }) =
             StoredQuarantine::from_record(value)
@@ -103,7 +104,7 @@ impl Movers {
             return;
         };
 
-        // Quarantines for errors have been turned off. The record of a changed mover without a quarantine is
+        // Quarantines for errors have been turned off. Mark the mover as changed, so that its store record is
         // deleted at the end of the step.
         if cause == QuarantineCause::Errors && cx.config.quarantine.errors == 0 {
             tracing::info!(
@@ -114,7 +115,7 @@ impl Movers {
             return;
         }
 
-        // A record without an end is that of the trial phase.
+        // A record without an end time means that the quarantine is in its trial phase.
         let left = until.map_or(0, |until| u64::try_from(until.0.saturating_sub(cx.now.wall.0)).unwrap_or(0));
         // Cap the remaining time at the longest quarantine, in case the clock was wrong.
         let left = Duration::from_nanos(left).min(self.longest_quarantine(cx));

@@ -38,7 +38,7 @@ impl Quarantine {
     pub(super) const AWAITING_TRIAL: Self = Self::Trial(Handle::NONE);
 }
 
-/// Why a mover is in quarantine. `quarantine_errors 0` disables only the quarantines for errors.
+/// Why a mover is in quarantine. `quarantine_errors 0` disables only the quarantines that errors cause.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum QuarantineCause {
     #[default]
@@ -174,7 +174,8 @@ impl Dispatch {
         let rules = cx.config.quarantine;
         policy.recent_results.add(rules.window, cx.now.mono, errno == SUCCESS);
 
-        // During a quarantine, only the trial request decides. Other results are from older requests.
+        // During a quarantine, only the result of the trial request counts. Any other result is from a
+        // request that started before the quarantine.
         if policy.quarantine == Some(Quarantine::Trial(handle)) {
             return Some(self.movers.finish_trial(cx, mover, errno));
         }

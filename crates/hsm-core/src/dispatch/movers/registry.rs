@@ -35,8 +35,8 @@ pub(crate) struct Mover {
     pub is_mover: bool,
     /// The limits from the latest `recv` on the mover's current connection.
     pub recv: Option<Recv>,
-    /// The same on any connection. It shows what a mover accepts that has reconnected, but not asked for work
-    /// yet.
+    /// The limits from the latest `recv` on any of the mover's connections. They show what a mover accepts
+    /// after it has reconnected and before it has asked for work.
     pub last_recv: Option<Recv>,
     /// The sequence number of the `recv` in which the mover is waiting, if any.
     pub waiting: Option<u64>,
@@ -76,7 +76,7 @@ impl Mover {
         self.is_connected() && self.is_mover
     }
 
-    /// Returns whether the mover uses our library instead of that of the C coordinatool. Only ours has
+    /// Returns whether the mover uses our library instead of the C coordinatool's. Only our library supports
     /// leases.
     pub(crate) fn has_our_library(&self) -> bool {
         self.features.lease

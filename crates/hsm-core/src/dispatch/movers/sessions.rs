@@ -18,8 +18,8 @@ use crate::event::ConnId;
 use crate::ids::{Handle, HostId, MoverId};
 use crate::table::{MOVER_RECONNECTED, State};
 
-/// How long a connection that claims the id of a connected mover waits for that mover's connection to turn
-/// out dead.
+/// When a new connection claims the id of a connected mover, it waits this long while the daemon probes
+/// whether the existing connection is dead.
 const PROBE_TIMEOUT: Duration = Duration::from_secs(3);
 
 /// The smallest receive buffer that `recv` accepts, in bytes. As in the C coordinatool 0.4, this is one item
@@ -94,16 +94,17 @@ impl Movers {
             return Some(accepted);
         };
 
-        // `claims` has the connections that wait for an id which is in use. Only one at a time may wait for
-        // an id. A further one is refused, but not reported as a second copytool: while the daemon is
-        // stopped, one mover leaves several abandoned connections in the listen queue.
+        // `claims` has the connections that wait for an id which is in use. Only one connection at a time may
+        // wait for an id. A further connection is refused, but is not reported as a second copytool, because
+        // a single mover leaves several abandoned connections in the listen queue while the daemon is
+        // stopped.
         if self.claims.contains_key(&host) {
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
         }
 
-        // The connection that has the id may be dead without the daemon having noticed. The reply waits until
-        // a probe has shown that.
+        // The connection that has the id may be dead without the daemon having noticed. The reply to the new
+        // connection waits for the result of a probe.
         tracing::info!(
             mover = %id,
             "a new connection claims the id of a connected mover; probing the existing connection"
@@ -289,14 +290,14 @@ impl Dispatch {
         let since = cx.table.next_sequence();
         let entry = self.movers.entries.at_mut(mover);
         let is_first = entry.recv.replace(recv).is_none();
-        // Unlike `recv`, this survives a reconnect.
+        // Unlike the field `recv`, the field `last_recv` survives a reconnect.
         entry.last_recv = Some(recv);
         entry.waiting = Some(since);
 
-        // An anonymous peer turns out to be a mover only now.
+        // An anonymous peer counts as a mover from its first `recv`.
         if !entry.is_mover {
             entry.is_mover = true;
-            // Make it available, and give its free batch slots to waiting tags.
+            // Make the mover available, and give its free batch slots to waiting tags.
             self.update_mover_availability(cx, mover);
         }
         self.wake_mover(mover);

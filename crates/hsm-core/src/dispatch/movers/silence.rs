@@ -1,8 +1,8 @@
 //! Movers that stay connected but stop renewing their lease, for example because their process is frozen.
 //!
 //! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease
-//! expires. Its connection stays open until it sends again, because that shows that the process can still
-//! resume.
+//! expires. Its connection stays open until the mover sends again, because an open connection shows that the
+//! process can still resume.
 //!
 //! A mover that has lost requests in this way is called *evicted*. This is unrelated to Lustre's eviction of
 //! a client.
@@ -18,14 +18,14 @@ use crate::ids::{Handle, MoverId};
 /// Whether a connected mover renews its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum Liveness {
-    /// It renews its lease, has none, or is disconnected.
+    /// The mover renews its lease, has no lease, or is disconnected.
     #[default]
     Responsive,
-    /// It has missed a renewal.
+    /// The mover has missed a renewal.
     Silent,
-    /// Requests were taken from it, so its connection must not be used again.
+    /// Requests were taken from the mover, so its connection must not be used again.
     Evicted,
-    /// It was evicted, and its connection is being closed.
+    /// Requests were taken from the mover, and its connection is being closed.
     Closing,
 }
 
@@ -90,7 +90,8 @@ impl Movers {
             "mover's lease has expired; requeuing its requests"
         );
 
-        // Requests are marked by their sequence numbers, so the kept ones first get newer numbers.
+        // All requests up to a sequence number are marked for requeuing, so first give newer numbers to the
+        // REMOVEs that stay with the mover.
         for handle in kept {
             self.confirm_still_running(cx, handle, mover);
         }
@@ -98,7 +99,7 @@ impl Movers {
         self.mark_for_requeue(mover, sequence_at_eviction);
     }
 
-    /// Ends the silence of a mover that renews its lease. Returns whether it was silent.
+    /// Marks a mover that renews its lease as responsive again. Returns whether it had missed a renewal.
     pub(crate) fn end_silence(&mut self, mover: MoverId) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness != Liveness::Silent {

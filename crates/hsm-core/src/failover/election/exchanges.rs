@@ -143,22 +143,23 @@ impl Election {
         let Observation { process, lease, members, generation, .. } = observation;
         self.redis_error = None;
 
-        // A daemon that has heard of an epoch which its redis lacks does not take the lease for a while,
-        // because that redis is probably a replaced master. The wait ends when it reaches another redis
-        // process.
+        // If this daemon has learned of an epoch that its redis does not have, that redis is probably a
+        // replaced master, and the daemon does not take the lease for a while. This wait ends when the daemon
+        // reaches another redis process.
         if self.seen_lease.as_ref().is_some_and(|seen| seen.process != process) {
             self.distrust_redis_until = None;
         }
 
         let seen = SeenLease::update(self.seen_lease.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
-            // That wait also ends when this redis has the highest known epoch. An invalid epoch is ignored.
+            // The wait before taking the lease also ends when this redis has the highest known epoch. An
+            // invalid epoch is ignored.
             if lease.epoch >= self.highest_epoch {
                 self.highest_epoch = Epoch::checked(lease.epoch.0).unwrap_or(self.highest_epoch);
                 self.distrust_redis_until = None;
             }
-            // A later term of this daemon needs these: who its predecessor is, and how long that daemon's
-            // movers may keep working.
+            // Remember who holds the lease, and how long that daemon's movers may keep working. A later term
+            // of this daemon needs both.
             if self.last_lease.as_ref().is_none_or(|last| last.epoch <= lease.epoch) {
                 self.last_lease = Some(lease.clone());
             }
@@ -167,7 +168,7 @@ impl Election {
             }
         }
 
-        // Each term also writes its epoch next to the queue, as its generation.
+        // Each term also writes its epoch into the metadata of the queue, where it is called the generation.
         self.highest_epoch = self.highest_epoch.max(Epoch::checked(generation).unwrap_or_default());
         self.members.update(now, self.config.timeout, &self.config.name, members);
 
@@ -206,7 +207,8 @@ impl Election {
         } else if seen.lease.as_ref().is_none_or(|lease| lease.epoch != epoch) || self.highest_epoch > epoch {
             self.interrupt(Interruption::LeaseLost, effects);
         } else if swapped {
-            // Count from when the renewal was sent. Standbys count from when they see it, which is later.
+            // Count the lease from when the renewal was sent. Standbys count from when they see the renewal,
+            // which is later, so this daemon stops before they take over.
             term.valid_until = sent + timing.validity;
             if !self.config.has_epoch_locks {
                 term.permit.record_witness_check(now, sent, None, timing);

@@ -20,10 +20,10 @@ use super::removes::{RemovePermit, Timing};
 use super::{Config, Effect, Event, Finish, Interruption, Term};
 
 /// A daemon that learns of an epoch that its redis does not have waits this many timeouts before it takes the
-/// lease. Its redis is probably a replaced master, and the two daemons would otherwise keep deposing each
-/// other.
+/// lease. Its redis is probably a replaced master. Without the wait, two daemons would keep ending each
+/// other's terms.
 const DISTRUST_REDIS_TIMEOUTS: u32 = 10;
-/// An active daemon hands over when a standby has reached Lustre for this many timeouts and it has not.
+/// The active daemon hands over when it has not reached Lustre for this many timeouts, while a standby has.
 const HAND_OVER_TIMEOUTS: u32 = 3;
 /// After a term has failed to start, the daemon reports itself as unhealthy for this many timeouts.
 const FAILURE_TIMEOUTS: u32 = 5;
@@ -48,7 +48,7 @@ pub struct Election {
     last_own_epoch: Option<Epoch>,
     /// The `lease_ms` of the last other daemon that held the lease.
     other_mover_lease: Duration,
-    /// Set while redis lacks an epoch that another source has reported: the end of the resulting wait.
+    /// When the daemon may take the lease again, if redis lacks an epoch that another source has reported.
     distrust_redis_until: Option<Mono>,
     /// This daemon does not take the lease before this time.
     no_acquire_before: Mono,
@@ -158,13 +158,14 @@ impl Election {
             Event::Tick => {}
             Event::Exchanged(result) => self.exchange_finished(now.mono, result, effects),
             Event::Witnessed(result) => self.witness_checked(now.mono, result, effects),
-            // A mover has worked for a term with this epoch. If that is newer than this daemon's term, the
-            // latter ends.
+            // A mover has worked for a term with this epoch. If that term is newer than this daemon's term,
+            // this daemon's term ends.
             Event::MoverReported(epoch) => self.epoch_reported(now.mono, epoch, effects),
             // The term has recovered the queue from redis.
             Event::Serving { may_lack_assignments } => self.term_is_serving(now.mono, may_lack_assignments),
             Event::Finished(finish) => self.term_finished(now.mono, finish),
-            // The value never decreases, because movers may still have leases of the earlier length.
+            // Never lower the stored value, because movers may still have leases of the earlier, longer
+            // length.
             Event::MoverLease(lease) => self.config.mover_lease = self.config.mover_lease.max(lease),
             // The process is exiting, so the next exchange deletes its member record without delay.
             Event::Leave => {
@@ -258,8 +259,8 @@ impl Election {
 
         let released = Lease { released: true, serving: false, ..lease };
         let released = match finish {
-            // Only this daemon's disk has all requests, so it does not release the lease, and soon takes it
-            // again.
+            // Only this daemon's disk has all requests, so this daemon does not release the lease, and soon
+            // acquires it again.
             Finish::Interrupted => {
                 self.no_acquire_before = now + self.config.write_interval();
                 return;

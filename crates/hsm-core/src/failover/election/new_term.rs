@@ -9,7 +9,8 @@ use crate::failover::records::Lease;
 use crate::failover::removes::RemovePermit;
 use crate::failover::{Predecessor, Term};
 
-/// Daemons that compute an epoch from the same values add a part of their random id, up to this number.
+/// Two daemons can compute an epoch from the same values. To get different epochs, each adds its random id
+/// modulo this number.
 const EPOCH_SPREAD: u64 = 1000;
 
 impl Election {
@@ -23,7 +24,8 @@ impl Election {
             lease.released && lease.successor.as_ref().is_none_or(|name| *name == self.config.name)
         });
 
-        // A daemon goes first after its own interrupted term, because its disk has changes that redis lacks.
+        // After its own interrupted term, a daemon may take the lease before the other daemons, because its
+        // disk has changes that redis lacks.
         let mut at = if is_own || is_offered { seen.first_seen } else { seen.expiry(self.config.timeout) };
 
         // Let healthy standbys go first.
@@ -31,7 +33,8 @@ impl Election {
             at += self.config.timeout;
         }
 
-        // The hold-off applies to this daemon's own record, not to a later handover back to it.
+        // `no_acquire_before` applies after this daemon has released the lease. It does not apply if another
+        // daemon later hands the lease back.
         if !is_offered || seen.lease.as_ref().is_some_and(|lease| lease.run == self.config.run) {
             at = at.max(self.no_acquire_before);
         }
@@ -53,9 +56,9 @@ impl Election {
 
         let epoch = self.new_epoch(now);
 
-        // Redis can lose writes in a restart or a failover. It has every assignment of a request to a mover
-        // only if the latest term has written its lease to this very redis process, and has confirmed that
-        // there.
+        // Redis can lose writes in a restart or a failover. It is known to have every assignment of a request
+        // to a mover only if the latest term has written its lease to this same redis process, and that lease
+        // has `has_all_assignments`.
         let intact_lease = seen
             .written_to_this_redis()
             .filter(|lease| lease.has_all_assignments && lease.epoch >= self.highest_epoch);
@@ -87,8 +90,8 @@ impl Election {
         Some((term, ActiveTerm { lease, valid_until, permit, hand_over_requested: false }))
     }
 
-    /// Returns an epoch that exceeds all earlier ones. The clock ensures that even if redis has lost them,
-    /// and the known epochs ensure it even if the clock is behind.
+    /// Returns an epoch that exceeds all earlier epochs. It is at least the time on the clock, in case redis
+    /// has lost the earlier epochs. It also exceeds the known epochs, in case the clock is behind.
     fn new_epoch(&self, now: Now) -> Epoch {
         let clock_micros = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
         // This part of the process's random id keeps most daemons from choosing the same epoch.
@@ -102,7 +105,8 @@ impl Election {
     fn initial_remove_permit(&self, seen: &SeenLease, intact_lease: Option<&Lease>) -> RemovePermit {
         match (intact_lease, seen.written_after) {
             (Some(lease), Some(written_after)) if lease.removes_allowed => {
-                // The predecessor's last witness check can be one timeout older than its record.
+                // The predecessor's last check of the epoch locks in Lustre can be one timeout older than its
+                // lease record.
                 RemovePermit::inherited(lease.epoch, written_after - self.config.timeout)
             }
             _ => RemovePermit::default(),
@@ -120,7 +124,7 @@ impl Election {
             predecessors.push(self.predecessor(&lease.holder, lease.lustre_client.clone()));
         }
 
-        // A daemon that hangs stays registered while any number of later terms come and go.
+        // A daemon that hangs stays registered with Lustre, however many terms have started and ended since.
         for (name, peer) in self.members.iter() {
             if peer.record.in_term && last.is_none_or(|lease| lease.holder != *name) {
                 predecessors.push(self.predecessor(name, peer.record.identity.lustre_client.clone()));

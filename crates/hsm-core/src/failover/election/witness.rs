@@ -54,9 +54,9 @@ impl Election {
             }
         }
 
-        // A remove that runs twice can destroy data, so removes are dispatched only shortly after such a
-        // check has found no newer term. A check that was sent before this term began has not locked its
-        // epoch, and does not count.
+        // A remove that runs twice can destroy data, so removes are dispatched only shortly after a check of
+        // the epoch locks has found no newer term. A check that was sent before this term began did not lock
+        // this term's epoch, and does not count.
         let timing = self.timing();
         if let Role::Active(term) = &mut self.role
             && locked_epoch == Some(term.lease.epoch)

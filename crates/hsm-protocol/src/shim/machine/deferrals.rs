@@ -1,8 +1,8 @@
 //! Gives restores whose copy cannot be read yet back to the daemon, without a reconnect.
 //!
 //! A deferral needs no acknowledgment. If its connection breaks, the next `ehlo` does not claim the request,
-//! which gives it back too. An older daemon ignores a deferral, which its reply to the report shows. The
-//! mover then reconnects.
+//! which gives it back too. An older daemon ignores a deferral, and the mover can see that from the daemon's
+//! reply to the report. The mover then reconnects.
 
 use coordinatool_base::time::Mono;
 
@@ -19,8 +19,8 @@ pub(super) struct Deferrals {
 }
 
 impl Deferrals {
-    /// Drops the deferral of a request that the daemon has taken away, because it would otherwise apply to
-    /// the next attempt.
+    /// Drops the deferral of a request that the daemon has taken away. Otherwise the deferral would apply to
+    /// the request's next attempt.
     pub(super) fn forget(&mut self, key: &RequestKey) {
         self.unsent.retain(|restore| restore.key() != *key);
     }
@@ -60,8 +60,8 @@ impl Shim {
         std::mem::take(&mut self.deferrals.unsent)
     }
 
-    /// Handles the evidence that this connection's daemon ignores deferrals. The requests that it still
-    /// counts as running are given back by a reconnect.
+    /// Handles a reply which shows that the daemon ignores deferrals. The mover reconnects to give back the
+    /// deferred requests, which that daemon still counts as running.
     pub(super) fn daemon_ignores_deferrals(&mut self, now: Mono) {
         let ignored = Deferrals { are_ignored_by_daemon: true, ..Deferrals::default() };
         let earlier = std::mem::replace(&mut self.deferrals, ignored);

@@ -193,7 +193,7 @@ impl Shim {
         Some(Effect::Send { conn, bytes })
     }
 
-    /// Returns the daemon's reply to a report, once.
+    /// Returns the daemon's reply to the latest report, and clears it.
     pub fn take_used_archives(&mut self) -> Option<UsedArchives> {
         self.used_archives.take()
     }

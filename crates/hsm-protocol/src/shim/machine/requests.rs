@@ -11,8 +11,8 @@ use crate::shim::in_flight::MdtReport;
 use crate::shim::link::State;
 use crate::wire::client::ReceivedList;
 
-/// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has not
-/// begun. They cannot be waiting in an internal queue.
+/// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has
+/// read but not begun. An idle copytool would not keep them in an internal queue for so long.
 const MAX_IDLE_TIMEOUTS: u32 = 10;
 
 impl Shim {
@@ -80,7 +80,7 @@ impl Shim {
         !self.unread_lists.is_empty()
     }
 
-    /// Queues a completion that the MDT has got, for the daemon.
+    /// Queues a completion for sending to the daemon, after it has been reported to the MDT.
     pub(super) fn completed(&mut self, completion: MoverCompletion, effects: &mut Vec<Effect>) {
         self.in_flight.queue_completion(completion, MdtReport::Sent);
 
@@ -127,9 +127,9 @@ impl Shim {
         }
     }
 
-    /// Gives up the removes that have not begun, if the lease from a failover daemon has expired. Another
-    /// mover may have received them since, and a daemon whose redis has lost that assignment would accept the
-    /// claim.
+    /// Gives up the removes that have not begun, if the lease from a daemon with `failover on` has expired.
+    /// Another mover may have received them since. If redis has lost that assignment, the daemon would still
+    /// accept this mover's claim, and the removes would run twice.
     pub(super) fn drop_expired_removes(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.epochs.highest().is_none() || self.lease.until().is_none_or(|until| now < until) {
             return;
@@ -156,8 +156,8 @@ impl Shim {
         let Some(item) = self.in_flight.read_but_not_begun(key) else { return };
         let item = Box::new(item.clone());
         let status = if is_file_gone && item.action != Action::Remove { ENOENT } else { EIO };
-        // A failed ARCHIVE can mark a file dirty that another request has archived in the meantime. EALREADY
-        // avoids that.
+        // If another request has archived the file in the meantime, the error of this ARCHIVE can mark the
+        // file dirty. EALREADY avoids that.
         let errno = if status == EIO && item.action == Action::Archive { EALREADY } else { status };
 
         let why = if status == ENOENT { "its file no longer exists" } else { "the copytool is idle" };

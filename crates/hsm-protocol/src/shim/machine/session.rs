@@ -20,7 +20,8 @@ use crate::shim::link::State;
 use crate::wire::client::{Failure, LeaseReply, ReceivedList, ReplyError, ServerMessage};
 use crate::wire::{DecodeError, Decoder, client};
 
-/// Each server can fail with a different cause in every round.
+/// How many recent causes of failed connection attempts are remembered. Each server can fail with a different
+/// cause in every round.
 const MAX_LOGGED_FAILURES: usize = 8;
 /// A lower limit for the failover timeout that a daemon announces, so that the mover always has time to
 /// connect.
@@ -158,7 +159,7 @@ impl Shim {
 
             match message.and_then(|message| self.handle_message(now, message, effects)) {
                 Ok(()) => {}
-                // This is normal with failover, so it is never a warning.
+                // A rejection by a standby is normal with failover, so it is never logged as a warning.
                 Err(standby @ SessionError::Standby) => {
                     effects.push(Effect::Close { conn });
                     log(effects, Level::Debug, connect_failure_text(&standby.to_string()));
@@ -227,7 +228,8 @@ impl Shim {
         reply: EhloReply,
         effects: &mut Vec<Effect>,
     ) -> Result<(), SessionError> {
-        // A replaced daemon must neither grant a lease nor refuse a request.
+        // Check the epoch first. The mover must not accept a lease or a refusal from a daemon that has been
+        // replaced.
         self.epochs.accept(reply.leadership).map_err(SessionError::StaleEpoch)?;
         log(effects, Level::Info, "the coordinator accepted the handshake".to_owned());
         self.logged_failures.clear();
@@ -332,7 +334,8 @@ impl Shim {
     }
 }
 
-/// A daemon that predates reports takes one for a lease renewal without a serial number.
+/// Returns whether this reply answers a report. An older daemon, which does not know reports, treats a report
+/// as a lease renewal without a serial number.
 fn answers_report(reply: &ServerMessage) -> bool {
     matches!(reply, ServerMessage::Report(_) | ServerMessage::Lease(Ok(LeaseReply { serial: 0, .. })))
 }
