@@ -364,7 +364,8 @@ pub fn from_store(store: &Store) -> Vec<HsmAlert> {
 
     if store.set_aside > 0 {
         let text = format!(
-            "{} in the store could not be read at startup and had to be set aside",
+            "{} in the store could not be read at startup and had to be set aside; the daemon's log has \
+             the details",
             plural(store.set_aside, "record")
         );
         alerts.push(alert::new(Warning, AlertKind::StoreSetAside, WHOLE_DAEMON, text, NO_ACTION));

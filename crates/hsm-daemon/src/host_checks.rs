@@ -43,7 +43,8 @@ pub(super) fn check(settings: &mut Settings) -> Vec<Finding> {
     let names: Vec<&str> = settings.host.split(',').collect();
     if names.iter().all(|name| is_other_host(name)) {
         let text = format!(
-            "`{}` is not an address of this host; the daemon cannot start here until it is",
+            "`{}` is not an address of this host; the daemon cannot start here until this host has that \
+             address",
             names.join("` or `")
         );
         findings.push(warning_finding("host", text));

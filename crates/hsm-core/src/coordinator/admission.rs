@@ -128,7 +128,10 @@ impl Coordinator {
         if origin_flags & UNCONFIRMED_BY_MDT == 0 {
             self.delivered_again(known, item.dfid, effects);
         } else {
-            tracing::info!(key = %item.key(), "skipping a request from a queued list: it is already known");
+            tracing::info!(
+                key = %item.key(),
+                "skipping a request from a client's `queue` message: the request is already known"
+            );
         }
         false
     }

@@ -51,7 +51,7 @@ impl Coordinator {
 
         let needs_recall = copy.cause == DeferralCause::Cold;
         if needs_recall && restore_ahead::is_speculative(&self.cx.table.item(handle)) {
-            tracing::debug!(key = %copy.key(), "not restoring a file ahead: its copy is in cold storage");
+            tracing::debug!(key = %copy.key(), "restore-ahead skips this file: its copy is in cold storage");
             return self.fail_cold_restore(handle, effects);
         }
         if needs_recall && copy.bytes > copy.daily_limit_bytes {

@@ -63,7 +63,10 @@ impl Coordinator {
     fn insert_recovered(&mut self, mut item: ActionItem, effects: &mut Effects) -> Option<Handle> {
         let key = item.key();
         let Some(kind) = Kind::of(item.action) else {
-            tracing::error!(%key, "dropping a cancel found in the store: only requests belong there");
+            tracing::error!(
+                %key,
+                "dropping a cancel found in the store: the store should contain only requests"
+            );
             effects.store.push(StoreOp::Remove { key });
             return None;
         };

@@ -91,9 +91,9 @@ impl Coordinator {
     ) {
         let (file, restored_file) = (self.cx.table.at(handle).fid, taken.restored_file);
         tracing::error!(
-            "a restarted MDT may have given {restored_file} the data of {file}, because it has reused a \
-             cookie; their archived copies are not affected, so release {restored_file} again, and check \
-             both files"
+            "{restored_file} may now contain the data of {file}, because a restarted MDT gave their \
+             requests the same cookie. The archived copies are not affected. Release {restored_file} again, \
+             and check both files"
         );
         self.mdt.add_to_failed(&mut self.cx, handle, ESTALE, effects);
 

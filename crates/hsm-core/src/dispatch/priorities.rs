@@ -151,8 +151,8 @@ impl Dispatch {
                 percent,
                 limit,
                 full,
-                "file system usage crossed archives_first_when_full; archives go first while \
-                     full=true"
+                "file system usage crossed archives_first_when_full; archive requests have the highest \
+                 priority while the field `full` is true"
             );
         }
         self.deficits.full = full;

@@ -160,7 +160,10 @@ impl Mdt {
         if !cx.config.ask_lustre || kind != Kind::Restore || cx.table.dfid(handle) == fid {
             return false;
         }
-        tracing::info!(%key, "restore is already bound to a mover; waiting for that mover to claim it");
+        tracing::info!(
+            %key,
+            "a mover has already begun this restore; waiting for that mover to reconnect and continue it"
+        );
         self.bound_restores.next_step.set(handle, cx.now.mono + cx.config.settle.max(MIN_CLAIM_PERIOD));
         self.add_bound(cx, handle, UnbindStage::AwaitingClaim, None);
         true

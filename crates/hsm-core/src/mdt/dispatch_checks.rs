@@ -470,7 +470,7 @@ impl Mdt {
             CheckResult::ReplaceArchive => {
                 tracing::info!(
                     %key,
-                    "a REMOVE has completed since the ARCHIVE arrived; resubmitting the ARCHIVE"
+                    "a REMOVE of the file has completed since this ARCHIVE arrived; resubmitting the ARCHIVE"
                 );
                 Decision::Investigate(handle, Investigation::new(InvestigationStage::ReplaceArchive))
             }

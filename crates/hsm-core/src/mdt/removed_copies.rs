@@ -95,7 +95,8 @@ impl Mdt {
         {
             tracing::warn!(
                 %fid,
-                "discarding an old record of a removed copy; the MDT may still mark this file as archived"
+                "no longer tracking this file's removed copy, because the record is too old or there are \
+                 too many; the MDT may still mark the file as archived"
             );
             self.forget_removed_copy(fid, effects);
         }

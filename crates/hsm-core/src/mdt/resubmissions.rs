@@ -49,7 +49,7 @@ impl Mdt {
             _ => {
                 tracing::warn!(
                     %key, %action,
-                    "dropping a request that a list or a mover reported: its MDT does not know it"
+                    "dropping a request that only a list or a mover reported: its MDT does not know it"
                 );
                 return drop_as_outdated(cx, handle);
             }

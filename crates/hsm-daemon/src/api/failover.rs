@@ -122,10 +122,10 @@ pub(super) fn metrics(page: &mut Page, status: &Failover) {
         "Standbys that could take over.",
         healthy as f64,
     );
-    let help = "1 if this daemon is active and is holding remove requests, otherwise 0.";
+    let help = "1 if this daemon is active but does not dispatch remove requests at present, otherwise 0.";
     page.single("lustre_hsm_failover_removes_held", Kind::Gauge, help, f64::from(status.removes_held));
-    let help =
-        "Each daemon as this daemon sees it: 1 if it is running and reaches redis and Lustre, otherwise 0.";
+    let help = "For each daemon of the failover group: 1 if this daemon sees that it is running and reaches \
+                redis and Lustre, otherwise 0.";
     page.family("lustre_hsm_failover_daemon_healthy", Kind::Gauge, help);
     for daemon in &status.daemons {
         let role = if daemon.role == DaemonRole::Active { "active" } else { "standby" };

@@ -115,13 +115,13 @@ fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname
             };
             Some(format!(
                 "the previous daemon on {host} is still registered as a copytool; requests that the MDTs \
-                 send to it {effect}, and an MDT can block on it. {fix}"
+                 send to it {effect}, and an MDT can hang while it sends to that daemon. {fix}"
             ))
         }
         Registration::RegisteredAgain => Some(format!(
-            "the mount of the previous daemon on {host} has registered a copytool again, and its requests \
-             are not adopted. If that is the previous daemon, kill it and unmount {fsname} there. If it is \
-             another copytool, restart this daemon to clear the alert"
+            "the mount of the previous daemon on {host} has registered a copytool again, and this daemon \
+             does not adopt that copytool's requests. If the copytool is the previous daemon, kill it and \
+             unmount {fsname} there. If it is another copytool, restart this daemon to clear the alert"
         )),
         Registration::Unknown
         | Registration::MissingOnce
@@ -150,7 +150,7 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
         Unadopted::AdoptionOff => format!("{STUCK}, because adoption is off; set `reconcile_adopt own`"),
         Unadopted::OwnUuidUnknown => format!(
             "{STUCK}, because the daemon cannot read /sys/fs/lustre/llite/*/uuid; if no other copytool is \
-             registered, adopt all requests"
+             registered, reconcile with `--adopt all`"
         ),
         Unadopted::MdtQueryFailed(count) => format!(
             "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and \
@@ -158,16 +158,17 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
         ),
         Unadopted::OtherArchives(count) => format!(
             "the previous daemon has requests for archives that this daemon does not serve ({count} in \
-             all); add their `archive_id` and restart, or cancel them with `lfs hsm_cancel`"
+             all); add an `archive_id` line for each archive and restart this daemon, or cancel the \
+             requests with `lfs hsm_cancel`"
         ),
         Unadopted::DepartureUnconfirmed(uuid) => format!(
-            "the copytool on client {uuid} has active requests but is not registered; they are adopted if \
-             a reconciliation at least 5 s later confirms that"
+            "the copytool on client {uuid} has active requests but is not registered; this daemon adopts \
+             them if the copytool is still unregistered in a reconciliation at least 5 s later"
         ),
         Unadopted::UnknownClient { host, count } => format!(
             "other Lustre clients have active requests ({count} in all) that may belong to the previous \
-             daemon on {host}, whose client UUID is unknown; if no other copytool is running, adopt all \
-             requests"
+             daemon on {host}, whose client UUID is unknown; if no other copytool is running, reconcile \
+             with `--adopt all`"
         ),
     }
 }

@@ -182,7 +182,7 @@ fn remove_private_text(reason: &mut Reason) {
         | "tape_gathers" | "tape_mounted" | "tapes_busy" | "behind" | "next_step" => return,
         "limit" => "a limit on the requests of one user or project is reached",
         "slot_held" => "a mover is busy with another batch",
-        _ => "an administrator can see a further reason",
+        _ => "there is another reason, which only an administrator can see",
     };
     text.clone_into(&mut reason.text);
 }

@@ -41,7 +41,7 @@ pub(super) struct Conflict {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConflictKind {
-    #[error("the URL in `redis_host` has a different value; remove one")]
+    #[error("this key contradicts the URL in `redis_host`; remove one of the two values")]
     DiffersFromUrl,
     #[error("the user in the URL needs `redis_password_file`")]
     UrlUserWithoutPassword,
@@ -159,7 +159,7 @@ impl RedisKeys {
         let mut warnings = Vec::new();
         if !self.sentinels.is_empty() && settings.redis != Redis::Unset {
             warnings
-                .push("`redis_host` does not select the server, because `redis_sentinel` is set".to_owned());
+                .push("the address in `redis_host` is ignored, because `redis_sentinel` is set".to_owned());
         }
         let results = [self.apply_url(settings), self.apply_sentinels(settings), self.apply_tls(settings)];
         (results.into_iter().filter_map(Result::err).collect(), warnings)

@@ -139,8 +139,9 @@ impl Connection {
     /// connection fails if the peer does not respond.
     pub fn probe(&self) {
         if self.half_closed.get() {
-            self.close_reason
-                .set(Some("it has closed its side of the connection, and another mover is using its id"));
+            self.close_reason.set(Some(
+                "the peer has closed its side of the connection, and another mover is using its id",
+            ));
         }
         self.is_probe_requested.set(true);
         self.wake.notify_one();

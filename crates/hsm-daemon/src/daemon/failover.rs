@@ -378,7 +378,7 @@ fn announce_term_and_add_predecessors(term: &failover::Term, reconciler: &Reconc
         term.epoch
     );
     for Predecessor { name, lustre_client, .. } in &term.predecessors {
-        tracing::warn!("taking over from {name}, which has not handed over");
+        tracing::warn!("taking over from {name}, which has not handed over cleanly");
         reconciler.predecessors().add(lustre_client.as_deref().unwrap_or_default(), name);
     }
 }

@@ -104,8 +104,8 @@ fn log_delay(event: &str, message: String, logged: &mut Option<String>) {
 
 fn slow_lustre_message(fsname: &str, directory: &Path) -> String {
     format!(
-        "not serving {fsname} yet: Lustre is slow to respond for {}. Either MDT 0 is down, or it is about \
-         to evict the client of a failed daemon",
+        "not serving {fsname} yet: Lustre is slow to respond to an access to {}. Either MDT 0 is down, or \
+         MDT 0 is about to evict the client of a failed daemon",
         directory.display()
     )
 }

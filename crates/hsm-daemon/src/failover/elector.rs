@@ -202,7 +202,8 @@ impl Elector {
         };
         if tokio::time::timeout(LEAVE_TIMEOUT, left).await.is_err() {
             tracing::warn!(
-                "redis has not confirmed that this daemon is leaving; its peers will notice that later"
+                "redis has not confirmed that this daemon is leaving; the other daemons will notice its \
+                 exit only after a timeout"
             );
         }
     }

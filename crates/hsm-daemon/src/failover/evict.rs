@@ -34,7 +34,7 @@ pub(crate) async fn evict_if_silent(template: Vec<String>, predecessor: Predeces
     }
 
     tracing::warn!(
-        "the host of {name} is silent; running failover_evict_command for its Lustre client {client}"
+        "the host of {name} does not respond; running failover_evict_command for its Lustre client {client}"
     );
     match command::run(&argv, COMMAND_TIMEOUT, async |_output: &[u8]| {}).await {
         Ok(()) => tracing::info!(target: NOTICE, "failover_evict_command has succeeded for {name}"),

@@ -156,14 +156,15 @@ async fn serve_peer(mut peer: TcpStream, active: &Active) -> io::Result<()> {
 
 async fn connect_to_active(active: &Active, peer: &TcpStream) -> io::Result<TcpStream> {
     let Some(address) = active.identity.mover_address.as_deref() else {
-        return Err(io::Error::other("that daemon has no plain port"));
+        return Err(io::Error::other("the active daemon has no plain port"));
     };
     let daemon = timeout(SETUP_TIMEOUT, TcpStream::connect(address)).await??;
 
     // This standby would forward the connection to itself without end.
     if daemon.peer_addr()? == peer.local_addr()? {
         return Err(io::Error::other(format!(
-            "its address {address} leads back to this daemon; correct `host`"
+            "the active daemon's address {address} leads back to this standby; correct `host` in \
+             coordinatool.conf"
         )));
     }
     Ok(daemon)

@@ -27,7 +27,7 @@ pub(crate) enum ListingError {
     /// The core has rejected the listing, for this reason.
     #[error("{0}")]
     Rejected(String),
-    #[error("an MDT did not confirm the differences within {} s", .0.as_secs())]
+    #[error("an MDT did not answer the queries about its request listing within {} s", .0.as_secs())]
     NotConfirmed(Duration),
     #[error("the daemon is stopping")]
     Stopping,

@@ -374,7 +374,9 @@ impl RedisStore {
     /// Returns the reason why replaying the spill would not restore all data, if any.
     fn check_for_loss_during_outage(&mut self, found: &Meta) -> Result<Option<&'static str>, RedisError> {
         if !self.spill_head().follows(found.stamp_if_complete()) {
-            return Ok(Some("redis came back without data that it had confirmed; rewriting all requests"));
+            return Ok(Some(
+                "redis is reachable again, but has lost data that it had confirmed; rewriting all requests",
+            ));
         }
         let fields = self.count_fields()?;
         if found.stamp == Some(self.confirmed_stamp) && fields < self.field_count.expected {

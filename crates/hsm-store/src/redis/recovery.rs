@@ -126,7 +126,9 @@ impl RedisStore {
             Ok(()) => {}
             // `take_over` then finds no connection, and starts buffering changes on the local disk.
             Err(error) if self.awaits_promotion(&error) => self.link = None,
-            Err(error) => return Err(self.error("cannot delete leftover fields", error)),
+            Err(error) => {
+                return Err(self.error("cannot delete duplicate requests and stale assignments", error));
+            }
         }
 
         self.take_over(&meta, spill_generation)?;
@@ -332,7 +334,7 @@ impl RedisStore {
             let mut command = redis::pipe();
             command.cmd("HDEL").arg(self.names.hash(hash));
             for (field, mover) in part {
-                tracing::info!(field, mover, "removing an assignment whose request does not exist");
+                tracing::info!(field, mover, "removing a mover assignment whose request does not exist");
                 command.arg(field);
             }
             match self.execute(&command) {

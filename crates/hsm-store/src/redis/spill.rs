@@ -253,7 +253,10 @@ impl Spill {
     fn remove(&self, number: u32) {
         let name = self.name(number);
         if let Err(error) = fs::remove_file(&name) {
-            tracing::error!("cannot remove {}: {error}; it will be replayed once more", name.display());
+            tracing::error!(
+                "cannot remove {}: {error}; its buffered changes will be written to redis once more",
+                name.display()
+            );
         }
     }
 

@@ -35,7 +35,10 @@ impl RedisStore {
         match &self.tenure {
             Some(tenure) if !run_id.is_some_and(|run_id| tenure.was_granted_by(run_id)) => {
                 tenure.end();
-                Err(std::io::Error::other("another redis master has granted this daemon's lease").into())
+                Err(std::io::Error::other(
+                    "this redis server is not the master that granted this daemon's lease",
+                )
+                .into())
             }
             _ => Ok(()),
         }

@@ -96,7 +96,8 @@ impl Dispatch {
         };
         tracing::warn!(
             mover = %name,
-            "mover missed a copy that another mover found: check that the archive is mounted on its host"
+            "this mover did not find a copy that another mover found; check that the archive is mounted on \
+             this mover's host"
         );
 
         if misses.found_by_others < max_misses || !self.others_can_replace(mover) {

@@ -129,7 +129,7 @@ impl Shim {
             // Check this only on a tick, which the caller sends after it has read the available replies.
             Event::Tick => {
                 if self.is_ready() && self.lease.daemon_is_silent(now) {
-                    self.close_connection(now, "no reply within its failover timeout", effects);
+                    self.close_connection(now, "no reply within the coordinator's failover timeout", effects);
                 }
             }
         }

@@ -36,7 +36,7 @@ enum SessionError {
     Reply(ReplyError),
     #[error(transparent)]
     StaleEpoch(StaleEpoch),
-    #[error("this host is a standby")]
+    #[error("the daemon at this address is a standby")]
     Standby,
     #[error("the coordinator rejected this mover's handshake: {0}")]
     EhloRefused(Failure),
@@ -293,7 +293,7 @@ impl Shim {
                 Some("no reply to a lease renewal")
             }
             State::Ready { .. } if self.reconnect_at.is_some_and(|at| at <= now) => {
-                Some("closed the connection to return abandoned requests")
+                Some("this mover closed the connection to give back requests that it will not run")
             }
             _ => None,
         }
