@@ -94,7 +94,8 @@ mod tests {
     #[test]
     fn a_daemon_without_holds_is_locked_instead() {
         let manager = json!([{"name": "ha-manager", "until": 5}]);
-        // Columns: the status, whether it is held for a stop, the route that holds, the route that releases.
+        // Columns: the status, whether it counts as held for a stop, the API route that sets the hold, and
+        // the route that ends it.
         for (status, is_held, hold, release) in [
             (json!({"lock": "unlocked"}), false, "lock", None),
             (json!({"lock": "locked"}), true, "lock", Some("lock")),

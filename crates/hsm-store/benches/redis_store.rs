@@ -1,6 +1,6 @@
 //! Measures the redis store alone, against a `redis-server` that it starts without persistence.
 //!
-//! It uses only released names, so the same file also measures earlier versions.
+//! It uses only names that earlier releases have too, so the same file also measures earlier versions.
 
 use std::error::Error;
 use std::net::{TcpListener, TcpStream};

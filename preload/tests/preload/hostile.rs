@@ -130,7 +130,7 @@ fn a_silent_server_does_not_block_the_copytool() {
     let mut peer = server.accept();
     peer.expect("ehlo");
     puppet.send_command("loop");
-    // A partial reply must not block them either.
+    // A partial reply must not block registering, unregistering or process exit either.
     peer.send_raw(b"{\"command\": \"eh");
     assert_eq!(puppet.call("unregister"), 0);
     assert_eq!(puppet.line("loop"), "loop 0");

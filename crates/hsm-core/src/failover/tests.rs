@@ -39,11 +39,11 @@ impl Redis {
 
 struct Node {
     election: Election,
-    /// The index of the master that it reaches.
+    /// The index of the redis master that this daemon reaches.
     redis: Option<usize>,
     reaches_lustre: bool,
     paused: bool,
-    /// The error of its wall clock in seconds.
+    /// The error of this daemon's wall clock, in seconds.
     clock_error: i64,
     term: Option<Term>,
     removes: bool,

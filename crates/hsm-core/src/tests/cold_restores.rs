@@ -41,7 +41,7 @@ fn permits(s: &mut Session, conn: u64) -> Vec<(u32, bool)> {
     items.iter().map(|item| (item.fid.oid, has_permit(item, &location(item.fid.oid)))).collect()
 }
 
-/// Lets the mover on connection 1 find the copy of a new restore cold.
+/// Queues a new restore, and lets the mover on connection 1 report that its copy is in cold storage.
 fn find_cold(s: &mut Session, restore_of_copy: DeferredRestore) {
     s.lustre(vec![restore(restore_of_copy.fid.oid, "")]);
     assert!(s.work(1, ANY).contains(&restore_of_copy.cookie));
@@ -66,7 +66,7 @@ fn a_cold_restore_frees_its_slot_and_is_checked_until_it_succeeds() {
     assert_eq!(reason_kinds(&s, 1), ["recall"]);
     assert_eq!(s.core.counters().running, [0; 3]);
 
-    // A recall of five hours is paid once, and the checks become rare.
+    // A recall that takes five hours is counted once against the limit, and the checks become less frequent.
     let mut checks = 0;
     for _minute in 0..300 {
         let effects = s.pass(60);

@@ -72,8 +72,8 @@ impl Session {
     }
 }
 
-/// A list may restore only requests that the MDT still has. Otherwise an outdated list, or one from another
-/// file system, could remove copies.
+/// A saved list may bring back only requests that the MDT still has. Otherwise an outdated list, or one from
+/// another file system, could remove copies.
 #[test]
 fn listed_requests_unknown_to_the_mdt_are_dropped() {
     for waits in [true, false] {

@@ -177,7 +177,7 @@ fn an_action_that_is_already_done_is_not_resubmitted() {
         (Action::Remove, Ok(0)),
     ];
     for (action, state) in cases {
-        // The file's state shows this either in the first query or only in the second.
+        // The file's state shows that the action is done, either in the first query or only in the second.
         for at_once in [true, false] {
             let mut s = Session::new(with_keepalives());
             s.lustre(vec![item(action, 1, 1, "")]);

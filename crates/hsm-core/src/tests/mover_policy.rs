@@ -250,7 +250,7 @@ fn a_recovered_quarantine_ends_if_no_other_mover_connects() {
     s.recv(1, ANY);
     assert_eq!(cookies(&s.pass(59), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(1), 1), [9]);
-    // If quarantines have been disabled, it ends immediately.
+    // If quarantines have been disabled, a recovered quarantine ends immediately.
     let s = Session::with_records(config(), stored);
     assert!(s.walk(0).0.movers.is_empty());
 }

@@ -217,25 +217,25 @@ fn every_source_of_work_wakes_a_waiting_mover() {
     assert_eq!(s.work(1, ANY), [0; 0]);
     let effects = s.queue(9, vec![archive(1, "")]);
     assert_eq!(cookies(&effects, 1), [1]);
-    // So does the disconnect of an anonymous mover.
+    // The disconnect of an anonymous mover also wakes the waiting mover.
     s.join(2, Ehlo::default());
     s.lustre(vec![archive(2, "")]);
     assert_eq!(s.work(2, ANY), [2]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.disconnect(2), 1), [2]);
-    // So does the expiry of a grace period.
+    // The expiry of a grace period also wakes the waiting mover.
     s.mover(3, "m3");
     s.lustre(vec![archive(3, "")]);
     assert_eq!(s.work(3, ANY), [3]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     s.disconnect(3);
     assert_eq!(cookies(&s.pass(600), 1), [3]);
-    // So does an unlock.
+    // An unlock also wakes the waiting mover.
     s.lock(9, Lock::Locked);
     s.lustre(vec![archive(4, "")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.lock(9, Lock::Unlocked), 1), [4]);
-    // So does the completion of another request for the same file.
+    // The completion of another request for the same file also wakes the waiting mover.
     s.lustre(vec![item(Action::Remove, 4, 40, "")]);
     assert_eq!(s.work(1, ANY), [0; 0]);
     assert_eq!(cookies(&s.done(1, 4, 4, 0), 1), [40]);

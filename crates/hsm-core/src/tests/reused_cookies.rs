@@ -110,7 +110,7 @@ fn assert_resubmitted_without_its_cookie(s: &mut Session, action: Action, earlie
     assert_eq!(resubmitted, [fid(1)], "{action}");
 }
 
-/// Takes no restores, so that a mover's list can hold only the old request.
+/// A `recv` that takes no restores, so that a mover's list can hold only the old request.
 const NO_RESTORES: Recv = Recv { max_restore: Some(0), ..ANY };
 
 #[test]

@@ -120,7 +120,7 @@ fn an_unknown_remove_is_resubmitted_only_if_the_mdt_still_logs_it() {
 
 #[test]
 fn an_empty_store_holds_adopted_requests_after_lost_writes() {
-    // Either this term or its predecessor was the first one after the loss.
+    // The first term after redis lost data was either this term or its predecessor.
     for (intact, records) in [(false, vec![]), (true, vec![("settling".to_owned(), "1".to_owned())])] {
         let mut s = take_over_empty(asking(), intact, records);
         s.join(1, ours("m0", None));

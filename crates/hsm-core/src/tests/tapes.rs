@@ -161,7 +161,7 @@ fn a_tape_gathers_requests_before_it_is_mounted() {
     assert_eq!(cookies(&restores(&mut s, "A", &[4]), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(9), 1), [0; 0]);
     assert_eq!(cookies(&s.pass(2), 1), [4, 8]);
-    // An idle tape stays mounted for the same time, so that further requests need no new mount. Afterwards
+    // An idle tape stays mounted for `tape_wait_ms`, so that further requests need no new mount. Afterwards
     // any mover may take it.
     finish(&mut s, 1, &[4, 8]);
     s.mover(2, "m1");

@@ -186,8 +186,8 @@ fn a_restore_with_a_rejected_completion_is_rerun_once_and_then_failed() {
                 s.pass(2);
                 assert_eq!(completions(&s.alive(7, ENOENT)), []);
                 if told {
-                    // The MDT did not receive the completion, so only the file tells whether the restore is
-                    // needed.
+                    // The MDT did not receive the completion, so only the file's HSM state shows whether the
+                    // restore is needed.
                     assert_eq!(state_queries(&s.pass_ms(1)), [7]);
                     s.state(7, HS_EXISTS | HS_ARCHIVED);
                 }
