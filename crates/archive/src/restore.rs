@@ -17,7 +17,8 @@ pub struct RestoreSources<'a> {
     copies: Vec<Result<CopyInfo>>,
     candidates: Vec<Result<Candidate>>,
     may_repair: bool,
-    /// Converts the errors that the caller gets.
+    /// Applied to each error that the caller gets. For an old destination, it turns `Unavailable` into
+    /// `OldDestinationUnavailable`. Otherwise it changes nothing.
     classify_error: fn(Error) -> Error,
 }
 

@@ -57,8 +57,8 @@ pub(crate) fn amount(rule: &RuleStatus) -> String {
                 .to_owned();
         }
         _ => {
-            return "The amount is unknown, because the rule has not completed a dry run. To count its files, \
-                    run the rule before you enable it."
+            return "The amount is unknown, because the rule has not completed a dry run. Run the rule to \
+                    count its files: until you enable it, a run changes nothing."
                 .to_owned();
         }
     };

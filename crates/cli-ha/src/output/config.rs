@@ -26,8 +26,10 @@ pub(crate) fn print_difference(FilesDifference { version, host, file, changes, u
     print_changes(changes);
 
     if !undone.is_empty() {
-        say("the files are not based on that version; a reload is refused because it would undo newer \
-             changes:");
+        say(&format!(
+            "the files are not based on version {version}; a reload is refused, because it would undo \
+             these newer changes:"
+        ));
         print_changes(undone);
         say("run `ctool ha config pull` to update the files, or `ctool ha config push` to load them anyway");
     }

@@ -29,7 +29,7 @@ struct Root {
     command: Command,
 }
 
-/// The nouns. The first line of each doc comment must fit in 55 columns of the top-level help.
+/// The top-level subcommands. The first line of each doc comment must fit in 55 columns of the help.
 #[derive(Debug, Subcommand)]
 pub enum Command {
     /// Show alerts and the state of all services

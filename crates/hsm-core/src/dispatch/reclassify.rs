@@ -7,7 +7,8 @@ use crate::ids::{ClassId, Handle};
 use crate::table::{Cursor, Request, State};
 
 impl Dispatch {
-    /// Moves a detached request into the class that the current configuration gives it.
+    /// Assigns a request to the class that the current configuration selects. The request must be detached:
+    /// it is in no queue, and no mover runs it.
     pub(crate) fn recompute_class(&mut self, cx: &mut Context, handle: Handle) {
         let request = cx.table.at(handle);
         let data = request.data;
