@@ -14,7 +14,7 @@ fn hints(s: &mut Session, conn: u64, client: usize) -> Vec<String> {
 
 /// Ports tests 50 and 51 of the C coordinatool's run_tests.sh. With two slots, two tags start first, exactly
 /// one more starts after the idle time, the busy tag yields after its maximum time, and all requests
-/// complete. The C version sets no timer and stalls once the first slots are used (C defect 24).
+/// complete. The C version sets no timer and stalls once the first slots are used.
 #[test]
 fn two_slots_five_tags() {
     for (movers, slots) in [(2, 1), (1, 2)] {
@@ -79,7 +79,7 @@ fn two_slots_five_tags() {
     }
 }
 
-/// C defect 25: batch slots are given to any connection, even a status client.
+/// In the C coordinatool, batch slots are given to any connection, even a status client.
 #[test]
 fn slots_are_given_to_movers_only_and_breadth_first() {
     let mut s = Session::with_numbered_movers(batched(10, None, 2), 2);
@@ -181,8 +181,8 @@ fn requests_without_data_are_spread() {
     );
 }
 
-/// C defect 3: a reconnect with running batch requests writes to a freed client. The C version also loses the
-/// slot's count.
+/// The C coordinatool writes to a freed client if a mover reconnects while it runs requests of a batch. It
+/// also loses the slot's count of requests.
 #[test]
 fn a_mover_keeps_its_slots_during_its_grace() {
     let mut s = Session::with_numbered_movers(batched(100, None, 1), 1);

@@ -2,8 +2,8 @@
 
 use super::*;
 
-/// C defect (i): cancelling a queued request leaks `pending_*`, and `pending_cancel` and `done_cancel` never
-/// change.
+/// In the C coordinatool, cancelling a queued request does not decrease the counters `pending_*`, and the
+/// counters `pending_cancel` and `done_cancel` never change.
 #[test]
 fn a_queued_request_is_cancelled_immediately() {
     let mut s = Session::new(config());

@@ -47,8 +47,8 @@ fn work_of(effects: &[Effect], whom: ConnId) -> usize {
     lists.sum()
 }
 
-/// C defect 34: a grace period under 1 s becomes 1 s, and the wall clock is used. Here the grace period is
-/// 300 ms and the wall clock is frozen.
+/// In the C coordinatool, a grace period under 1 s becomes 1 s, and the wall clock is used. In this test, the
+/// grace period is 300 ms and the wall clock is frozen.
 #[test]
 fn a_grace_of_less_than_a_second_is_kept() {
     let grace = Duration::from_millis(300);

@@ -24,7 +24,7 @@ fn archive2(oid: u32, data: &str) -> ActionItem {
 }
 
 /// Recording t0: batching with two slots. The C server gave `tag=b` a slot on the status client's connection,
-/// which cannot run requests (C defect 25). Here it gets the mover's second slot.
+/// which cannot run requests. Here it gets the mover's second slot.
 #[test]
 fn t0_both_sides() {
     let mut s = Session::new(HsmConfig { batch: batch(5, Some(60), 2), ..config() });

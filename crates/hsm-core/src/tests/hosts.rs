@@ -69,8 +69,8 @@ fn a_set_of_absent_hosts() {
     assert_eq!(s.clients(9).len(), 2, "the absent host must be removed");
 }
 
-/// Ports tests 13 and 15 of run_tests.sh. C defect 30: the `_ch` value is hashed again at each requeue, so 7
-/// becomes 8 and selects another mover.
+/// Ports tests 13 and 15 of run_tests.sh. In the C coordinatool, the `_ch` value is hashed again at each
+/// requeue, so 7 becomes 8 and selects another mover.
 #[test]
 fn a_value_is_hashed_once() {
     let cases = [("test0", "7", "a1"), ("test1", "8", "a2"), ("test2", "9", "a0")];

@@ -7,7 +7,7 @@ fn leased(id: &str, items: Vec<ActionItem>) -> Ehlo {
     Ehlo { id: Some(id.into()), hai_list: Some(items), features, ..Ehlo::default() }
 }
 
-/// C defect 15: a half-open connection blocks its mover's id.
+/// In the C coordinatool, a half-open connection keeps its mover's id, so the mover cannot reconnect.
 #[test]
 fn a_second_connection_takes_over_when_the_first_is_dead() {
     let mut s = Session::with_mover(config());
@@ -37,8 +37,8 @@ fn a_second_connection_takes_over_when_the_first_is_dead() {
     assert_eq!(s.pass(5), []);
 }
 
-/// C defect 27: `done` has no ownership check, so it completes other movers' requests and a counter wraps to
-/// 4294967295.
+/// In the C coordinatool, `done` has no ownership check, so it completes other movers' requests and a counter
+/// wraps to 4294967295.
 #[test]
 fn only_the_owner_completes_a_request() {
     let mut s = Session::with_two_movers(config());
@@ -56,8 +56,8 @@ fn only_the_owner_completes_a_request() {
     assert_eq!((counters.done[2], counters.ended, counters.running[2]), (1, 1, 0));
 }
 
-/// C defect (a): a request stays running forever if its cookie is at least 2^32, or at least 2^31 and
-/// sign-extended.
+/// In the C coordinatool, a request stays running forever if its cookie is at least 2^32, or at least 2^31
+/// and sign-extended.
 #[test]
 fn truncated_cookies_of_c_movers_are_understood() {
     let cases = [
@@ -87,8 +87,8 @@ fn a_later_data_fid_is_an_alias() {
     assert_eq!(s.core.counters().done[0], 1);
 }
 
-/// C defect 26: a reconnect loses `current_*`, so the mover gets twice its maximum and a counter drops to
-/// -16.
+/// In the C coordinatool, a reconnect loses `current_*`, so the mover gets twice its maximum and a counter
+/// drops to -16.
 #[test]
 fn limits_hold_across_reconnects() {
     let mut s = Session::with_mover(config());
@@ -166,7 +166,7 @@ fn a_claim_to_the_request_of_another_mover_is_refused() {
     assert_eq!(s.core.counters().foreign_dones, 1);
 }
 
-/// C defect 34: a grace period under 1 s becomes 1 s, and the wall clock is used.
+/// In the C coordinatool, a grace period under 1 s becomes 1 s, and the wall clock is used.
 #[test]
 fn grace_is_exact_and_on_the_monotonic_clock() {
     let mut s = Session::with_two_movers(HsmConfig { client_grace: Duration::from_millis(250), ..config() });

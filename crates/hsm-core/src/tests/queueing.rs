@@ -2,7 +2,7 @@
 
 use super::*;
 
-/// C defect (k): the same cookie with another data FID is queued twice.
+/// In the C coordinatool, the same cookie with another data FID is queued twice.
 #[test]
 fn a_request_is_known_by_cookie_and_file() {
     let mut s = Session::new(config());
@@ -16,7 +16,8 @@ fn a_request_is_known_by_cookie_and_file() {
     assert_eq!(puts(&s).count(), 2);
 }
 
-/// C defect 21: all requests of one list get the same timestamp, so their order is lost in a restart.
+/// In the C coordinatool, all requests of one list get the same timestamp, so their order is lost in a
+/// restart.
 #[test]
 fn timestamps_rise_strictly_even_when_the_clock_is_set_back() {
     let mut s = Session::new(config());
@@ -134,7 +135,7 @@ fn an_answer_is_for_one_archive_and_flags() {
     assert_eq!(s.work(1, ANY), [3]);
 }
 
-/// C defect 28: a mover for archive 2 starves behind 150 requests for archive 1.
+/// In the C coordinatool, a mover for archive 2 starves behind 150 requests for archive 1.
 #[test]
 fn a_mover_finds_its_archive_behind_many_others() {
     let mut s = Session::new(config());
@@ -146,7 +147,7 @@ fn a_mover_finds_its_archive_behind_many_others() {
     assert_eq!(s.work(1, ANY), [0; 0]);
 }
 
-/// C defect 29: an item larger than `max_bytes` blocks its mover.
+/// In the C coordinatool, an item that is larger than a mover's `max_bytes` blocks that mover.
 #[test]
 fn an_item_that_is_too_large_is_left_to_others() {
     let mut s = Session::new(config());
@@ -208,7 +209,7 @@ fn work_is_shared_among_movers() {
     assert_eq!(s.work(4, ANY).len(), 100);
 }
 
-/// C defect 23: `queue` and disconnects do not wake waiting movers.
+/// In the C coordinatool, `queue` and disconnects do not wake waiting movers.
 #[test]
 fn every_source_of_work_wakes_a_waiting_mover() {
     let mut s = Session::with_mover(config());
@@ -247,7 +248,8 @@ fn lock_and_quit_waits_for_running_requests() {
     s.lustre(vec![archive(1, ""), archive(2, "")]);
     assert_eq!(s.work(1, limits(1, 0, 0)), [1]);
     assert!(!s.lock(1, Lock::LockedQuit).contains(&Effect::Terminate));
-    // C defect 27: a `done` from another peer makes the counters negative, so lock-and-quit never exits.
+    // In the C coordinatool, a `done` from another peer makes the counters negative, so lock-and-quit never
+    // exits.
     s.connect(2);
     assert!(!s.done(2, 1, 1, 0).contains(&Effect::Terminate));
     let effects = s.done(1, 1, 1, 0);
@@ -334,8 +336,8 @@ fn archive_zero_is_for_movers_of_all_archives_if_there_are_any() {
     assert_eq!(cookies(&effects, 1), [2], "the remaining mover must now serve archive 0");
 }
 
-/// C defect (c): a request with non-UTF-8 data is dropped with ENOMEM. Only movers with our library receive
-/// such data intact, so they are preferred.
+/// In the C coordinatool, a request with non-UTF-8 data is dropped with ENOMEM. Only movers with our library
+/// receive such data intact, so they are preferred.
 #[test]
 fn data_that_is_not_utf8_goes_to_our_movers_first() {
     let mut s = Session::new(config());

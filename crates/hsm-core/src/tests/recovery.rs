@@ -6,8 +6,8 @@ fn stored(oid: u32, data: &str, second: i64) -> ActionItem {
     ActionItem { timestamp: 1_795_217_000_000_000_000 + second * 1_000_000_000, ..archive(oid, data) }
 }
 
-/// C defect (h): SIGTERM loses the assignments, so running requests go to another mover before their own has
-/// reconnected.
+/// In the C coordinatool, SIGTERM loses the assignments, so running requests go to another mover before their
+/// own has reconnected.
 #[test]
 fn movers_have_their_grace_to_come_back() {
     let mut s = Session::new(HsmConfig { client_grace: Duration::from_secs(10), ..config() });
@@ -28,7 +28,7 @@ fn movers_have_their_grace_to_come_back() {
     assert!(ops.iter().all(|op| s.store.contains(op)));
 }
 
-/// C defect 21: the order of requests is lost in a restart.
+/// In the C coordinatool, the order of requests is lost in a restart.
 #[test]
 fn order_survives() {
     let mut s = Session::new(config());
