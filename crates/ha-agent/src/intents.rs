@@ -73,7 +73,7 @@ impl Intents {
         };
 
         // Only log a write error. If the agent exited, its healthy host would be fenced. An agent that runs
-        // but cannot store records only refuses the operations that change something.
+        // but cannot store records only refuses new epochs, and the operations that change something.
         if let Err(error) = intents.rewrite_once_and_get_file() {
             tracing::error!(
                 "cannot write {}: {error}; no start, stop or job step can run until the file can be written",

@@ -24,8 +24,9 @@ pub fn errno(number: i32) -> String {
     }
 }
 
-/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. There is no state
-/// for waiting, because a mover also waits for more work while it runs requests.
+/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. The word
+/// `waiting` of `Mover::state` is not used, because a mover also waits for more work while it runs
+/// requests.
 pub fn mover_state(mover: &Mover) -> &'static str {
     let is_restricted = mover.quarantined.is_some() || mover.drained || mover.on_probation || mover.limited;
     if !mover.connected || is_restricted {

@@ -216,7 +216,7 @@ impl<'a> PendingCommand<'a> {
             self.notes.after.extend([
                 format!("to migrate its files, run this on a client: {command}"),
                 format!(
-                    "with Lustre older than 2.17, replace the last stage of that pipeline with: \
+                    "with Lustre older than 2.17, replace `| lfs migrate -0` in that command with: \
                      {ending_for_old_lustre}"
                 ),
                 format!("then run: ctool fs retire-ost {name} --remove --mount MOUNT"),

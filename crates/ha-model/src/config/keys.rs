@@ -470,7 +470,7 @@ pub const NOTIFY: Section = Section {
         (
             "about",
             "List of topics: `alerts`, `failovers`, `fencing`. If this key is set, the receiver is also \
-             notified of planned work. Default: all topics, without planned work.",
+             notified of planned work in these topics. Default: all topics, without planned work.",
         ),
         (
             "severity",

@@ -63,7 +63,7 @@ impl StartTimes {
 }
 
 /// An alert as the API sends it. One JSON object has both the fields that all programs' alerts share, and the
-/// fields of the older format in [`released`].
+/// fields of the alert format of earlier releases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
 #[schemars(rename = "HsmAlert", !from)]

@@ -467,7 +467,7 @@ impl fmt::Display for Text<'_> {
                 write!(
                     f,
                     "mover {mover} is at the limit set by limit_mover, `ctool mover limit` or the slow \
-                     start, which allows few archive requests until one succeeds ({running} running)"
+                     start, which limits archive requests until one succeeds ({running} running)"
                 )?;
                 self.next_start(*until, f)
             }

@@ -16,8 +16,8 @@ use crate::outcome::{CancelledBy, Outcome};
 use crate::table::{CANCELLING, State, UNCONFIRMED_BY_MDT};
 
 impl Coordinator {
-    /// Handles a newly admitted request that has the same cookie as the older request `earlier`. The cookie
-    /// now belongs to the new request.
+    /// Handles a newly admitted request that has the same cookie as the older request `earlier`. If the new
+    /// request is a restore that an MDT has delivered, `earlier` must no longer use the cookie.
     pub(super) fn take_over_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
         // A request from a saved list can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);

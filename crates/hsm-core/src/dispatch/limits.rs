@@ -264,7 +264,7 @@ impl Dispatch {
             return;
         };
         let rate = limit_of(cx, group).and_then(|limit| limit.rate);
-        // Keep the state of a rate limit until it allows a full burst again. A timer then removes the state.
+        // Keep the state of a rate limit until it allows the next request. A timer then removes the state.
         let rested = rate.is_none_or(|rate| usage.bucket.next_allowed_at(rate) <= cx.now.mono);
         if usage.running > 0 || !usage.waiting.is_empty() {
             return;

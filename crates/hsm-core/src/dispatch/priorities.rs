@@ -183,7 +183,7 @@ pub(super) struct CandidateOrder {
 }
 
 impl CandidateOrder {
-    /// Returns this order without its timestamp, so that candidates of equal age compare as equal.
+    /// Returns an order without a timestamp, so that candidates of equal age compare as equal.
     pub(super) fn without_timestamp(turn: u64, waiting_since: u64) -> Self {
         Self { turn, waiting_since, timestamp: 0 }
     }

@@ -226,7 +226,7 @@ impl Mdt {
             self.drop_oldest_failed(cx, effects);
         }
 
-        // A full list never drops its entries for lost copies, so it may have dropped the new entry instead.
+        // A full list drops its entries for lost copies last, so it may have dropped the new entry already.
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         failure.add_attempt(item, truncated, failed_attempt(cx, completion));
         // The archive is at fault, so this failure does not count against `retry_limit`.

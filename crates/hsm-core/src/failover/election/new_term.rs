@@ -33,7 +33,7 @@ impl Election {
             at += self.config.timeout;
         }
 
-        // `no_acquire_before` applies after this daemon has released the lease. It does not apply if another
+        // `no_acquire_before` applies after a term of this daemon has ended. It does not apply if another
         // daemon later hands the lease back.
         if !is_offered || seen.lease.as_ref().is_some_and(|lease| lease.run == self.config.run) {
             at = at.max(self.no_acquire_before);

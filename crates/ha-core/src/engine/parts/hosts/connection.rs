@@ -84,7 +84,7 @@ impl Hosts {
                 host.rejection = Some(Rejection::Unusable(why));
             }
             // A problem of the manager's own machine is no evidence about the host. Treat the host as if it
-            // had just sent a message, so that it does not count as lost.
+            // had sent a message recently, so that it does not count as lost.
             ConnectError::Local(why) => {
                 let recently = now - settings.detection_time / 2;
                 host.last_message_at = host.last_message_at.map(|at| at.max(recently));
