@@ -53,8 +53,9 @@ pub enum Command {
     /// The command checks Lustre's HSM settings, the daemon, its store and its movers, the S3 destinations,
     /// the HA manager, its agents and their fence devices, and the certificates. It also checks all services
     /// in /etc/coordinatool/services.conf. Each check is reported as ok, warning, failed or not checked. A
-    /// check that cannot be made from this host names the host and the command for it. Without --round-trip,
-    /// no setting and no file is changed.
+    /// check that cannot be made from this host names the host and the command for it. The command changes
+    /// no setting, and without --round-trip no file in Lustre. The S3 check uploads a small object named
+    /// `upload-test-*` to each S3 destination, and deletes it if the server has stored it.
     Doctor(DoctorOptions),
 
     /// Pack versions, configuration, status and logs
