@@ -63,7 +63,7 @@ pub(crate) fn judge_copies(mut copies: Vec<Result<CopyInfo>>, expected: &Expecte
 
 /// Returns whether the trash could hold a better copy than the current one.
 pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool {
-    // Without an expected mtime, the file is deleted. Copies in the trash are never used for a deleted file.
+    // Without an expected mtime, the file is deleted. This search skips the trash for a deleted file.
     if expected.mtime.is_none() {
         return false;
     }

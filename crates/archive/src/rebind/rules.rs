@@ -91,8 +91,7 @@ pub(super) fn choose_version<'a>(
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
         return Err(refusal(
-            "the only copy of the old FID belongs to an existing file that holds no data, such as a \
-             placeholder"
+            "all copies of the old FID belong to an existing file that holds no data, such as a placeholder"
                 .to_owned(),
         ));
     }

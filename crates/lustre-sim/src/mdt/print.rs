@@ -10,7 +10,7 @@ use super::{Action, Agent, Behaviour, CurrentAction, HsmState, Record, Running};
 
 /// The number of data bytes that are printed (`hai_dump_data_field` with a 12-byte buffer).
 const PRINTED_DATA_BYTES: usize = 5;
-/// An older `lctl` prints a parameter's name and value on separate lines if together they have at least this
+/// An older `lctl` prints a parameter's name and value on separate lines if `NAME=VALUE` has at least this
 /// many bytes.
 const LONG_PARAMETER_BYTES: usize = 80;
 

@@ -1,7 +1,8 @@
 //! Drops the old records of deleted files that have no copy.
 //!
 //! An undelete of a tree also needs its directories, symlinks and empty files. Their records are kept while a
-//! file of the same deleted tree has a copy, provided that such a file was deleted at about the same time.
+//! file of the same deleted tree has a copy, provided that any file with a copy was deleted at about the same
+//! time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;

@@ -158,7 +158,10 @@ mod tests {
             ("standby, active", ""),
             ("standby, new", ""),
             ("new lost", "critical a0: no active policy engine: a0 is not responding: refused"),
-            ("standby", "critical a: no active policy engine: a0 is a standby (locked); join all"),
+            (
+                "standby",
+                "critical a: no active policy engine: a0 is a standby (locked); in web.conf, list all",
+            ),
             (
                 "active lost, standby",
                 "critical a: no active policy engine: a0 is not responding: refused; a1",

@@ -53,7 +53,7 @@ pub(super) fn standby_findings(status: &StandbyStatus) -> Vec<Finding> {
         None => "run `ctool doctor` again when a daemon is active".to_owned(),
     };
     let skipped = |check: Check| {
-        check.not_checked("only a standby responded, and this check needs the active daemon", &how)
+        check.not_checked("only a standby could be queried, and this check needs the active daemon", &how)
     };
     all.extend([Check::Store, Check::Movers, Check::HsmAlerts].map(skipped));
     all
