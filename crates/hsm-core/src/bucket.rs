@@ -47,6 +47,11 @@ impl Bucket {
         Mono(self.next.0.saturating_sub(rate.interval().saturating_mul(rate.burst() - 1)))
     }
 
+    /// Returns when a whole burst may start again.
+    pub(super) fn full_at(self) -> Mono {
+        self.next
+    }
+
     /// Accounts for one started request.
     pub(super) fn take(&mut self, rate: Rate, now: Mono) {
         self.next = Mono(self.next.0.max(now.0).saturating_add(rate.interval()));

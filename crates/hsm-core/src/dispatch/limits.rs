@@ -259,25 +259,28 @@ impl Dispatch {
         }
     }
 
+    /// Removes the state of a group that has no requests, or sets a timer to do so later.
     fn forget_usage(&mut self, cx: &Context, group: &LimitGroup) {
         let Some(usage) = self.limited.usage.get(group) else {
             return;
         };
-        let rate = limit_of(cx, group).and_then(|limit| limit.rate);
-        // Keep the state of a rate limit until it allows the next request. A timer then removes the state.
-        let rested = rate.is_none_or(|rate| usage.bucket.next_allowed_at(rate) <= cx.now.mono);
         if usage.running > 0 || !usage.waiting.is_empty() {
             return;
         }
-        if rested {
-            self.limited.usage.remove(group);
-            if self.limited.review_times.clear(group) {
-                self.timers.arm(DispatchTimer::Limits, self.limited.review_times.next());
+
+        // A group without a state may start a whole burst, so keep the state until it has earned one.
+        let has_rate = limit_of(cx, group).is_some_and(|limit| limit.rate.is_some());
+        let full_at = usage.bucket.full_at();
+        if has_rate && full_at > cx.now.mono {
+            if !self.limited.review_times.is_set(group) {
+                self.wake_limit_at(full_at, group.clone());
             }
-        } else if !self.limited.review_times.is_set(group)
-            && let Some(rate) = rate
-        {
-            self.wake_limit_at(usage.bucket.next_allowed_at(rate), group.clone());
+            return;
+        }
+
+        self.limited.usage.remove(group);
+        if self.limited.review_times.clear(group) {
+            self.timers.arm(DispatchTimer::Limits, self.limited.review_times.next());
         }
     }
 

@@ -131,6 +131,21 @@ fn rates_of_hints() {
 }
 
 #[test]
+fn a_rate_holds_when_each_request_ends_before_the_next_arrives() {
+    let rate = Rate { count: 3, per: Duration::from_secs(1) };
+    let mut s = Session::with_mover(hints(&[("p=", None, Limit { rate: Some(rate), ..Limit::default() })]));
+    for oid in 1..=3 {
+        s.lustre(vec![archive(oid, "p=a")]);
+        assert_eq!(s.work(1, ANY), [u64::from(oid)]);
+        s.done(1, oid.into(), oid, 0);
+    }
+
+    s.lustre(vec![archive(4, "p=a")]);
+    assert_eq!(s.work(1, ANY), [0; 0]);
+    assert_eq!(cookies(&s.pass(1), 1), [4]);
+}
+
+#[test]
 fn removing_a_limit_requeues_its_requests() {
     let mut s = Session::with_mover(hints(&[("p=", None, max(1))]));
     s.lustre((1..=3000).map(|oid| restore(oid, "p=a")).collect());
