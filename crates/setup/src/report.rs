@@ -112,7 +112,10 @@ pub(crate) struct Expiry {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub(crate) enum Obstacle {
-    #[error("the bundle is for {expected}, but this host is {found} and has no address of that name")]
+    #[error(
+        "the bundle is for {expected}, but this host is {found}, and {expected} does not resolve to an \
+         address of this host"
+    )]
     OtherHost { expected: String, found: String },
     #[error(
         "{0} is a loopback address on this host, so movers cannot reach the HSM daemon; correct /etc/hosts"
@@ -130,13 +133,13 @@ pub(crate) enum Obstacle {
     OldRedis(String),
     #[error("setup can run redis and etcd only on Debian, RHEL 8, RHEL 9 and their derivatives")]
     UnknownPlatform,
-    #[error("{0} has manual edits that conflict with the changes")]
+    #[error("{0} has manual edits that conflict with setup's changes")]
     EditedFile(String),
-    #[error("{0} was written by hand, or is in use")]
+    #[error("{0} was written by hand, or configures a redis server that already has data")]
     ForeignFile(String),
-    #[error("the site stops using redis, which holds the HSM queue")]
+    #[error("the site file no longer includes redis, but redis stores the HSM queue")]
     DropsRedis,
-    #[error("the site stops using etcd, which holds the managers' state")]
+    #[error("the site file no longer includes etcd, but etcd stores the managers' state")]
     DropsEtcd,
 }
 
@@ -145,15 +148,16 @@ impl Obstacle {
     fn choices(&self) -> Option<&'static str> {
         Some(match self {
             Self::OtherSite => {
-                "run setup on the host that has the directories ca and site-secrets, or pass --overwrite to \
-                 replace all keys, which interrupts the services"
+                "run setup on the host that has the directories ca and site-secrets of that site; \
+                 alternatively, --overwrite replaces all keys and interrupts the services"
             }
             Self::OlderKeys => {
                 "use a current bundle, or pass --overwrite if you have restored ca and site-secrets from a \
                  backup"
             }
             Self::EditedFile(_) => {
-                "pass --overwrite to replace the file and keep a copy, and repeat the edits"
+                "pass --overwrite to replace the file and keep a copy, then make your edits again in the \
+                 new file"
             }
             Self::ForeignFile(_) => "pass --overwrite to replace the file and keep a copy",
             Self::DropsRedis => "wait until no request is queued or running, and pass --overwrite",

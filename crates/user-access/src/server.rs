@@ -266,7 +266,8 @@ async fn authenticate(received: &Received) -> Result<u32, Refusal> {
 
     let expected = protocol::credential_payload(received.client.stream.get_ref().1, &received.request);
     if !expected.is_ok_and(|expected| decoded.payload == expected) {
-        return Err(RefusalKind::Unauthenticated.because("the credential was made for another request"));
+        return Err(RefusalKind::Unauthenticated
+            .because("the MUNGE credential was made for another request or connection"));
     }
 
     // Root on a login node need not be an administrator of the file system, and is often squashed.

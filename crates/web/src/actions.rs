@@ -99,7 +99,7 @@ static VERBS: &[Verb] = &[
     verb(&[Group], "unmanage", "Unmanage", Operator,
         "The manager only monitors the group and does not fail it over."),
     verb(&[Host], "failback", "Fail back", Operator,
-        "Moves all groups whose home is this host back to it."),
+        "Moves all groups that normally run on this host back to it."),
     verb(&[Host], "deactivate", "Deactivate", Operator,
         "Moves all groups off this host and starts no new ones on it."),
     verb(&[Host], "leave", "Leave", Operator,
@@ -136,8 +136,8 @@ static VERBS: &[Verb] = &[
     verb(&[FileSystem], "stop", "Stop", Administrator,
         "Drains HSM requests, then unmounts all targets of the file system in order."),
     verb(&[FileSystem], "nids", "Change NIDs", Administrator,
-        "Drains HSM requests, stops the file system, applies the NIDs from its file in ha.d and starts it \
-         again."),
+        "Drains HSM requests, stops the file system, applies the NIDs that are configured in ha.d, and \
+         starts the file system again."),
     verb(&[Parameter], "set", "Set", Administrator,
         "Stores the parameter on the MGS, which distributes it to servers and clients."),
     verb(&[Parameter], "unset", "Unset", Administrator,
@@ -145,8 +145,8 @@ static VERBS: &[Verb] = &[
     // The web UI cannot also remove the OST, because only a Lustre client can verify that no files remain on
     // it.
     verb(&[Target], "retire", "Retire", Administrator,
-        "Stops creating new objects on this OST. The remaining steps run on a Lustre client; the file \
-         system's page under Configure then shows the commands."),
+        "Stops creating new objects on this OST. You must then run the remaining steps on a Lustre client. \
+         For the commands, open Configure and select the file system."),
     verb(&[Target], "check", "Check", Administrator,
         "Runs e2fsck on a stopped target."),
     verb(&[Component], "storage", "Change", Administrator,
@@ -199,10 +199,10 @@ static VERBS: &[Verb] = &[
     verb(&[Rule], "resume", "Resume", Operator,
         "The paused rule runs again."),
     verb(&[Rule], "enable", "Enable", Administrator,
-        "Ends dry-run mode: from its next run, the rule deletes files, data from the OSTs, or copies from \
-         the archive. Check its files with Preview first."),
+        "Ends dry-run mode. From its next run, the rule really deletes what it selects: whole files, their \
+         data on the OSTs, or their archive copies. Use Preview first to see which files match."),
     verb(&[Rule], "disable", "Disable", Operator,
-        "Returns a rule that deletes copies of data to dry-run mode."),
+        "Puts the rule back into dry-run mode, in which it only counts files."),
     verb(&[Deleted], "undelete", "Undelete", Administrator,
         "Brings back the newest deleted version of this path and of each path below it. No existing file is \
          replaced."),

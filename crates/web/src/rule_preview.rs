@@ -36,7 +36,7 @@ pub(crate) fn files_and_bytes(amount: Amount) -> String {
 /// Describes the files that the engine has just counted.
 pub(crate) fn counted_amounts(preview: &RulePreview) -> Vec<String> {
     let mut lines = vec![format!(
-        "The rule matches {}. Its next run would take up to {}.",
+        "The rule matches {}. Its next run would act on at most {}.",
         files_and_bytes(preview.matching),
         files_and_bytes(preview.next_run)
     )];
@@ -53,25 +53,26 @@ pub(crate) fn amount(rule: &RuleStatus) -> String {
     let run = match &rule.state.last {
         Some(run) if run.end == Some(RunEnd::DryRun) => run,
         Some(run) if run.end == Some(RunEnd::BelowWatermark) => {
-            return "At its last run, the usage was below the watermark, so the rule had nothing to take."
+            return "At its last run, the usage was below the watermark, so the rule selected no files."
                 .to_owned();
         }
         _ => {
-            return "The amount is unknown, because the rule has not completed a dry run. Run the rule to \
-                    count its files: until you enable it, a run changes nothing."
+            return "The number of affected files is unknown, because the rule has not completed a dry run. \
+                    Run the rule to count these files. A run changes nothing until you enable the rule."
                 .to_owned();
         }
     };
 
     let mut text = format!(
-        "The dry run of {} would have taken {}.",
+        "The dry run of {} selected {}.",
         format_time(run.started.0.try_into().unwrap_or(0)),
         files_and_bytes(run.selected),
     );
 
     // A changed rule keeps the result of its previous definition until its next run has ended.
     if rule.state.current.is_some() || rule.state.blocked.is_some() {
-        text += " A newer run has not ended yet. If the rule has changed since, wait for that run.";
+        text += " A newer run has not ended yet. If the rule has changed since the dry run, wait for the \
+                 newer run.";
     }
     text
 }

@@ -175,7 +175,7 @@ async fn forward(
             [(FrameType::Diagnostics, &mut diagnostics), (FrameType::Output, &mut output)]
         {
             let sent = timeout(write_wait_left, client.send(frame_type, bytes)).await;
-            sent.map_err(|_| RefusalKind::LimitReached.because("the output was read too slowly"))??;
+            sent.map_err(|_| RefusalKind::LimitReached.because("your ctool read the output too slowly"))??;
             bytes.clear();
         }
         write_wait_left = write_wait_left.saturating_sub(started.elapsed());

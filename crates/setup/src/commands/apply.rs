@@ -118,8 +118,8 @@ fn conclude(
     let (gone, behind): (Vec<_>, Vec<_>) = skipped.iter().cloned().partition(|host| former.contains(host));
     if !gone.is_empty() {
         print_error(&format!(
-            "warning: setup has forgotten {} without deleting the keys there; to make them invalid, run \
-             `ctool setup replace-authority`",
+            "warning: setup no longer manages {}, but could not delete the keys there because of --skip; to \
+             make these keys invalid, run `ctool setup replace-authority`",
             node_set(&gone)
         ));
     }

@@ -30,7 +30,7 @@ pub(super) fn run(file: &Path) -> Result {
 
     say(&format!("wrote {name}; describe your site in it"));
     say(&format!(
-        "if it has fence devices, write their password into {}",
+        "if your site has fence devices, write the devices' password into {}",
         secrets.join("bmc-password").display()
     ));
     say("then run `ctool setup apply`");

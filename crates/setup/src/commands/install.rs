@@ -62,7 +62,7 @@ fn read_bundle(path: &Path) -> Result<Bundle> {
 
 fn read_standard_input() -> io::Result<Vec<u8>> {
     if io::stdin().is_terminal() {
-        return Err(io::Error::other("it is a terminal; redirect it from the bundle"));
+        return Err(io::Error::other("it is a terminal; redirect standard input from the bundle file"));
     }
     read_up_to(io::stdin().lock(), MAX_BUNDLE_BYTES)
 }
@@ -77,8 +77,9 @@ pub(super) async fn run_step() -> Result {
 async fn requested_step() -> Result<Report> {
     let input = read_standard_input().context("cannot read standard input")?;
     let mut parts = input.splitn(2, |byte| *byte == b'\n');
-    let request: StepRequest = serde_json::from_slice(parts.next().unwrap_or_default())
-        .map_err(|_| "its ctool does not know the step; install the same version on all hosts")?;
+    let request: StepRequest = serde_json::from_slice(parts.next().unwrap_or_default()).map_err(
+        |_| "the ctool on that host does not support this setup step; install the same version on all hosts",
+    )?;
     let bundle = Bundle::parse(parts.next().unwrap_or_default()).context("cannot install the bundle")?;
     host::run_step(&bundle, request.step, request.overwrite).await
 }

@@ -159,9 +159,11 @@ pub(super) async fn check_others_have_majority(bundle: &Bundle) -> Result {
 
     if healthy < majority {
         let errors = errors.join("; ");
-        return Err(
-            format!("the other members of etcd would have no majority; repair them first: {errors}").into()
-        );
+        return Err(format!(
+            "while this member restarts, the other members of etcd would have no majority; \
+             repair them first: {errors}"
+        )
+        .into());
     }
     Ok(())
 }

@@ -139,7 +139,8 @@ fn load_state() -> Result<State> {
     let Some((json, _)) = disk::read(STATE_FILE)? else { return Ok(State::default()) };
     let state: State = serde_json::from_str(&json).map_err(|error| {
         format!(
-            "cannot read {STATE_FILE}: {error}; if you delete it, setup treats changed files as hand-written"
+            "cannot read {STATE_FILE}: {error}; if you delete this file, setup needs --overwrite to change \
+             the files that it wrote earlier"
         )
     })?;
     if state.format > FORMAT {

@@ -51,13 +51,21 @@ fn conflicts(site: &Site) -> Vec<(Role, String)> {
     let has_servers = !site.servers().is_empty();
 
     if site.hosts(Role::Managers).len() == 2 {
-        report(Role::Managers, "two managers cannot survive the loss of one; list one, or at least three");
+        report(
+            Role::Managers,
+            "two managers lose their majority when either fails; list one manager, or at least three",
+        );
     }
     if site.uses(Role::Managers) && !has_servers {
-        report(Role::Managers, "the managers have no server; add `mds` or `oss`");
+        report(Role::Managers, "the managers have no Lustre server to manage; add `mds` or `oss`");
     }
     if let Some(host) = site.hosts(Role::Managers).iter().find(|host| site.is_server(host)) {
-        report(Role::Managers, &format!("{host} is also a Lustre server, and a manager cannot fence itself"));
+        report(
+            Role::Managers,
+            &format!(
+                "{host} is also a Lustre server, and a manager cannot fence itself; choose another host"
+            ),
+        );
     }
 
     let has_standby = site.hosts(Role::Hsm).len() > 1;
@@ -65,7 +73,11 @@ fn conflicts(site: &Site) -> Vec<(Role, String)> {
         report(Role::Hsm, "standby daemons need redis; add `redis` or `managers` with three hosts");
     }
     if has_standby && !site.uses(Role::Mds) {
-        report(Role::Hsm, "a standby daemon must read the MDTs' request lists after a takeover; add `mds`");
+        report(
+            Role::Hsm,
+            "a standby daemon must read the MDTs' request lists after a takeover; \
+             add `mds` with the metadata servers",
+        );
     }
     if site.uses(Role::Redis) && site.hosts(Role::Redis).len() < MIN_QUORUM_HOSTS {
         report(Role::Redis, "Sentinel needs at least three hosts");
@@ -73,7 +85,7 @@ fn conflicts(site: &Site) -> Vec<(Role, String)> {
 
     for role in [Role::Redis, Role::Movers] {
         if site.uses(role) && !site.uses(Role::Hsm) {
-            report(role, "these hosts work for an HSM daemon; add `hsm`");
+            report(role, "this role needs an HSM daemon; add `hsm`");
         }
     }
     if site.uses(Role::Web) && !has_servers && !site.uses(Role::Hsm) && !site.uses(Role::Policy) {

@@ -162,7 +162,7 @@ fn read_archive(reader: &mut Reader<'_>, archive: &Node) -> Vec<(u32, String)> {
     for (id, node) in archive.entries().unwrap_or_default() {
         match id.text.parse() {
             Ok(number @ 1..) => by_id.push((number, node)),
-            _ => reader.error(id.place, "archive", "expected an archive id, which is a number from 1"),
+            _ => reader.error(id.place, "archive", "expected an archive id, which is a number of 1 or more"),
         }
     }
     if archive.entries().is_none() {

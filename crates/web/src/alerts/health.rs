@@ -111,8 +111,8 @@ fn overloaded_services(site: &Site) -> impl Iterator<Item = Alert> {
 fn overload(server: &str, service: &str, wait_microseconds: f64) -> Alert {
     let wait = latency(wait_microseconds);
     let text = format!("server is overloaded: requests wait {wait} for a thread of {service}");
-    let advice = "Check the top jobs and the disks of its targets. A low threads_max or an NRS rate limit \
-                  can also be the cause. On that server, run:";
+    let advice = "Check the top jobs, and the disks of this server's targets. A low threads_max or an NRS \
+                  rate limit can also be the cause. On that server, run:";
     AlertSubject::server(server)
         .alert(Fault::ServerOverloaded, Warning, &format!("queue {service}"), text)
         .with_advice(advice)
@@ -165,7 +165,7 @@ fn stalled(target: &Target, stall: Stall) -> Alert {
         Stall::Disk => {
             ("requests are waiting, but its disk completes none", "the disk, its controller and its cables")
         }
-        Stall::Commit => ("its ZFS pool does not finish writing to the disks", "the disks of the pool"),
+        Stall::Commit => ("its ZFS pool is stuck writing one transaction group", "the disks of the pool"),
         Stall::Writes => {
             ("writes are waiting, but none completes", "for a hung disk, hung threads or a network fault")
         }
@@ -202,8 +202,8 @@ fn slow_target<'a>(
                 "Its disks are as fast as usual, and targets on {other} are slow too. So check the network \
                  and the clients first, and then the top jobs."
             ),
-            None => "Its disks are as fast as usual, so check the top jobs on its page, and the network and \
-                     the CPU of its server."
+            None => "Its disks are as fast as usual, so check the top jobs on the target's page. Also check \
+                     the server's network and CPU."
                 .to_owned(),
         };
         let advice =
@@ -346,8 +346,8 @@ fn changelog_backlogs(target: &Target) -> impl Iterator<Item = Alert> {
 
         let text = format!("changelog backlog: the consumer {} has not cleared {records} records", user.id);
         let advice = format!(
-            "The records fill the MDT. Restart the program that reads them, or deregister it if it is no \
-             longer used. To list the consumers, run on {}:",
+            "Uncleared records take up space on the MDT. Restart the program that reads them. If that \
+             program is no longer used, deregister the consumer. To list the consumers, run on {}:",
             target.server
         );
         let alert =
@@ -417,7 +417,8 @@ fn packet_loss(site: &Site) -> impl Iterator<Item = Alert> {
     site.health.packet_loss.iter().filter_map(|(host, check)| {
         let (period, share) = check.confirmed()?;
         let percent = share * 100.0;
-        let text = format!("the network loses packets: this host repeats {percent:.0} % of its TCP segments");
+        let text =
+            format!("the network loses packets: this host retransmits {percent:.0} % of its TCP segments");
         let advice = "Transfers from this host are slow. Check its cable, its switch port and the MTU. If \
              several hosts have this alert, check the switch and the host that receives their data. On \
              this host, run:";

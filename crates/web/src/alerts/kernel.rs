@@ -134,8 +134,8 @@ struct Description {
 /// Returns the properties and the texts of the alert for a kind of kernel fault. The observer's
 /// `logs/faults.rs` lists the messages of each kind, with their places in the sources.
 fn describe(kind: Kind) -> Description {
-    const REBOOT: &str = "The thread is lost and keeps its locks. Save the log for a bug report, then reboot \
-                          the host. Its targets may not unmount.";
+    const REBOOT: &str = "The failed thread never continues and never releases its locks. Save the log for \
+                          a bug report, then reboot the host. Unmounting the host's targets may hang.";
 
     let (fault, severity, rule, problem, advice) = match kind {
         // The kernel and the host as a whole.
@@ -209,8 +209,8 @@ fn describe(kind: Kind) -> Description {
             Critical,
             "catalog full",
             "a Lustre log catalog is full, so changes can fail",
-            "If it is the changelog, restart or deregister the consumer that is furthest behind in \
-             mdd.*.changelog_users.",
+            "If the full catalog belongs to the changelog, restart or deregister the consumer that is \
+             furthest behind in mdd.*.changelog_users.",
         ),
         Kind::ChangelogFailed => (
             Fault::Kernel,
@@ -226,7 +226,8 @@ fn describe(kind: Kind) -> Description {
             Warning,
             "lock eviction",
             "a client was evicted because it did not release a lock",
-            "The client lost its unwritten data, and other clients had to wait. The message has its NID.",
+            "The client lost its unwritten data, and other clients had to wait. The kernel message contains \
+             the NID of the evicted client.",
         ),
         Kind::Evicted => (
             Fault::Evictions,

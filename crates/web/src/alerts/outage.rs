@@ -120,7 +120,8 @@ fn steps(outage: &Outage<'_>) -> Vec<Step> {
 /// target is unavailable, and afterwards about starting the server again.
 fn with_next_step(alert: Alert, outage: &Outage<'_>) -> Alert {
     const WAITING: &str = "Clients wait for these targets. Do not mount them by hand.";
-    const REDUNDANCY: &str = "Find the cause in the server's log, then power it on to restore redundancy";
+    const REDUNDANCY: &str = "Find the cause in the server's log, then power the server on to restore \
+                              redundancy";
 
     // Without an HA manager, the evidence comes from Pacemaker or from targets that have moved.
     let OutageEvidence::Manager { at, status } = outage.evidence else {

@@ -51,8 +51,8 @@ fn limit_and_advice(recovery: &Recovery, seconds: u64) -> (u64, &'static str) {
         ),
         "WAITING_FOR_CLIENTS" => (
             MAX_WAIT_SECONDS,
-            "The recovery timeout starts only when a client connects. If none does, check the network, and \
-             that this server is a service node of the target.",
+            "The recovery timeout starts only when a client connects. If no client connects, check the \
+             network. Also check that this server is a service node of the target.",
         ),
         _ if seconds > MAX_RECOVERY_SECONDS => (
             MAX_RECOVERY_SECONDS,
@@ -61,8 +61,8 @@ fn limit_and_advice(recovery: &Recovery, seconds: u64) -> (u64, &'static str) {
         ),
         _ => (
             MAX_RECOVERY_SECONDS,
-            "Clients wait until recovery ends. It ends when all have reconnected, or at its timeout, which \
-             evicts the missing ones.",
+            "Clients wait until recovery ends. Recovery ends when all clients have reconnected, or when it \
+             times out. At the timeout, the target evicts the missing clients.",
         ),
     }
 }

@@ -360,7 +360,9 @@ fn step_noun(step: ProbeStep) -> &'static str {
 fn what_to_check(target: &str, step: ProbeStep) -> String {
     let suspects = match (step, split_name(target)) {
         (ProbeStep::Request, _) => {
-            "A status request needs no disk, so check the network and the server's load.".to_owned()
+            "The server answers a status request without disk I/O, so check the network and the server's \
+             load."
+                .to_owned()
         }
         // A barrier blocks all changes on the MDTs (`barrier_entry`, lustre/target/barrier.c).
         (_, Some((ObjectKind::Mdt, file_system))) => format!(

@@ -101,7 +101,7 @@ fn not_mounted(site: &Site, target: &Target) -> Option<Alert> {
 
     // Never advise mounting the target manually, because that can cause a double mount.
     const SEE_HA_PAGE: &str = "The High availability page shows why the target has not failed over. To test \
-                               whether it responds, run on a Lustre client:";
+                               whether the target responds, run on a Lustre client:";
     const CHECK_SERVER: &str = "The server may be overloaded, or a disk may hang. To test whether the target \
                                 responds, run on a Lustre client:";
     const UNMANAGED: &str = "The HA manager does not start the target, because it is set to unmanaged. \

@@ -22,7 +22,7 @@ pub(crate) enum Rejection {
     Exists,
     #[error("the account no longer exists")]
     Missing,
-    #[error("the account was changed at the same time; try again")]
+    #[error("another request changed the account in the meantime; try again")]
     Outdated,
     #[error("this is the last administrator who can log in; give another user the role admin first")]
     LastAdministrator,

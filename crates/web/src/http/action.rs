@@ -106,9 +106,11 @@ async fn amounts_of_rule_to_enable(request: &UserRequest, action: &Action) -> io
     let cause = match reports.preview(&rule.name, &request.user.name).await {
         Ok(Some(preview)) => return Ok(rule_preview::counted_amounts(&preview)),
         Ok(None) => {
-            "The policy engine is still counting the rule's files. Load this page again later.".to_owned()
+            "The policy engine is still counting the files that the rule matches. Load this page again \
+             later."
+                .to_owned()
         }
-        Err(error) => format!("The policy engine cannot count the rule's files now: {error}"),
+        Err(error) => format!("The policy engine cannot count the matching files now: {error}"),
     };
     Ok(vec![cause, rule_preview::amount(rule)])
 }

@@ -68,7 +68,7 @@ pub(crate) async fn usage_csv(request: UserRequest) -> HandlerResult {
 
 async fn load_history(request: &UserRequest) -> Result<(HistoryQuery, Vec<DailyUsage>), ErrorPage> {
     let query = HistoryQuery::from_url(&request.url).ok_or_else(|| {
-        ErrorPage::invalid("The history is kept by user, group or project, and their ids are numbers.")
+        ErrorPage::invalid("To see a usage history, choose user, group or project. An id must be a number.")
     })?;
     Ok((query, connect(request)?.history(query).await.map_err(engine_error_page)?))
 }

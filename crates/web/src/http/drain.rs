@@ -58,7 +58,7 @@ fn effects_on_daemon(action: &Action, status: &ApiStatus) -> Vec<String> {
     }
     if action.starts_file_systems() && (action.stops_file_systems() || status.release_after_stop().is_some())
     {
-        lines.push(format!("the hold on the HSM work of {name} will end when the command succeeds"));
+        lines.push(format!("the HSM work of {name} will resume when the command succeeds"));
     }
     lines
 }
@@ -160,7 +160,7 @@ impl AffectedDaemons {
             match held {
                 Ok(status) if status.running.sum() == 0 => {}
                 Ok(status) => obstacles.push(format!(
-                    "the HSM work of {} is held, but requests are still running",
+                    "the HSM daemon of {} starts no new requests, but earlier requests are still running",
                     status.fsname
                 )),
                 Err(why) => obstacles.push(format!("the HSM daemon at {at} cannot be drained: {why}")),

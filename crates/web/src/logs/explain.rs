@@ -6,8 +6,8 @@ const MESSAGES: &[(&[&str], &str)] = &[
     // ldlm/ldlm_lockd.c
     (
         &["lock callback timer expired", "was evicted due to a lock"],
-        "The client{nid} was evicted because it did not return a lock in time. Its unwritten data is \
-         lost. Check its load and its network.",
+        "The client{nid} was evicted because it did not return a lock in time. Its unwritten data is lost. \
+         Check the client's load and network.",
     ),
     // ptlrpc/pinger.c
     (
@@ -51,8 +51,8 @@ const MESSAGES: &[(&[&str], &str)] = &[
     ),
     (
         &["not available for connect from"],
-        "The client{nid} tried a target that is not mounted on this server. This is normal during a \
-         failover. Otherwise, check that the target is mounted on its other server.",
+        "The client{nid} tried to connect to a target that is not mounted on this server. This is normal \
+         during a failover. Otherwise, check that the target is mounted on its other server.",
     ),
     (
         &["reconnecting, waiting for"],
@@ -85,8 +85,9 @@ const MESSAGES: &[(&[&str], &str)] = &[
     // target/tgt_handler.c, osc/osc_request.c
     (
         &["BAD WRITE CHECKSUM", "BAD READ CHECKSUM"],
-        "Data changed between this host and its peer{nid}, and the client repeats the transfer. If this \
-         recurs, check the network adapters and memory of both. Memory-mapped files can also cause it.",
+        "Data had a wrong checksum after a transfer between this host and its peer{nid}. The client repeats \
+         the transfer. If this recurs, check the network adapters and memory of both hosts. Memory-mapped \
+         files can also cause it.",
     ),
     (
         &["Bulk IO read error", "Bulk IO write error"],

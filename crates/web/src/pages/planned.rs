@@ -29,8 +29,9 @@ pub(crate) fn page(view: &View<'_>, user: &User, entered: &Url, error: Option<Sc
         (table)
         @if user.role >= REQUIRED_ROLE { (post_form(user, &Url::new(PATH), fields(entered))) }
         p.note {
-            "The web UI itself recognizes a move, a standby or a maintenance in the HA manager or in \
-             Pacemaker. Schedule such work here only if clients must wait for more than 15 minutes."
+            "When you use the HA manager or Pacemaker to move a target, to put a host on standby or to \
+             start maintenance, the web UI treats that as planned work automatically. Schedule such work \
+             here only if clients must wait for more than 15 minutes."
         }
     };
     Page::new("Planned work", content)

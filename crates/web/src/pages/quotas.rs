@@ -118,7 +118,8 @@ fn pool_table(view: &View<'_>, accounts: &[PoolAccount], kind: &str) -> Markup {
     );
     html! {
         (table)
-        p.note { "The granted space includes what the pool's OSTs have reserved for future writes." }
+        p.note { "The granted space is the space that the owner uses, plus the quota that the pool's OSTs \
+                  have reserved for the owner's future writes." }
     }
 }
 
@@ -145,8 +146,9 @@ fn gaps(summary: &Summary, target_count: usize) -> Markup {
         @if summary.is_estimated {
             p {
                 (badge("warning", "estimated"))
-                "Before version 2.17, Lustre does not report the usage of projects on ZFS. These are the \
-                 amounts granted to the projects that have a limit, and include the targets' reserves."
+                "Before version 2.17, Lustre does not report the usage of projects on ZFS. The table \
+                 therefore shows the quota granted to each project that has a limit. This amount includes \
+                 quota that the targets have reserved for future writes."
             }
         } @else if summary.targets.len() < target_count {
             p {
@@ -157,8 +159,8 @@ fn gaps(summary: &Summary, target_count: usize) -> Markup {
         @if summary.is_truncated {
             p {
                 (badge("warning", "partial"))
-                "A server has too many user, group or project ids to report, and omits the ids that use \
-                 the least space."
+                "A server has more user, group or project ids than its observer can report. The observer \
+                 omits the ids that use the least space."
             }
         }
         @if !summary.are_limits_known {

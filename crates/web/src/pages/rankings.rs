@@ -248,7 +248,8 @@ impl View<'_> {
                     }
                     // The observers read the statistics of jobs and clients once a minute.
                     @if range.end + MINUTE > self.site.recorded {
-                        p.note { "Load that started within the last minute may not be attributed yet." }
+                        p.note { "If a load started within the last minute, its cause may not be listed \
+                                  yet." }
                     }
                 }
             }

@@ -76,7 +76,7 @@ fn unexplained_move(target: &Target) -> Downtime<'_> {
         _ => None,
     };
     Downtime {
-        description: format!("probably a move of {}, because Pacemaker reports no failure", target.name()),
+        description: format!("probably a planned move of {} (Pacemaker reports no failure)", target.name()),
         targets: [target.name()].into(),
         ends,
         ..Downtime::default()

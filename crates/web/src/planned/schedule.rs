@@ -62,7 +62,7 @@ pub(crate) enum ScheduleError {
     InvalidStart(String),
     #[error("{0:?} is not a duration of up to {MAX_DURATION_DAYS} days; use a form such as 90m or 4h")]
     InvalidDuration(String),
-    #[error("the work would already be over; check its start")]
+    #[error("the work would end in the past; check the start time and the duration")]
     InThePast,
     #[error("the note can have at most {MAX_NOTE_CHARS} characters")]
     NoteTooLong,

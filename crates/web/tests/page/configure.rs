@@ -349,7 +349,7 @@ fn hsm_requests_drain_before_a_stop_and_resume_after_the_start() {
     pair.run_action(&stop, FSNAME);
     assert_eq!((site.mounted().len(), mover.copies()), (0, 3));
 
-    assert_contains(&page.get(&pair.action(&to("start"))), &["will end when the command succeeds"]);
+    assert_contains(&page.get(&pair.action(&to("start"))), &["will resume when the command succeeds"]);
     pair.run_action(&to("start"), FSNAME);
     files.wait_archived();
     wait("the events of the hold and of its end", || {

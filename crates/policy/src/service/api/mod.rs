@@ -60,7 +60,7 @@ const OPERATIONS: &[Operation] = &[
         .returns::<UndeleteResult>(),
     act(
         "/api/v1/policy/rules/{name}/preview",
-        "Count the files of a rule; repeat the request while the response is null",
+        "Count the files that a rule matches; repeat the request while the response is null",
     )
     .returns::<Option<RulePreview>>(),
     act("/api/v1/policy/pause", "Pause all rules").returns::<Reply>(),

@@ -100,7 +100,7 @@ fn amounts(preview: &RulePreview) -> Markup {
 }
 
 fn first_files(view: &View<'_>, preview: &RulePreview) -> Markup {
-    view.table("files", "The first files of the run", &["Path", "#Size"]).render(
+    view.table("files", "The first files that a run would act on", &["Path", "#Size"]).render(
         &preview.files,
         |file| file.path.clone(),
         |file| vec![path_cell(&file.path), Cell::size(file.size as f64)],

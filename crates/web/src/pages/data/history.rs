@@ -42,7 +42,8 @@ pub(crate) fn page(view: &View<'_>, query: HistoryQuery, all_days: &[DailyUsage]
         section.card.widget #chart {
             h2 { "Daily usage by " (query.kind.name()) }
             (chart(view, query, &days))
-            p.note { "Each day shows the policy engine's last complete survey of that day in UTC." }
+            p.note { "The value for each day (UTC) comes from the last complete count of the files that the \
+                      policy engine made on that day." }
         }
         (table(view, query, &days))
     };
