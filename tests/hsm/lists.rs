@@ -56,7 +56,7 @@ fn list_recovers_only_requests_that_the_mdt_still_has() {
         );
         assert_eq!((archived.archived(), new.archived()), (4, 0));
     }
-    assert!(daemon.log().contains("a list or a mover reported: its MDT does not know it"));
+    assert!(daemon.log().contains("in a listing or reported by a mover: its MDT does not know the request"));
 }
 
 /// `hsm/actions` also lists requests that the MDT has not sent yet, with truncated data. `-Q` must skip them.

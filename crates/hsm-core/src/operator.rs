@@ -116,7 +116,10 @@ pub(crate) enum CommandError {
     LimitAnonymous,
     #[error("cannot drain or limit another mover: the maximum of {0} drained or limited movers is reached")]
     TooManyPolicies(usize),
-    #[error("cannot set another hold: the maximum of {0} holds is reached; `ctool hsm unlock` ends them all")]
+    #[error(
+        "cannot set another hold on dispatch: the maximum of {0} holds is reached; `ctool hsm unlock` ends \
+         them all"
+    )]
     TooManyHolds(usize),
     #[error("mover {0} is not in quarantine")]
     NotQuarantined(String),
@@ -127,7 +130,9 @@ pub(crate) enum CommandError {
     ListingAborted(String),
     #[error("cannot reconcile: the reconciliation with {0} is still in progress; try again later")]
     ListingInProgress(String),
-    #[error("reconciliation aborted: another one started before this listing was complete")]
+    #[error(
+        "reconciliation aborted: another reconciliation started before the MDT listing was read completely"
+    )]
     ListingReplaced,
 }
 

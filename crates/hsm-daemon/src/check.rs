@@ -136,7 +136,7 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
 
 fn describe_batches(batch: &BatchConfig) -> String {
     let time_limit = match batch.max {
-        Some(max) => format!("limited to {} while other batches are waiting", format_seconds(max)),
+        Some(max) => format!("time limit {} if other batches are waiting", format_seconds(max)),
         None => "no time limit".to_owned(),
     };
     let slots = batch.slots;
@@ -265,7 +265,7 @@ mod tests {
             "archives               with `tag=n0` go to mover0 mover1",
             "archives               go to mover0, selected by the value of `grouping=` hashed to \
                  the range 0 to 9",
-            "batches                1 slot per mover, idle timeout 300 s, limited to 3600 s while \
+            "batches                1 slot per mover, idle timeout 300 s, time limit 3600 s if \
                  other batches are waiting",
         ] {
             assert!(text.lines().any(|found| found == line), "{line}\nin\n{text}");

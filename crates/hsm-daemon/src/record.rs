@@ -152,7 +152,8 @@ impl Writer {
 
         if self.lost > 0 {
             tracing::warn!(
-                "record: {} completed requests could not be written and are missing from the request record",
+                "record: {} completed requests could not be written and are missing from the files in \
+                 record_dir",
                 self.lost
             );
             self.lost = 0;

@@ -260,7 +260,7 @@ fn open_redis(
     // This file names the redis server. It keeps a later run from silently starting without the requests in
     // that redis.
     if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{description}\n")) {
-        tracing::debug!("cannot record the redis server in {}: {error}", spill.display());
+        tracing::debug!("cannot save the address of the redis server in {}: {error}", spill.display());
     }
     // If `state` has a journal from a run without redis, the recovery migrates its requests.
     Ok(Ok(Opened { store: Box::new(store.with_tenure(tenure)), embedded: Some(state.to_owned()) }))

@@ -183,7 +183,7 @@ fn add_reasons(explanation: &Explanation, now: i64, format_time: fn(i64) -> Stri
 /// Adds a line for each unusual condition of a request.
 fn add_notes(explanation: &Explanation, out: &mut String) {
     match explanation.cancel.as_str() {
-        "waiting" => out.push_str("  a cancel will be sent when the mover next requests work\n"),
+        "waiting" => out.push_str("  a cancel will be sent to the mover the next time it asks for work\n"),
         "sent" => out.push_str("  a cancel was sent to the mover\n"),
         _ => {}
     }

@@ -235,9 +235,9 @@ pub fn document(title: &str, operations: &[Operation]) -> Json<Value> {
         "info": {
             "title": title,
             "version": env!("CARGO_PKG_VERSION"),
-            "description": "Served on a Unix socket for local administrators, and optionally over TLS. All \
-                 responses under /api/v1 have the form \
-                 {\"errors\": [], \"response\": ..., \"success\": true}.",
+            "description": "This API is served on a Unix socket for local administrators, and optionally \
+                over TLS. All responses under /api/v1 have the form \
+                {\"errors\": [], \"response\": ..., \"success\": true}.",
         },
         "paths": paths,
         "components": {"schemas": named_schemas},

@@ -121,7 +121,7 @@ fn user(headers: &HeaderMap) -> Result<&str, Refusal> {
 
 /// Returns the reason for refusing a certificate whose role gives no access to an API.
 pub fn no_role(peer: &Peer) -> String {
-    format!("the certificate of {peer} has none of the roles admin, viewer and web")
+    format!("the certificate of {peer} has none of the roles that may use this API (admin, viewer, web)")
 }
 
 /// Returns the permission that an action under `/api/v1` requires. Paths that are not listed, or are spelled

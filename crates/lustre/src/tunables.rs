@@ -148,13 +148,13 @@ impl fmt::Display for MdtWarning {
             ),
             Self::NoAgent(mdt) => write!(
                 f,
-                "no copytool is registered with {mdt}, not even this daemon, so it dispatches no requests \
-                 (mdt.{mdt}.hsm.agents)"
+                "no copytool is registered with {mdt}, not even this daemon, so the MDT dispatches no \
+                 requests (mdt.{mdt}.hsm.agents)"
             ),
             Self::LongTimeout(mdt, timeout) => write!(
                 f,
-                "mdt.{mdt}.hsm.active_request_timeout is {} s; one hour is enough, because the daemon sends \
-                 keepalives for queued requests",
+                "mdt.{mdt}.hsm.active_request_timeout is {} s; you can lower it to one hour, because the \
+                 daemon sends keepalives for queued requests",
                 timeout.as_secs()
             ),
         }

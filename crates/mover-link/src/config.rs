@@ -116,7 +116,9 @@ impl Config {
         }
         for server in &servers {
             if let Err(error) = server_name(self.security.server_name.as_deref().unwrap_or(&server.host)) {
-                let message = format!("{error}; TLS requires a name that a certificate can contain");
+                let message = format!(
+                    "{error}; with TLS, the coordinator's name must be a valid DNS name or IP address"
+                );
                 return Err(Problem::at("host", message));
             }
         }

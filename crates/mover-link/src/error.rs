@@ -9,7 +9,7 @@ use coordinatool_tls::mover::{FileError, explain};
 /// Its text is the reason in `Event::Disconnected`.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
-    #[error("the coordinator's address is no longer known")]
+    #[error("the address to connect to is no longer among the coordinator's resolved addresses")]
     UnknownAddress,
     #[error(transparent)]
     InvalidServerName(Error),
@@ -36,7 +36,7 @@ pub enum ListenerError {
     #[error("cannot read /proc/net/tcp: {0}")]
     Unknown(#[source] io::Error),
     #[error(
-        "port {port} on this host belongs to the untrusted uid {uid}; if that process is the coordinator, \
+        "port {port} on this host belongs to the untrusted uid {uid}; if that user runs the coordinator, \
          set `host {THIS_HOST}`"
     )]
     Untrusted { port: u16, uid: u32 },

@@ -150,7 +150,7 @@ impl Mdt {
             // The MDT has confirmed the loss.
             InvestigationStage::CheckFileAfterLoss => match request.kind {
                 Kind::Restore => {
-                    tracing::info!(%key, "waiting for the MDT to deliver the forgotten restore again");
+                    tracing::info!(%key, "MDT has lost the restore; waiting for the MDT to deliver it again");
                     self.await_redelivery(cx, handle);
                 }
                 // With failover, the REMOVE may have completed under another daemon, and the file may have

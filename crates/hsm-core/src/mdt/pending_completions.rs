@@ -226,7 +226,7 @@ impl Mdt {
         has_store_record: bool,
         effects: &mut Effects,
     ) {
-        assert!(errno > 0, "the coordinator must not report success for a request");
+        assert!(errno > 0, "errno must be positive: this function sends only error completions");
         let key = item.key();
         if let Some(completion) = self.pending_completions.by_key.get_mut(&key) {
             completion.has_store_record |= has_store_record;

@@ -95,8 +95,8 @@ impl Mdt {
         {
             tracing::warn!(
                 %fid,
-                "no longer tracking this file's removed copy, because the record is too old or there are \
-                 too many; the MDT may still mark the file as archived"
+                "no longer tracking the removal of this file's copy, because the removal is too old or too \
+                 many removals are tracked; the MDT may still mark the file as archived"
             );
             self.forget_removed_copy(fid, effects);
         }

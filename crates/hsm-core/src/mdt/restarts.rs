@@ -156,7 +156,7 @@ impl Mdt {
 
             // The remaining stage is `AwaitRedelivery`: a restore waits for the MDT to deliver it again.
             _ if self.has_timed_out(cx, handle) => {
-                tracing::warn!(%key, "MDT did not deliver the forgotten restore again; dropping it");
+                tracing::warn!(%key, "MDT lost the restore and did not deliver it again; dropping it");
                 cx.counts.given_up += 1;
                 Decision::Drop(handle)
             }

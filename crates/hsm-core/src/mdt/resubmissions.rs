@@ -49,7 +49,8 @@ impl Mdt {
             _ => {
                 tracing::warn!(
                     %key, %action,
-                    "dropping a request that only a list or a mover reported: its MDT does not know it"
+                    "dropping a request that was found in a listing or reported by a mover: its MDT does \
+                     not know the request"
                 );
                 return drop_as_outdated(cx, handle);
             }

@@ -80,7 +80,9 @@ async fn wait_for_running_requests(context: &Context, name: &str, deadline: Inst
         let drain = context.core.query(|core, _| core.drain()).await?;
         // Without the hold, new requests could start at any time, so a count of zero would mean nothing.
         if !drain.holds.iter().any(|hold| hold.name == name) {
-            let why = format!("the hold `{name}` expired or was ended during the drain");
+            let why = format!(
+                "the hold `{name}` expired or was ended during the drain, so it no longer suspends dispatch"
+            );
             return Err(Problem::new(ErrorKind::Conflict, why));
         }
         if drain.running == 0 || Instant::now() >= deadline {

@@ -88,7 +88,7 @@ pub(super) async fn switchover((State(context), ConnectInfo(caller)): Operator, 
     let Ok(Ok(after)) = tokio::time::timeout(SWITCHOVER_TIMEOUT, next_term).await else {
         let seconds = SWITCHOVER_TIMEOUT.as_secs();
         let text = format!(
-            "{} has stopped serving, but {chosen} is not serving after {seconds} s; see its log",
+            "{} has stopped serving, but {chosen} is not serving after {seconds} s; see the log of {chosen}",
             before.name
         );
         return Err(Problem::new(ErrorKind::Internal, text));
@@ -124,8 +124,8 @@ pub(super) fn metrics(page: &mut Page, status: &Failover) {
     );
     let help = "1 if this daemon is active but does not dispatch remove requests at present, otherwise 0.";
     page.single("lustre_hsm_failover_removes_held", Kind::Gauge, help, f64::from(status.removes_held));
-    let help = "For each daemon of the failover group: 1 if this daemon sees that it is running and reaches \
-                redis and Lustre, otherwise 0.";
+    let help = "1 if the daemon in the label is running and can reach redis and Lustre, otherwise 0. This \
+                is the view of the daemon that serves these metrics.";
     page.family("lustre_hsm_failover_daemon_healthy", Kind::Gauge, help);
     for daemon in &status.daemons {
         let role = if daemon.role == DaemonRole::Active { "active" } else { "standby" };

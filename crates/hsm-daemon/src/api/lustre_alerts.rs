@@ -43,13 +43,15 @@ pub(super) fn lustre_alerts(health: &Health, fsname: &str, now: Instant) -> Vec<
     if let Some((other, refused_at)) = &health.refused_daemon
         && now.saturating_duration_since(*refused_at) < SECOND_DAEMON_ALERT_DURATION
     {
-        let text =
-            format!("{other} tried to serve {fsname} as a second daemon and was refused; disable its unit");
+        let text = format!(
+            "{other} tried to serve {fsname} as a second daemon and was refused; disable its systemd \
+             unit on that host"
+        );
         alerts.push(alert::new(Severity::Warning, AlertKind::SecondDaemon, other.host(), text, None));
     }
 
     if let Some(cause) = &health.guard_error {
-        let text = format!("protection against a second daemon for {fsname} is not active: {cause}");
+        let text = format!("a second daemon could serve {fsname} without being detected: {cause}");
         alerts.push(alert::new(Severity::Warning, AlertKind::Unguarded, "", text, None));
     }
     alerts

@@ -172,10 +172,10 @@ fn recalls(page: &mut Page, recalls: &RecallSummary) {
 
     let help = "Recalls from cold storage that the daemon has permitted.";
     page.single("lustre_hsm_recalls_total", Kind::Counter, help, recalls.permitted as f64);
-    let help = "Total length of the copies whose recall the daemon has permitted.";
+    let help = "Total size of the copies that the daemon has permitted movers to recall from cold storage.";
     page.single("lustre_hsm_recalled_bytes_total", Kind::Counter, help, recalls.permitted_bytes as f64);
 
-    let help = "Bytes that count against a destination's recall_limit since 00:00 UTC.";
+    let help = "Bytes counted against recall_limit since 00:00 UTC, for each destination of archive copies.";
     page.family("lustre_hsm_recalled_today_bytes", Kind::Gauge, help);
     for (destination, bytes) in &recalls.used_bytes {
         page.value(&[("destination", destination)], *bytes);
@@ -237,7 +237,11 @@ fn movers(page: &mut Page, movers: &[MoverView]) {
 }
 
 fn mover_states(page: &mut Page, movers: &[&MoverView]) {
-    page.family("lustre_hsm_mover_state", Kind::Gauge, "1 for each state that a mover is in.");
+    page.family(
+        "lustre_hsm_mover_state",
+        Kind::Gauge,
+        "1 if the mover is in the state that the label names. A mover can be in several states.",
+    );
     for mover in movers {
         let states = [
             ("connected", mover.connected),
@@ -307,7 +311,8 @@ fn mover_queues(page: &mut Page, movers: &[&MoverView]) {
 
 /// Adds the metrics that movers measure themselves. `reports` has the id and the report of each such mover.
 fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
-    let help = "File data that coordinatool-mover has copied, including that of running requests.";
+    let help = "Bytes of file data that coordinatool-mover has copied, for both completed and running \
+                requests.";
     page.family("lustre_hsm_mover_copied_bytes_total", Kind::Counter, help);
     for (mover, report) in reports {
         for (action, bytes) in
@@ -330,7 +335,8 @@ fn mover_reports(page: &mut Page, reports: &[(&str, &MoverReport)]) {
         reports,
         "lustre_hsm_mover_repaired_copies_total",
         Kind::Counter,
-        "Damaged or missing copies that were rewritten from the other destination.",
+        "Damaged or missing copies that were rewritten from the second copy, in the archive's other \
+         directory or bucket.",
         |report| report.repaired_copies,
     );
     per_report(
@@ -395,18 +401,18 @@ fn mdt_counters(page: &mut Page, counters: &Counters) {
         ),
         (
             "lustre_hsm_needless_archives_total",
-            "Archive requests not repeated because the file had been archived in the meantime.",
+            "Archive requests that were skipped because another request had already archived the file.",
             counters.needless_archives,
         ),
         (
             "lustre_hsm_unbound_restores_total",
-            "Restore requests that were ended and resubmitted because they were bound to a mover \
-                 that is gone.",
+            "Restores that the daemon failed and resubmitted because the mover that began them is gone. The \
+             MDT lets no other mover finish such a restore.",
             counters.unbound,
         ),
         (
             "lustre_hsm_late_deliveries_total",
-            "Duplicate deliveries of completed requests that were dropped.",
+            "Times that the daemon ignored a duplicate delivery of a request that had already completed.",
             counters.late_deliveries,
         ),
         (
@@ -416,8 +422,8 @@ fn mdt_counters(page: &mut Page, counters: &Counters) {
         ),
         (
             "lustre_hsm_given_up_total",
-            "Requests that an MDT had lost and that were dropped because it rejected the \
-                 resubmission.",
+            "Requests that the daemon dropped because an MDT had lost them and they could not be \
+             resubmitted, or because an MDT listed them as ended or rejected their completion.",
             counters.given_up,
         ),
         (
@@ -435,7 +441,7 @@ fn retry_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (
             "lustre_hsm_stranded_ended_total",
-            "Requests that were ended because they had no eligible mover.",
+            "Requests that the daemon completed with an error because they had no eligible mover.",
             counters.stranded_ended,
         ),
         (
@@ -541,7 +547,12 @@ fn queue_gauges(page: &mut Page, counters: &Counters) {
             counters.waiting_for_file,
         ),
         ("lustre_hsm_queues", "Request queues in use.", counters.classes),
-        ("lustre_hsm_shares", "Owners that currently take part in fair-share scheduling.", counters.shares),
+        (
+            "lustre_hsm_shares",
+            "Request owners (users, groups, projects, jobs or hint values) that currently take part in \
+             fair-share scheduling.",
+            counters.shares,
+        ),
         ("lustre_hsm_tapes", "Tapes known to the scheduler.", counters.tapes),
         ("lustre_hsm_asking", "Requests waiting for a check with the MDT before dispatch.", counters.asking),
     ];

@@ -46,10 +46,18 @@ const OPERATIONS: &[Operation] = &[
         &[("fid", "string"), ("cookie", "string")],
     )
     .returns::<FileReport>(),
-    read("/api/v1/hsm/workload", "Get the numbers of requests, and whether they are dispatched", &[])
-        .returns::<Workload>(),
-    read("/api/v1/hsm/files", "Get the archive and remove requests of many files", &[("fid", "string")])
-        .returns::<FileActivities>(),
+    read(
+        "/api/v1/hsm/workload",
+        "Get the counts of queued and running requests, and whether the daemon is dispatching",
+        &[],
+    )
+    .returns::<Workload>(),
+    read(
+        "/api/v1/hsm/files",
+        "Get the archive requests and remove requests of each file that `fid` names",
+        &[("fid", "string")],
+    )
+    .returns::<FileActivities>(),
     act("/api/v1/hsm/paths", "Look up the paths and owners of files; this changes nothing")
         .takes::<PathsBody>()
         .returns::<Vec<FilePath>>(),
@@ -67,7 +75,8 @@ const OPERATIONS: &[Operation] = &[
     .returns::<Vec<Ended>>(),
     read(
         "/api/v1/hsm/top",
-        "Get the current load by action and archive, mover, tag and user",
+        "Get the current load in separate lists: by action and archive, by mover, by tag, by owner, and by \
+         MDT and action",
         &[("tags", "integer")],
     )
     .returns::<Top>(),
@@ -140,14 +149,18 @@ const OPERATIONS: &[Operation] = &[
     .returns::<()>(),
     act(
         "/api/v1/hsm/drain",
-        "Set or renew the hold `name`, which suspends dispatch for `seconds` or until it is ended, and wait \
-         up to `wait` seconds for the running requests",
+        "Set or renew the hold `name`, which suspends dispatch for `seconds` or until the hold is ended. \
+         Then wait up to `wait` seconds for the running requests to finish",
     )
     .takes::<DrainBody>()
     .returns::<Drain>(),
     act("/api/v1/hsm/undrain", "End the hold `name`").takes::<UndrainBody>().returns::<Drain>(),
-    read("/api/v1/hsm/failover", "Get the active daemon and the standbys; a standby also answers this", &[])
-        .returns::<Failover>(),
+    read(
+        "/api/v1/hsm/failover",
+        "Get the active daemon and the standbys; this route also works on a standby",
+        &[],
+    )
+    .returns::<Failover>(),
     act(
         "/api/v1/hsm/switchover",
         "Hand over to the standby `to`, or to any healthy standby, and wait until it is serving",

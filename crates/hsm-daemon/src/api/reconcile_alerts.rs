@@ -59,8 +59,8 @@ fn unreconciled_alert(predecessor: &Predecessor, condition: &Condition) -> Optio
 
     let host = &predecessor.host;
     let fix = if condition.has_listing_source {
-        "The configured source has not provided hsm.active_requests and hsm.agents; fix it, or reconcile \
-         manually"
+        "The daemon has not received hsm.active_requests and hsm.agents from `observers` or \
+         `reconcile_command`; fix that source, or reconcile manually"
     } else {
         "Reconcile with every MDS, or set `observers` in coordinatool.conf and reload the daemon"
     };
@@ -76,8 +76,9 @@ fn unobserved_mdt_alert(mdt: &str, last_observer: Option<&str>, observer_errors:
     let last = last_observer.map(|observer| format!(" (it was last on {observer})")).unwrap_or_default();
     let errors = quote_observer_errors(observer_errors);
     let text = format!(
-        "no reachable observer serves {mdt}{last}, so its lost requests are not recovered. Check that the \
-         MDT is mounted, and that its server runs coordinatool-observer and is listed in `observers`{errors}"
+        "no reachable observer serves {mdt}{last}, so lost requests of this MDT are not recovered. Check \
+         that the MDT is mounted, and that its server runs coordinatool-observer and is listed in \
+         `observers`{errors}"
     );
     warning(AlertKind::MdtNotObserved, mdt, text, None)
 }
@@ -101,8 +102,8 @@ fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname
     let host = &predecessor.host;
     let uuid = predecessor.uuid.as_deref()?;
     let fix = format!(
-        "If {host} is up, kill that daemon and unmount {fsname} there. If it is down, run \
-         `lctl set_param mdt.{fsname}-*.evict_client={uuid}` on every MDS"
+        "If {host} is up, kill that daemon and unmount {fsname} there. If {host} is down, run `lctl \
+         set_param mdt.{fsname}-*.evict_client={uuid}` on every MDS"
     );
 
     match predecessor.registration {
@@ -119,9 +120,10 @@ fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname
             ))
         }
         Registration::RegisteredAgain => Some(format!(
-            "the mount of the previous daemon on {host} has registered a copytool again, and this daemon \
-             does not adopt that copytool's requests. If the copytool is the previous daemon, kill it and \
-             unmount {fsname} there. If it is another copytool, restart this daemon to clear the alert"
+            "a copytool has registered again on the mount that the previous daemon used on {host}, and this \
+             daemon does not adopt that copytool's requests. If the copytool is the previous daemon, kill \
+             it and unmount {fsname} there. If it is another copytool, restart this daemon to clear the \
+             alert"
         )),
         Registration::Unknown
         | Registration::MissingOnce
@@ -153,7 +155,7 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
              registered, reconcile with `--adopt all`"
         ),
         Unadopted::MdtQueryFailed(count) => format!(
-            "{STUCK}, because an MDT could not be queried about {count} of them; check the MDTs and \
+            "{STUCK}, because the MDT queries for {count} of these requests failed; check the MDTs and \
              reconcile again"
         ),
         Unadopted::OtherArchives(count) => format!(
@@ -163,12 +165,13 @@ fn unadopted_text(unadopted: &Unadopted) -> String {
         ),
         Unadopted::DepartureUnconfirmed(uuid) => format!(
             "the copytool on client {uuid} has active requests but is not registered; this daemon adopts \
-             them if the copytool is still unregistered in a reconciliation at least 5 s later"
+             the requests if a second reconciliation, at least 5 s later, confirms that the copytool is not \
+             registered"
         ),
         Unadopted::UnknownClient { host, count } => format!(
             "other Lustre clients have active requests ({count} in all) that may belong to the previous \
-             daemon on {host}, whose client UUID is unknown; if no other copytool is running, reconcile \
-             with `--adopt all`"
+             daemon on {host}. That daemon's client UUID is unknown, so the requests were not adopted. If \
+             no other copytool is running, reconcile with `--adopt all`"
         ),
     }
 }

@@ -181,8 +181,8 @@ fn remove_private_text(reason: &mut Reason) {
         | "mover_full" | "mover_limit" | "mover_not_asking" | "no_slot" | "batch_full" | "locating"
         | "tape_gathers" | "tape_mounted" | "tapes_busy" | "behind" | "next_step" => return,
         "limit" => "a limit on the requests of one user or project is reached",
-        "slot_held" => "a mover is busy with another batch",
-        _ => "there is another reason, which only an administrator can see",
+        "slot_held" => "a mover is busy with a batch of other requests",
+        _ => "only an administrator can see this reason",
     };
     text.clone_into(&mut reason.text);
 }

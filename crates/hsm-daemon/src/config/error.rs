@@ -67,14 +67,15 @@ pub(crate) enum ValueError {
     #[error("an earlier line gives `{0}` a different role")]
     ConflictingRole(String),
 
-    #[error("`{name}` is not a valid hint name; for example, {example} in a request's data")]
+    #[error("`{name}` is not a valid hint name; a valid example: {example} in a request's data")]
     InvalidHintName { name: String, example: &'static str },
     #[error("`{value}` is not a hint; expected {expected}")]
     NotAHint { value: String, expected: &'static str },
     #[error("`hint` needs a name; write hint:NAME")]
     HintWithoutName,
     #[error(
-        "the weights add up to {0} percent; the maximum is 90, so that the other classes still make progress"
+        "the weights add up to {0} percent; the maximum is 90, so that priority classes without a weight \
+         still make progress"
     )]
     WeightsTooHigh(u32),
 
@@ -84,7 +85,7 @@ pub(crate) enum ValueError {
     InvalidRateCount { rate: String, source: NumberError },
     #[error("unknown limit `{0}`; expected {LIMIT_SYNTAX}")]
     UnknownLimit(String),
-    #[error("no limit in this line; expected {LIMIT_SYNTAX}")]
+    #[error("the limit is missing from this line; expected {LIMIT_SYNTAX}")]
     NoLimit,
     #[error("`{0}` is given twice")]
     GivenTwice(String),

@@ -41,8 +41,8 @@ pub(super) fn check(settings: &Settings) -> FailoverFindings {
         && settings.security.observers().is_empty()
     {
         warnings.push(
-            "after a takeover, this daemon cannot find the requests that Lustre sent to the failed one; set \
-             `observers` or `reconcile_command`"
+            "after a takeover, this daemon cannot find the requests that Lustre sent to the failed daemon; \
+             set `observers` or `reconcile_command`"
                 .to_owned(),
         );
     }

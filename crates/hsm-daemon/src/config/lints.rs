@@ -107,7 +107,9 @@ pub(super) fn value_warning(key: &str, value: &str) -> Option<String> {
     let has_foreign_comment =
         words.iter().skip(1).any(|word| word.starts_with(';') || word.starts_with("//"));
     if value.ends_with(';') || has_foreign_comment {
-        return Some(format!("all of `{value}` is the value: only a `#` after a space starts a comment"));
+        return Some(format!(
+            "the whole text `{value}` is used as the value: only a `#` after a space starts a comment"
+        ));
     }
 
     if value.contains('$') || value.starts_with('~') {

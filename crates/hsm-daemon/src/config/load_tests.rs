@@ -259,7 +259,7 @@ fn lines_that_are_easily_misread_are_warnings() {
         ("archive_on_hosts tag=a: m1\n", "the `:` is part of `tag=a:`"),
         ("archive_on_hosts tag=* m1\n", "not as a pattern"),
         ("limit_mover mover* max=3\n", "not as a pattern"),
-        ("state_dir /var/lib/hsm;\n", "all of `/var/lib/hsm;` is the value"),
+        ("state_dir /var/lib/hsm;\n", "the whole text `/var/lib/hsm;` is used as the value"),
         ("client_id $HOSTNAME\n", "not expanded"),
         ("redis_host a b\n", "one name"),
         ("archive_id 1,010\n", "`010` begins with 0, so it is octal and means 8"),

@@ -33,7 +33,7 @@ pub(crate) fn names(text: &str) -> Result<Vec<String>, ValueError> {
 pub(crate) fn name_warning(name: &str) -> Option<String> {
     let odd = name.find(['=', '"', '\'', ';', '<', '>', '(', ')', '#'])?;
     let sign = &name[odd..=odd];
-    Some(format!("`{name}` is used as a name, including the `{sign}`"))
+    Some(format!("the `{sign}` becomes part of the name `{name}`; check for a typo"))
 }
 
 #[cfg(test)]
@@ -70,6 +70,9 @@ mod tests {
     #[test]
     fn suspicious_characters_cause_a_warning() {
         assert_eq!(name_warning("mover-0.ib_1"), None);
-        assert_eq!(name_warning("tag=n1").as_deref(), Some("`tag=n1` is used as a name, including the `=`"));
+        assert_eq!(
+            name_warning("tag=n1").as_deref(),
+            Some("the `=` becomes part of the name `tag=n1`; check for a typo")
+        );
     }
 }

@@ -41,7 +41,10 @@ pub(super) struct Conflict {
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum ConflictKind {
-    #[error("this key contradicts the URL in `redis_host`; remove one of the two values")]
+    #[error(
+        "this key contradicts the URL in `redis_host`; remove this key, or the corresponding part of the \
+         URL"
+    )]
     DiffersFromUrl,
     #[error("the user in the URL needs `redis_password_file`")]
     UrlUserWithoutPassword,

@@ -67,8 +67,8 @@ impl Scheduling {
         }
         if self.on && self.priorities.bulk_restores > 0 && self.fair_share.is_none() {
             warnings.push(
-                "bulk_restores is ignored: it counts restores per share, so it has no effect \
-                     without fair_share"
+                "bulk_restores is ignored: it counts the restores of each fair-share owner, so it has no \
+                 effect without fair_share"
                     .to_owned(),
             );
         }

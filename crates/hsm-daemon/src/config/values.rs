@@ -129,7 +129,7 @@ pub(super) fn hashed_host_mapping(value: &str) -> Result<HostMapping, ValueError
     let (tag, rest) = first_word(value).ok_or(ValueError::Empty)?;
     let (count, names) = first_word(rest).ok_or_else(|| ValueError::NoHashCount(value.to_owned()))?;
     let count = parse_number(count, 0, INT_MAX).map_err(|error| {
-        let advice = "expected TAG N HOST... (with N = 0 the tag's value is not changed)";
+        let advice = "expected TAG N HOST... (with N = 0, movers see the original value, not its hash)";
         ValueError::with_advice(ValueError::in_part("hash count", error), advice)
     })?;
 

@@ -152,7 +152,7 @@ mod tests {
         type Read = fn(&str, &mut Limits) -> Result<(), String>;
         let cases: [(Read, &str, &str); 16] = [
             (mover, "", "empty"),
-            (mover, "m0", "no limit in this line"),
+            (mover, "m0", "the limit is missing from this line"),
             (mover, "m0 3", "unknown limit `3`"),
             (mover, "m0 most=3", "unknown limit `most=3`"),
             (mover, "m0 max=-1", "-1"),

@@ -140,7 +140,8 @@ impl Connection {
     pub fn probe(&self) {
         if self.half_closed.get() {
             self.close_reason.set(Some(
-                "the peer has closed its side of the connection, and another mover is using its id",
+                "the peer has closed its side of the connection, and another mover has connected with the \
+                 peer's id",
             ));
         }
         self.is_probe_requested.set(true);
@@ -156,7 +157,7 @@ impl Connection {
                 self.label.borrow()
             );
         }
-        self.close_reason.set(Some("it is not reading its replies"));
+        self.close_reason.set(Some("the peer is not reading the daemon's replies"));
         self.wake.notify_one();
     }
 

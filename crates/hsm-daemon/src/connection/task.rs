@@ -450,7 +450,7 @@ fn parse_and_log_invalid_items(
 
     if invalid_items > BAD_ITEMS_LOGGED {
         let more = invalid_items - BAD_ITEMS_LOGGED;
-        log.log(format_args!("{peer}: {more} more invalid hai skipped in the same message"));
+        log.log(format_args!("{peer}: skipped {more} more invalid hai (HSM requests) in the same message"));
     }
     parsed
 }

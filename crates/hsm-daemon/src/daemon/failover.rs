@@ -455,10 +455,12 @@ fn apply_decision(decision: Decision, term: &Term) -> Option<StopCause> {
         }
         Decision::Interrupt(cause) => Some(log_interruption(cause)),
         Decision::HandOver(standby) => {
-            tracing::warn!("handing over to {standby}, because it reaches Lustre and this daemon does not");
+            tracing::warn!(
+                "handing over to {standby}, because {standby} can reach Lustre and this daemon cannot"
+            );
             Some(StopCause::HandOver(standby))
         }
-        Decision::Lead(..) => unreachable!("the election starts a term only after the previous one"),
+        Decision::Lead(..) => unreachable!("a new term cannot start before the current term has ended"),
     }
 }
 

@@ -77,7 +77,10 @@ pub enum DaemonError {
     #[error("cannot start: {0}")]
     System(#[from] io::Error),
     /// A second stop signal arrived before the clean shutdown finished.
-    #[error("Got killed twice, no longer waiting: changes that were not stored yet are lost")]
+    #[error(
+        "Got killed twice, no longer waiting: a second stop signal interrupted the shutdown, so changes \
+         that were not stored yet are lost"
+    )]
     KilledTwice,
     #[error("cannot close the store cleanly: {0}")]
     NotClosed(String),

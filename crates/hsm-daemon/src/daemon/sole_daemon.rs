@@ -104,7 +104,7 @@ fn log_delay(event: &str, message: String, logged: &mut Option<String>) {
 
 fn slow_lustre_message(fsname: &str, directory: &Path) -> String {
     format!(
-        "not serving {fsname} yet: Lustre is slow to respond to an access to {}. Either MDT 0 is down, or \
+        "not serving {fsname} yet: Lustre is slow to respond for the directory {}. Either MDT 0 is down, or \
          MDT 0 is about to evict the client of a failed daemon",
         directory.display()
     )
@@ -112,8 +112,9 @@ fn slow_lustre_message(fsname: &str, directory: &Path) -> String {
 
 fn silent_holder_message(fsname: &str, holder: &Claim) -> String {
     format!(
-        "not serving {fsname} yet: {holder} holds the lock but is not responding. Stop that daemon; if its \
-         host is down, the lock is freed when Lustre evicts the client"
+        "not serving {fsname} yet: {holder} holds the lock but is not responding. That lock lets only one \
+         daemon serve the file system. Stop that daemon; if its host is down, the lock is freed when Lustre \
+         evicts that host's client"
     )
 }
 

@@ -40,7 +40,8 @@ pub(crate) async fn evict_if_silent(template: Vec<String>, predecessor: Predeces
         Ok(()) => tracing::info!(target: NOTICE, "failover_evict_command has succeeded for {name}"),
         Err(error) => {
             tracing::error!(
-                "failover_evict_command for {name}: {error}; new requests may wait until Lustre evicts it"
+                "failover_evict_command for {name}: {error}; new requests may wait until Lustre evicts the \
+                 client of {name}"
             )
         }
     }

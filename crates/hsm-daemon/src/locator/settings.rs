@@ -100,7 +100,7 @@ impl LocatorKeys {
         let Some(kind) = self.kind else {
             let warning = self
                 .last_key_needing_locator
-                .map(|key| format!("{key} is ignored: it has no effect without locator"));
+                .map(|key| format!("{key} is ignored: it has no effect unless `locator` is set"));
             return (None, warning.into_iter().collect());
         };
 
@@ -198,7 +198,7 @@ mod tests {
             assert!(warnings.is_empty() && errors.is_empty());
         }
         let (_, _, warnings, _) = take(&[("tape_wait_ms", "5")]);
-        assert!(warnings[0].contains("without locator"), "{warnings:?}");
+        assert!(warnings[0].contains("unless `locator` is set"), "{warnings:?}");
         assert!(matches!(LocatorKeys::default().set("port", "1"), Err(ValueError::UnknownKey(_))));
     }
 

@@ -86,13 +86,13 @@ pub(super) struct Seen {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Contradiction {
     #[error(
-        "the copytool on client {0} was unregistered in an earlier listing, but may be registered now; \
-         repeat the reconciliation"
+        "the copytool on client {0} was not registered according to an earlier listing, but may be \
+         registered now; repeat the reconciliation"
     )]
     CopytoolReturned(Box<str>),
     #[error(
-        "another copytool is registered, and hsm.actions does not show which requests belong to it; list \
-         hsm.agents before hsm.actions, or list only hsm.active_requests"
+        "another copytool is registered, and hsm.actions does not show which requests belong to that \
+         copytool; in the listing, put hsm.agents before hsm.actions, or include only hsm.active_requests"
     )]
     ForeignCopytool,
 }

@@ -93,8 +93,8 @@ impl AdoptionScope {
 
 fn log_uuid_error(error: &std::io::Error) {
     tracing::warn!(
-        "cannot read the UUID of this Lustre client: {error}; requests that only the MDT has will not be \
-         adopted (if no other copytool is registered, `reconcile_adopt all` adopts them)"
+        "cannot read the UUID of this Lustre client: {error}; the daemon will not adopt unknown requests \
+         that an MDT lists (if no other copytool is registered, `reconcile_adopt all` adopts them)"
     );
 }
 

@@ -23,8 +23,8 @@ pub(super) async fn follow(reconciler: &Reconciler) {
     loop {
         if let Err(error) = load_and_update(reconciler, mount).await {
             tracing::warn!(
-                "cannot keep the list of failed daemons in Lustre, so the next daemon may not adopt their \
-                 requests: {error}"
+                "cannot store the list of failed daemons on the Lustre file system, so the next daemon may \
+                 not adopt their requests: {error}"
             );
         }
         tokio::time::sleep(RETRY_INTERVAL).await;

@@ -180,7 +180,7 @@ impl Listeners {
     pub fn plain_rule(&self) -> Option<String> {
         let address = self.plain.as_ref()?.local_addr().ok()?;
         let here = address.ip().is_loopback();
-        let who = if here { "every user of this host" } else { "anyone who can connect to it" };
+        let who = if here { "every user of this host" } else { "anyone who can connect to this port" };
         let role = self.credentials.policy().plain;
         let rule = match role {
             Access::Admin => {
@@ -189,8 +189,8 @@ impl Listeners {
             }
             Access::Mover => "can act as a mover; other commands require an administrator",
             Access::ReadOnly => {
-                "can query the status; other commands require a mover or administrator with TLS, \
-                     or root on this host"
+                "can query the status; other commands require a TLS connection as a mover or an \
+                 administrator, or root on this host"
             }
         };
         Some(format!("port {} is unauthenticated (plain_role {role}): {who} {rule}", address.port()))
@@ -256,9 +256,9 @@ fn listen_hosts(settings: &Settings) -> Result<String, ListenError> {
 
     if hosts == config::THIS_HOST && settings.host != hosts {
         tracing::warn!(
-            "`{}`, the default of `host`, does not resolve; listening on {hosts}, which only \
-             this host can reach. To serve movers on other hosts, set `host` to a name or \
-             address of this host in {} on this host and on the movers",
+            "`{}`, the default of `host`, does not resolve; listening on {hosts}, which only this host can \
+             reach. To serve movers on other hosts, set `host` to a name or address of this host. Do so in \
+             {}, both here and on the movers",
             settings.host,
             config::DEFAULT_PATH
         );

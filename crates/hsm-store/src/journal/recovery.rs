@@ -121,8 +121,8 @@ impl<S: Segments> Journal<S> {
                 return Err(StoreError::Incompatible {
                     store: self.describe(),
                     reason: format!(
-                        "segment {id} has version {version}, but this program supports only \
-                             versions up to {}; use the newer program, or move the directory away",
+                        "segment {id} has version {version}, but this program supports only versions up to \
+                         {}; use a newer version of coordinatool, or move the directory away",
                         record::VERSION
                     ),
                 });

@@ -80,9 +80,9 @@ enum ForeignKeys {
     #[error(transparent)]
     Incompatible(#[from] StoreError),
     #[error(
-        "another coordinatool has taken over the keys `{namespace}_...` (its stamp is {theirs}, this \
-         daemon's is {ours}), so this daemon no longer writes to redis; stop one of the two daemons, and \
-         restart this one if it should keep running"
+        "another coordinatool has taken over the keys `{namespace}_...` (its write has the id \
+         {theirs}; this daemon's last write has {ours}), so this daemon no longer writes to redis; stop one \
+         of the two daemons, and restart this one if it should keep running"
     )]
     TakenOver { namespace: String, theirs: CommitStamp, ours: CommitStamp },
 }

@@ -129,8 +129,8 @@ impl Meta {
             && version.parse::<u64>().map_or(true, |version| version > VERSION)
         {
             return incompatible(format!(
-                "`{}` has version {version}, but this program supports only versions up to \
-                     {VERSION}; use the newer program",
+                "`{}` has version {version}, but this program supports only versions up to {VERSION}; use a \
+                 newer version of coordinatool",
                 names.meta()
             ));
         }

@@ -182,8 +182,9 @@ impl RedisStore {
         Err(StoreError::Incompatible {
             store: self.server.to_string(),
             reason: format!(
-                "{} contains buffered changes for the keys `{}_...` of the file system `{}`; \
-                 start once with that namespace and file system, or move the directory away",
+                "{} contains buffered changes for the keys `{}_...` of the file system `{}`; to write these \
+                 changes to redis, start the daemon once with that namespace and file system; otherwise, \
+                 move the directory away",
                 self.spill.path().display(),
                 head.namespace,
                 head.fsname

@@ -283,8 +283,8 @@ impl Spill {
     pub fn discard_as_outdated(&mut self) {
         if !self.is_empty() {
             tracing::warn!(
-                "deleting the outdated queue changes in {}; the active daemon recovers any missing request \
-                 from the MDTs' lists",
+                "deleting the buffered changes in {}, because another daemon has been active since they \
+                 were written; the active daemon recovers any missing request from the MDTs' lists",
                 self.path.display()
             );
             self.clear();

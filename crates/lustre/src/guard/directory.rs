@@ -167,7 +167,10 @@ impl Claims {
             && let Err(errno) = rustix::fs::flock(file, FlockOperation::NonBlockingLockExclusive)
             && errno != Errno::WOULDBLOCK
         {
-            tracing::debug!("cannot renew the lock on this daemon's claim file: {errno}");
+            tracing::debug!(
+                "cannot renew the lock on this daemon's claim file, which keeps a second daemon from \
+                 starting: {errno}"
+            );
             self.file = None;
         }
     }

@@ -240,8 +240,8 @@ impl ClaimHolder {
     fn delete_claims_of(&self, rivals: &[Rival]) -> io::Result<()> {
         for rival in rivals {
             tracing::warn!(
-                "{} left a claim file but holds no lock on it and is not responding; taking over the file \
-                 system",
+                "{} is not responding and no longer locks its claim file; deleting that file, so \
+                 that this daemon can serve the file system",
                 rival.claim
             );
             self.claims.remove(rival)?;
@@ -299,7 +299,7 @@ impl ClaimHolder {
         let directory = self.mount.get().path().join(GUARD_DIRECTORY);
         let text = format!("cannot maintain this daemon's claim file in {}: {error}", directory.display());
         if self.mount.health().guard_error.replace(text.clone()).is_none() {
-            tracing::warn!("{text}; a second daemon could now start for this file system unnoticed");
+            tracing::warn!("{text}; a second daemon could now serve this file system without being detected");
         }
     }
 }
