@@ -117,7 +117,11 @@ fn files_are_archived_released_and_removed() {
     assert!(mover.journal().iter().filter(|entry| entry.step == "begun").all(|e| e.text() == "tag=a"));
     assert_eq!(client(&bed, &["release", "-"], &names), (0, "60 files released\n".into(), String::new()));
     let (code, _, errors) = client(&bed, &["remove", "-"], &names);
-    assert_eq!((code, errors.matches("is its only data; restore it first\n").count()), (1, 60), "{errors}");
+    assert_eq!(
+        (code, errors.matches("exists only in the archive; restore it first\n").count()),
+        (1, 60),
+        "{errors}"
+    );
     assert_eq!(client(&bed, &["restore", "--wait", "-r", "tests0", "tests1"], "").0, 0);
     let (code, out, errors) = client(&bed, &["remove", "--wait", "-r", "tests0", "tests1"], "");
     assert!(code == 0 && out.starts_with("60 files removed from the archive"), "{out}{errors}");
@@ -149,7 +153,11 @@ fn wait_ends_on_timeout_or_when_the_request_is_gone() {
     assert!(code == 124 && errors.contains("blocked: "), "{code}: {errors}");
     files.cancel();
     let (code, _, errors) = client(&bed, &["wait", "-"], &names);
-    assert_eq!((code, errors.matches("none was submitted, or it failed").count()), (1, 3), "{errors}");
+    assert_eq!(
+        (code, errors.matches("no request was submitted, or the request failed").count()),
+        (1, 3),
+        "{errors}"
+    );
 }
 
 /// The MDTs' coordinators are stopped temporarily.
@@ -278,7 +286,12 @@ fn a_truncated_restore_fails() {
     File::options().write(true).open(copy).unwrap().set_len(1).unwrap();
     let (code, out, errors) = client(&bed, &["restore", "--wait", "-"], &list(&files.paths(), "\n"));
     assert!(code == 1 && out.starts_with("0 files restored"), "{out}{errors}");
-    assert!(errors.contains(&format!("was restored with 1 bytes, but had {size} bytes")), "{errors}");
+    assert!(
+        errors.contains(&format!(
+            "was restored with 1 bytes, but its size before the restore was {size} bytes"
+        )),
+        "{errors}"
+    );
 }
 
 #[test]

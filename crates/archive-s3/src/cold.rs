@@ -113,7 +113,10 @@ impl ColdStorage for Client {
         if metadata::side_fields(&object.headers).any(|field| field == LAYOUT)
             && let Err(error) = recall_if_cold(self, &key.side_object(LAYOUT))
         {
-            tracing::warn!("{error}; the file may get the default layout");
+            tracing::warn!(
+                "{error}; the saved layout was not recalled from cold storage, so the restored file may get \
+                 the default layout"
+            );
         }
         Ok(())
     }

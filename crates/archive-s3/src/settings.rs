@@ -147,7 +147,10 @@ pub enum SettingsError {
     InvalidEncryption,
     #[error("old_versions must be keep or delete")]
     InvalidOldVersions,
-    #[error("the mover cannot write to this storage_class; use GLACIER_IR, or a lifecycle rule")]
+    #[error(
+        "the mover cannot write to this storage_class; use GLACIER_IR, or add a lifecycle rule that moves \
+         the objects to this class later"
+    )]
     ColdStorageClass,
     #[error("recall_tier must be Expedited, Standard or Bulk")]
     InvalidRecallTier,

@@ -224,7 +224,10 @@ impl Archive {
             tracing::warn!("cannot empty the trash of the full archive {name}: {error}");
         }
         if emptied.deleted > 0 {
-            tracing::warn!("the archive {name} is full; deleted {} copies from its trash", emptied.deleted);
+            tracing::warn!(
+                "the archive {name} is full; deleted {} copies from its trash to make room",
+                emptied.deleted
+            );
         }
         emptied.deleted > 0
     }
@@ -392,8 +395,8 @@ impl Archive {
 
 fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
     Error::Missing(format!(
-        "the trash of {} holds another tool's copy of {fid}, and nothing shows which version is current; \
-         move the right copy back to its place",
+        "the trash of {} holds another tool's copy of {fid}, and the mover cannot tell which version is \
+         current; move the correct copy from the trash back to its original location",
         destination.name()
     ))
 }

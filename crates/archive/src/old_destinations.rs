@@ -154,8 +154,8 @@ pub(crate) fn not_configured(file_system: Option<FileSystemId>) -> Error {
         None => "the archive of another copytool".to_owned(),
     };
     Error::Unavailable(format!(
-        "the file's copy is in {archive}; add an `old_destination` line for it to coordinatool.conf, with \
-         the file's archive id"
+        "the file's copy is in {archive}; add an `old_destination` line to coordinatool.conf that gives the \
+         file's archive id and the location of that archive"
     ))
 }
 
@@ -298,7 +298,10 @@ impl Destination for ReadOnly {
 struct LostFileSystem;
 
 fn lost<T>() -> Result<T> {
-    Err(Error::other(Errno::NODEV, "the file system of an old destination cannot be queried".to_owned()))
+    Err(Error::other(
+        Errno::NODEV,
+        "cannot query the Lustre file system that an `old_destination` belonged to".to_owned(),
+    ))
 }
 
 impl FileSystem for LostFileSystem {

@@ -45,7 +45,7 @@ impl Origin {
 
         Self::parse(&value).map(Some).ok_or_else(|| Error::Lustre {
             errno: libc::EPROTO,
-            message: format!("{} of {fid} is damaged, or needs a newer coordinatool", Self::XATTR),
+            message: format!("the xattr {} of {fid} is damaged, or needs a newer coordinatool", Self::XATTR),
         })
     }
 
@@ -89,7 +89,7 @@ impl Origin {
     pub(crate) fn reject_later_copy(&self, copy: CopyInfo) -> Result<CopyInfo> {
         if self.record.is_none() && copy.attributes.mtime != self.mtime {
             return Err(Error::Missing(format!(
-                "the copy {} has changed since the file was recovered: its mtime is {}, expected {}",
+                "the copy {} has changed since the file was recovered: the copy's mtime is {}, expected {}",
                 copy.location, copy.attributes.mtime, self.mtime
             )));
         }

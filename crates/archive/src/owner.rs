@@ -76,7 +76,8 @@ impl Ownership {
             (None, _) | (_, None) if when == RecordOwner::Never => return Ok(()),
             (None, Some(id)) => record_owner(destination, files, id, when),
             (Some(_), None) => Err(Error::Unavailable(format!(
-                "cannot check that the archive {} belongs to this file system; run as root",
+                "cannot check that the archive {} belongs to this file system, because this user may not \
+                 read the file system's id; run as root",
                 destination.name()
             ))),
             // The caller may not read the file system's id, so it is not root and cannot record an owner.
@@ -94,8 +95,8 @@ fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: File
     }
     Err(Error::Unavailable(format!(
         "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
-         another archive. To get that file system's files back, see `ctool recover --help`. To give them up, \
-         delete {} and run `coordinatool-mover --adopt`",
+         another archive. To get that file system's files back, see `ctool recover --help`. To abandon \
+         those files and reuse the archive, delete {} and run `coordinatool-mover --adopt`",
         destination.name(),
         destination.owner_location()
     )))
@@ -114,10 +115,10 @@ fn record_owner(
 ) -> Result<()> {
     if when != RecordOwner::Always && has_copies_but_none_matches(destination, files)? {
         return Err(Error::Unavailable(format!(
-            "the copies in the archive {} belong to no file of this file system; use another archive, or \
-             run `coordinatool-mover --adopt` with the usual options if this file system has written these \
-             copies. The archive of a lost file system must be an `old_destination`; see `ctool recover \
-             --help`",
+            "the copies in the archive {} belong to no file of this file system. If this file system wrote \
+             them, repeat the mover's command line with `--adopt`. If a lost file system wrote them, \
+             configure the archive as an `old_destination`; see `ctool recover --help`. Otherwise, use \
+             another archive",
             destination.name()
         )));
     }

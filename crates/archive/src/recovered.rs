@@ -68,9 +68,9 @@ impl Archive {
 
         let Some(location) = unclear else { return Ok(false) };
         let message = format!(
-            "the copy {location} is either a later version of the recovered file, or belongs to an earlier \
-             file with the same FID; in the first case remove the file's xattr {}, and in the second case \
-             move the copy away",
+            "cannot tell which file the copy {location} belongs to. If it is a later version of the \
+             recovered file, remove the file's xattr {}. If it belongs to an earlier file with the same \
+             FID, move the copy out of the archive",
             Origin::XATTR
         );
         Err(Error::other(Errno::NOTUNIQ, message))

@@ -133,8 +133,8 @@ impl References {
 
         // A restore would reject the new copy, because the old reference names other content.
         if self.current.is_some_and(|current| current.checksum != version.checksum) {
-            let message = "cannot update the file's reference; clear its flags `immutable` and \
-                           `append-only` with chattr";
+            let message = "cannot update the file's reference xattr; clear the file's flags `immutable` and \
+                 `append-only` with chattr";
             return Err(Error::Lustre { errno: libc::EPERM, message: message.to_owned() });
         }
 
@@ -143,8 +143,8 @@ impl References {
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
             tracing::warn!(
-                "not permitted to store a reference on {fid}; restores of such files cannot detect an \
-                 outdated copy"
+                "not permitted to store a reference xattr on {fid}; without this xattr, a restore cannot \
+                 detect an outdated copy"
             );
         });
         Ok(replacement)
@@ -187,7 +187,8 @@ pub fn current_among(xattrs: &[(&str, Vec<u8>)], fid: Fid) -> Option<Version> {
 }
 
 fn unparsable(fid: Fid, number: u64) -> Error {
-    let message = format!("{} of {fid} is damaged, or needs a newer coordinatool", xattr_name(number));
+    let message =
+        format!("the xattr {} of {fid} is damaged, or needs a newer coordinatool", xattr_name(number));
     Error::Lustre { errno: libc::EPROTO, message }
 }
 

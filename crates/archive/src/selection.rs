@@ -350,14 +350,18 @@ fn mtime(copy: &CopyInfo) -> i64 {
 
 fn unconfirmed(copy: &CopyInfo) -> Error {
     Error::Unavailable(format!(
-        "the copy {} may be outdated, because the file's mtime has changed; bring back the first \
-         destination, or remove it from the configuration",
+        "the copy {} may be outdated, because the file's mtime has changed; the first destination may have \
+         a newer copy, but cannot be read. Make that destination available, or remove it from the \
+         configuration",
         copy.location
     ))
 }
 
 fn other_version(copy: &CopyInfo) -> Error {
-    Error::Missing(format!("the copy {} holds another version of the file, or another file", copy.location))
+    Error::Missing(format!(
+        "the copy {} holds another version of the file, or the data of another file",
+        copy.location
+    ))
 }
 
 fn outdated(copy: &CopyInfo) -> Error {
@@ -366,8 +370,8 @@ fn outdated(copy: &CopyInfo) -> Error {
 
 pub(crate) fn conflict(copy: &CopyInfo) -> Error {
     let message = format!(
-        "the copy {} differs from the other destination's copy, and either could be current because \
-         one has no checksum; compare them and delete the wrong one",
+        "the copy {} differs from the other destination's copy, and it is unknown which copy is current, \
+         because at least one has no checksum; compare the two copies and delete the wrong one",
         copy.location
     );
     Error::other(Errno::NOTUNIQ, message)

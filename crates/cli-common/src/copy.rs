@@ -17,7 +17,7 @@ pub enum CopyCommand {
     #[command(after_help = examples(&[
         ("Check a directory before releasing it", "ctool copy verify --checksum run7"),
         (
-            "Check everything slowly, and continue after an interruption",
+            "Check all files with limited bandwidth, and resume after an interruption",
             "ctool copy verify --checksum --bandwidth 200M --resume /root/audit.json /mnt/lustre",
         ),
     ]))]

@@ -20,7 +20,7 @@ pub enum DataCommand {
     /// work while the engine is stopped.
     #[command(subcommand, after_help = examples(&[
         ("Show how much data has no copy, and the state of each rule", "ctool policy status"),
-        ("Review a release rule, then let it act", "ctool policy preview && ctool policy enable make-space"),
+        ("Review a release rule, then enable it", "ctool policy preview && ctool policy enable make-space"),
         ("Find out when a file will be archived", "ctool policy explain run7/mesh.h5"),
     ]))]
     Policy(PolicyCommand),
@@ -62,7 +62,10 @@ pub enum DataCommand {
     #[command(after_help = examples(&[
         ("Undo a recent `rm -r run7`", "ctool undelete --since 1h run7"),
         ("List the deleted versions of a file", "ctool undelete --list run7/mesh.h5"),
-        ("Bring one back under another name", "ctool undelete --fid 0x200000401:0x1:0x0 --to run7/mesh.old"),
+        (
+            "Undelete a version under a new name",
+            "ctool undelete --fid 0x200000401:0x1:0x0 --to run7/mesh.old",
+        ),
     ]))]
     Undelete(UndeleteOptions),
 
@@ -77,7 +80,7 @@ pub enum DataCommand {
     /// code is 1 if there is such a file, and 3 if nothing matched.
     #[command(after_help = examples(&[
         (
-            "Fill a new file system from the archive of the lost one",
+            "Rebuild a lost file system from its archive, in a new file system",
             "ctool recover --from /mnt/old-archive /mnt/lustre",
         ),
         (

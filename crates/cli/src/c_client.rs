@@ -130,8 +130,8 @@ fn connection_advice(error: &ConnectionError, targets: &[Target], settings: &Set
         "To use another server, pass -H HOST and -p PORT, or set `host` and `port` in the \
              configuration file"
     } else {
-        "No host or port is configured, so the default was used; pass -H HOST, or set `host HOST` \
-             in /etc/coordinatool.conf"
+        "No host or port is configured, so the default address was used; pass -H HOST, or set `host HOST` \
+         in /etc/coordinatool.conf"
     };
     let check = match (error, targets) {
         (ConnectionError::Unknown { .. }, _) => "",
@@ -299,7 +299,7 @@ fn progress_before_failure(summary: &Summary) -> String {
     let unanswered = sent - answered;
     format!(
         ": {answered} requests were acknowledged ({enqueued} queued, {skipped} already known), {unanswered} \
-         were sent but not acknowledged, and the rest were not sent; run the command again, known requests \
-         are skipped"
+         were sent but not acknowledged, and the rest were not sent; run the command again (the daemon \
+         skips the requests that it already has)"
     )
 }

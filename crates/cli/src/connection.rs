@@ -293,8 +293,8 @@ impl Target {
                 AttemptError::Permanent(ConnectionError::Distrust { server: peer.clone(), reason })
             }
             None if error.kind() == io::ErrorKind::UnexpectedEof => AttemptError::Transient(format!(
-                "{peer} closed the connection during the TLS handshake; check that this is its TLS \
-                     port, and that `host` lists all daemons if it is a standby"
+                "{peer} closed the connection during the TLS handshake; check that the port is the daemon's \
+                 TLS port. If the daemon is a standby, list all daemons in the setting `host`"
             )),
             None => AttemptError::Transient(format!("the TLS handshake with {peer} failed: {error}")),
         })

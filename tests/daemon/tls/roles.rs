@@ -305,7 +305,7 @@ fn command_line_connects_over_tls() {
     // suggests the likely cause.
     let (code, _, printed) = client(&admin, &["-p", &daemon.port().to_string(), "--timeout", "1"]);
     assert_eq!(code, Some(1), "{printed}");
-    assert!(printed.contains("check that this is its TLS port"), "{printed}");
+    assert!(printed.contains("check that the port is the daemon's TLS port"), "{printed}");
 
     let log = stop_and_read_log(daemon);
     assert!(log.contains("the peer is using TLS on the plain port"), "{log}");

@@ -245,8 +245,8 @@ impl<'a> Attempt<'a> {
         };
         if let (Bin::Displaced, Some(entry)) = (bin, &entry) {
             tracing::warn!(
-                "{} was never archived, but the archive had a copy under its FID, which is now kept as {}; \
-                 that copy may belong to a file that was lost with an MDT, and stays until you delete it",
+                "{} was never archived, but the archive had a copy under its FID. That copy may belong to a \
+                 file that was lost with an MDT, so it is kept as {} until you delete it",
                 self.fid,
                 entry.display()
             );

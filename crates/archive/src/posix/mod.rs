@@ -172,8 +172,8 @@ impl Posix {
         let is_empty = first_copy.is_empty();
         if is_empty && adopt != Adopt::EvenIfEmpty {
             let cause = format!(
-                "it has neither copies nor the marker {MARKER}; mount it, or run \
-                 `coordinatool-mover --adopt` with the usual options if it is a new archive"
+                "it has neither copies nor the marker {MARKER}; mount the archive. If the archive is new, \
+                 run `coordinatool-mover --adopt` with the mover's usual options"
             );
             return Err(self.unavailable(cause));
         }

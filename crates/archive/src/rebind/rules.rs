@@ -91,7 +91,8 @@ pub(super) fn choose_version<'a>(
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
         return Err(refusal(
-            "all copies of the old FID belong to an existing file that holds no data, such as a placeholder"
+            "all copies of the old FID belong to an existing file that holds no data (it is empty or has \
+             only zeros), so there is nothing to rebind"
                 .to_owned(),
         ));
     }
@@ -171,8 +172,8 @@ pub(super) fn check_length(
     for FoundCopy { copy, is_current, .. } in sources {
         if *is_current && copy.version.is_none() && copy.attributes.size != old_size {
             return Err(refusal(format!(
-                "the copy {} has {} bytes, but the old file has {old_size}; if the copy is right, name a \
-                 placeholder of its size",
+                "the copy {} has {} bytes, but the old file has {old_size}; if the copy is correct, rebind \
+                 it to a placeholder (a released file of zeros) that has the size of the copy",
                 copy.location, copy.attributes.size
             )));
         }
@@ -196,7 +197,11 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
             residence.is_released || (residence.is_empty && mode == RebindMode::Undelete)
         });
         if !will_be_released {
-            return Err(refusal("the new file is not released; name a released placeholder".to_owned()));
+            return Err(refusal(
+                "the new file is not released; rebind to a placeholder (a released file that is empty or \
+                 has only zeros)"
+                    .to_owned(),
+            ));
         }
 
         let mut sizes = sources.iter().map(|source| source.copy.attributes.size);
@@ -208,14 +213,18 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
 
         let is_archived = copy_state != CopyState::None;
         if is_archived && expected.reference.is_some_and(|reference| !may_be_discarded(reference)) {
-            return Err(refusal("the new file has other content, which would be lost".to_owned()));
+            return Err(refusal(
+                "the new file has other content than the copy, and the rebind would discard that content"
+                    .to_owned(),
+            ));
         }
     }
 
     // The rebind moves the copies that the new FID already has to the trash.
     match target.copies.iter().find(|found| !found.version.is_some_and(may_be_discarded)) {
         Some(FoundCopy { copy, .. }) => Err(refusal(format!(
-            "the copy {} would be lost; rebind it to another FID first, or delete it",
+            "the new FID already has the copy {}, which would be lost; rebind that copy to another FID \
+             first, or delete it",
             copy.location
         ))),
         None => Ok(()),
@@ -268,8 +277,9 @@ fn ambiguous(candidates: &[&FoundCopy]) -> Error {
         format!("{} ({size} bytes, mtime {mtime})", found.copy.location)
     };
     refusal(format!(
-        "the old FID has copies that may belong to different files or versions: {}; name a placeholder with \
-         the size and the mtime of the right one, or delete the others",
+        "the old FID has copies that may belong to different files or versions: {}; rebind to a placeholder \
+         (a released file of zeros) that has the size and the mtime of the correct copy, or delete the \
+         other copies",
         candidates.iter().map(describe).collect::<Vec<_>>().join(", ")
     ))
 }

@@ -86,11 +86,11 @@ struct ActiveDaemonUnreachable {
 /// The reason why a standby's redirect cannot be followed.
 #[derive(Debug, thiserror::Error)]
 enum RedirectError {
-    #[error("that daemon has no `api_listen`, so it accepts commands only on its own host")]
+    #[error("the active daemon has no `api_listen`, so it accepts commands only on its own host")]
     NoAddress,
     #[error("its API address {0:?} is invalid")]
     InvalidAddress(String),
-    #[error("running it from here needs a client certificate: {0}")]
+    #[error("to run the command on this host, you need a client certificate: {0}")]
     NoCertificate(#[from] NoCertificate),
 }
 

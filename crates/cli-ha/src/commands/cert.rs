@@ -44,7 +44,7 @@ fn init(dir: &Path, name: &str) -> Outcome {
 
     if is_for_etcd(dir) {
         say("next: run `ctool cert issue manager --role manager` with the same --dir, and set \
-             etcd_certificate in ha.yaml to that certificate");
+             etcd_certificate in ha.yaml to the certificate that this command creates");
     } else {
         warn_of_other_authority(dir);
         say("next, for HA: run `ctool cert issue manager --role manager`, and `ctool cert issue HOST...` \
@@ -92,11 +92,14 @@ fn issue(options: &Issue) -> Outcome {
 
     // etcd has its own CA, whose files must not replace those in the usual directory.
     let destination = if is_for_etcd(&options.dir) {
-        "a separate directory on that host, such as /etc/coordinatool/etcd; do not replace the \
+        "a separate directory on that host, such as /etc/coordinatool/etcd, so that they do not replace the \
          certificates that the agents trust"
             .to_owned()
     } else if options.role == RoleName::Web {
-        format!("{WEB_DIRECTORY} on the web UI's host, with the group coordinatool-web and the mode 640")
+        format!(
+            "{WEB_DIRECTORY} on the web UI's host, and give the files the group coordinatool-web and the \
+             mode 640"
+        )
     } else {
         format!("{TLS_DIRECTORY} on that host")
     };
@@ -106,7 +109,7 @@ fn issue(options: &Issue) -> Outcome {
     for name in names {
         match authority.issue(&certificate_request(&name, options)) {
             Ok(Paths { certificate, key, .. }) => say(&format!(
-                "{name} ({}): {} and {}; copy both and ca.crt to {destination}",
+                "{name} ({}): wrote {} and {}; copy these two files and ca.crt to {destination}",
                 role(options.role).label(),
                 certificate.display(),
                 key.display()

@@ -127,7 +127,7 @@ fn prompt_for_takeover() -> bool {
     print_error(
         "after a takeover, the agents accept operations only from this manager and reject the previous \
          one.\nMake sure that the previous manager is stopped, and that this manager's state is not a copy \
-         of its state.",
+         of the previous manager's state.",
     );
     prompt_to_continue()
 }

@@ -85,7 +85,10 @@ fn header_comments(report: &Report) -> Vec<String> {
         "Written by `ctool ha import`. Review this file, then check it with `ctool ha validate`.".to_owned(),
     ];
     if !report.errors.is_empty() {
-        lines.push("INCOMPLETE: resolve each `left out` below before you use this file.".to_owned());
+        lines.push(
+            "INCOMPLETE: before you use this file, fix each problem that is marked `left out` below."
+                .to_owned(),
+        );
     }
     lines.extend(report.errors.iter().chain(&report.warnings).cloned());
     lines

@@ -48,8 +48,8 @@ impl Target {
         }
         if !is_stable_name(device) {
             return Some(format!(
-                "DANGER: {device} may be another disk on another host; for target {name}, use a link in \
-                 /dev/disk/by-id that exists on all hosts"
+                "DANGER: {device} may refer to a different disk on each host; for target {name}, use a link \
+                 in /dev/disk/by-id that exists on all hosts"
             ));
         }
         let (host, other) = self.device_names.iter().find(|(_, other)| *other != device)?;

@@ -105,7 +105,7 @@ fn disks_get_stable_names_or_a_warning() {
     let (_, groups, _) = all(&[found("oss1", &host("sdb", "0x1")), found("oss2", &host("sdx", "0x2"))], "");
     assert!(groups[0].notes.iter().any(|note| note.contains("give it one name on all hosts")), "{groups:?}");
     let (_, groups, _) = all(&[found("oss1", &mounted("/dev/vdb", "l-OST0000"))], "");
-    assert!(groups[0].notes[0].starts_with("DANGER: /dev/vdb may be another disk"), "{groups:?}");
+    assert!(groups[0].notes[0].starts_with("DANGER: /dev/vdb may refer to a different disk"), "{groups:?}");
 }
 
 #[test]

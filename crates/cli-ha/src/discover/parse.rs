@@ -248,9 +248,9 @@ enum LdevProblem {
     TooFewFields,
     #[error("the third field is not a Lustre target label")]
     InvalidLabel,
-    #[error("the array of an md device is not assembled automatically")]
+    #[error("no resource is generated to assemble the target's md array")]
     MdArray,
-    #[error("the external journal is not managed automatically")]
+    #[error("no resource is generated for the target's external journal")]
     ExternalJournal,
 }
 
@@ -406,9 +406,9 @@ mod tests {
         assert_eq!(
             warnings,
             [
-                "F:4: the array of an md device is not assembled automatically: \"mds1 mds2 MGS \
+                "F:4: no resource is generated to assemble the target's md array: \"mds1 mds2 MGS \
                      md:/dev/md0\"",
-                "F:5: the external journal is not managed automatically: \"mds1 mds2 \
+                "F:5: no resource is generated for the target's external journal: \"mds1 mds2 \
                      lustre-MDT0000 /dev/sdb /dev/sdj\"",
                 "F:6: expected at least four fields (local, foreign, label, device): \"short line\"",
                 "F:7: the third field is not a Lustre target label: \"a b c d\"",

@@ -111,8 +111,8 @@ fn without_duplicates(groups: Vec<Group>, earlier: &[Group], report: &mut Report
             }
             if let Some(device) = device(resource) {
                 report.warn(format!(
-                    "group {} and group {} of an earlier file both use the device name {device}, but on \
-                     different hosts; check that these are different disks",
+                    "group {} (in this file) and group {} (in an earlier file) both use the device name \
+                     {device}, but on different hosts; check that these are different disks",
                     group.root, first.root
                 ));
             }
@@ -143,8 +143,9 @@ fn report_duplicate(group: &Group, first: &Group, resource: &Resource, report: &
         ));
     } else {
         report.error(format!(
-            "group {root}: an earlier file has {} in group {}, but with other hosts, resources or settings; \
-             name the more complete file first, or merge the groups by hand",
+            "group {root}: an earlier file has the resource {} in group {}, but the two groups differ in \
+             their hosts, resources or settings; put the more complete file first on the command line, or \
+             merge the groups by hand",
             resource.name, first.root
         ));
     }

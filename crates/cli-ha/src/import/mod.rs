@@ -23,11 +23,14 @@ use crate::draft::Draft;
 pub(crate) enum ImportError {
     #[error("cannot import {file}: {source}")]
     Pacemaker { file: String, source: InvalidInput },
-    #[error("cannot import {0}: a cltab needs its hactl file (lines of GROUP LEVEL); pass that file as well")]
+    #[error(
+        "cannot import {0}: a cltab needs its hactl file (the file whose lines have the form `GROUP \
+         LEVEL`); pass both files"
+    )]
     MissingHactl(String),
     #[error(
-        "cannot import {0}: only one OpenMosix::HA hactl file can be imported, and an empty file counts as \
-         one"
+        "cannot import {0}: only one OpenMosix::HA hactl file can be imported, and every empty input file \
+         is treated as a hactl file"
     )]
     SeveralHactls(String),
     /// The file has none of the other formats, and has these problems as a file of HALO.

@@ -30,8 +30,8 @@ impl Report {
     /// Adds an error for an unrecognized part of the input, because that part may be a restriction.
     pub(crate) fn error_unsupported(&mut self, part: &str) {
         self.error(format!(
-            "{part} is not supported; if it restricts the cluster, add the restriction to the result by \
-             hand, otherwise remove it from the input"
+            "{part} is not supported; if it limits what the cluster may do, add the same limit to the \
+             generated configuration by hand. Otherwise, remove it from the input"
         ));
     }
 }

@@ -45,14 +45,14 @@ fn a_later_file_must_not_be_stricter_than_the_first() {
     let banned = format!("{cluster}location l ost -inf: n2\n");
     let (draft, report) = import(&[&banned, ldev]);
     assert_eq!((draft.groups.len(), draft.groups[0].failover.len(), report.errors.len()), (1, 0, 0));
-    expect_error(&[ldev, &banned], "name the more complete file first");
-    expect_error(&[ldev, &pair("n1.example", "n2.example", "/dev/mapper/a")], "other hosts");
+    expect_error(&[ldev, &banned], "put the more complete file first");
+    expect_error(&[ldev, &pair("n1.example", "n2.example", "/dev/mapper/a")], "differ in their hosts");
     let grouped =
         |members: &str| format!("{cluster}primitive pool ZFS params pool=tank\ngroup g {members}\n");
     assert_eq!(import(&[&grouped("pool ost"), &grouped("pool ost")]).1.errors, [""; 0]);
     expect_error(&[&grouped("ost pool"), &grouped("pool ost")], "merge the groups by hand");
     let disk = "/dev/disk/by-id/wwn-1";
-    expect_error(&[&pair("n1", "n2", disk), &pair("n3", "n4", disk)], "other hosts");
+    expect_error(&[&pair("n1", "n2", disk), &pair("n3", "n4", disk)], "differ in their hosts");
     let fenced =
         |ip: &str| format!("{cluster}primitive f stonith:fence_apc params ip={ip} pcmk_host_list=n1\n");
     expect_error(
@@ -111,7 +111,10 @@ fn a_resource_of_halo_may_have_several_parents() {
 
 #[test]
 fn a_shared_dependent_is_not_lost_to_an_earlier_file() {
-    expect_error(&["a b fs-OST0000 /dev/a\n", SEVERAL_PARENTS], "group ost0: an earlier file has ost0");
+    expect_error(
+        &["a b fs-OST0000 /dev/a\n", SEVERAL_PARENTS],
+        "group ost0: an earlier file has the resource ost0",
+    );
 }
 
 #[test]

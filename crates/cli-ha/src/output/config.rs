@@ -27,8 +27,8 @@ pub(crate) fn print_difference(FilesDifference { version, host, file, changes, u
 
     if !undone.is_empty() {
         say(&format!(
-            "the files are not based on version {version}; a reload is refused, because it would undo \
-             these newer changes:"
+            "the files are not based on version {version}, which is in force. The manager refuses to reload \
+             them, because that would undo these newer changes:"
         ));
         print_changes(undone);
         say("run `ctool ha config pull` to update the files, or `ctool ha config push` to load them anyway");

@@ -85,7 +85,7 @@ impl FileAction {
             Self::Release if has_flag(HS_DIRTY) => "was changed after it was archived: archive it again",
 
             Self::Remove if has_flag(HS_RELEASED) => {
-                "is released, so the copy in the archive is its only data; restore it first"
+                "is released, so its data exists only in the archive; restore it first"
             }
             _ => return None,
         };

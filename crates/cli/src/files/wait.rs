@@ -37,8 +37,8 @@ enum WaitError {
     #[error("cannot be checked any more: {0}")]
     Inaccessible(HsmFileError),
     #[error(
-        "was restored with {restored} bytes, but had {released} bytes while released: its copy in the \
-         archive is damaged, unless a program is writing to the file"
+        "was restored with {restored} bytes, but its size before the restore was {released} bytes: either \
+         its copy in the archive is damaged, or a program is writing to the file"
     )]
     SizeChanged { restored: u64, released: u64 },
 }
@@ -204,7 +204,10 @@ impl FileJob<'_> {
         if self.submits_requests {
             format!("the {verb} failed or was cancelled{cause}")
         } else {
-            format!("the MDT has no {verb} request for this file: none was submitted, or it failed{cause}")
+            format!(
+                "the MDT has no {verb} request for this file: either no request was submitted, or the \
+                 request failed{cause}"
+            )
         }
     }
 }

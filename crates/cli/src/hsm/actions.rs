@@ -224,8 +224,8 @@ fn print_cancelled(report: &CancelReport) {
     print(&format!("cancelled {}", reports::cancellation(report, columns())));
     if report.running > report.cancelling {
         print(
-            "running requests end when their movers stop them; a mover that cannot cancel runs them to \
-             completion\n",
+            "a request that is already running continues until its mover stops it; if the mover cannot \
+             cancel requests, the request runs to completion\n",
         );
     }
 }
@@ -297,13 +297,14 @@ pub async fn drain(api: &Api, options: &DrainOptions) -> CommandResult {
     if options.wait && !options.allow_absent && running.is_none() {
         print_error(&format!(
             "cannot confirm that mover {id} is idle: no mover with this id is connected; check the id with \
-             `ctool mover list`, and undo a mistake with `ctool mover undrain {id}`"
+             `ctool mover list`. If the id is wrong, undo the drain with `ctool mover undrain {id}`"
         ));
         return Ok(Outcome::Nothing);
     }
     if running.is_none() && !options.allow_absent {
         print_error(&format!(
-            "if {id} is a Lustre server, run `ctool mover undrain {id}` and `ctool ha deactivate {id}`"
+            "if {id} is a Lustre server and not a mover, undo this drain with `ctool mover undrain {id}`, \
+             and run `ctool ha deactivate {id}` instead"
         ));
     }
     Ok(Outcome::Done)

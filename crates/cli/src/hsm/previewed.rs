@@ -38,8 +38,8 @@ impl PreviewedRequests {
             list_ids(api, select).await?.into_iter().partition(|id| self.0.contains(id));
         if !new.is_empty() {
             print_error(&format!(
-                "not cancelling {} that did not match yet when the preview was shown; to cancel those \
-                 too, repeat the command",
+                "not cancelling {} that began to match only after the preview; to cancel those too, repeat \
+                 the command",
                 count(new.len() as u64, "request")
             ));
         }

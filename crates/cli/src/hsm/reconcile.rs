@@ -70,7 +70,8 @@ async fn reconcile_without_input(
             if !is_terminal && matches!(failure.kind, Some(ErrorKind::Conflict | ErrorKind::UnknownPath)) =>
         {
             print_error(
-                "warning: the input is empty, and the daemon has neither `observers` nor `reconcile_command`",
+                "warning: the input is empty, and the daemon cannot fetch the MDTs' requests itself, \
+                 because it has neither `observers` nor `reconcile_command`",
             );
             Ok(None)
         }

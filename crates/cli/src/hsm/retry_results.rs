@@ -197,7 +197,7 @@ impl RetryResults {
     pub(super) fn warn_about_unverified(&self) {
         if self.unverified > 0 {
             print_error(&format!(
-                "warning: cannot verify the success of {}: the daemon has restarted, or its history is too \
+                "warning: cannot verify that {} succeeded: the daemon has restarted, or its history is too \
                  short (`history_size`); check the files with `lfs hsm_state`",
                 count(self.unverified, "request")
             ));

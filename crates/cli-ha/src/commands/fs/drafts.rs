@@ -59,8 +59,8 @@ async fn draft_on_free_devices(
     // A draft that `extends` has only new OSTs for a file system that is already configured.
     if draft.extends && !options.append {
         print_error(&format!(
-            "file system {name} already exists, so the draft was not written; pass --append to add \
-             these OSTs to its file"
+            "file system {name} already exists, so the draft was not written; pass --append to add these \
+             OSTs to the file system's configuration file"
         ));
         return Ok(Outcome::Done);
     }

@@ -49,7 +49,8 @@ fn start_command(fsname: Option<&str>) -> String {
 }
 
 fn query_failed(error: &ApiError) -> Error {
-    format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without it").into()
+    format!("cannot query an HSM coordinator: {error}; pass --no-hsm to proceed without the coordinator")
+        .into()
 }
 
 async fn query_status(daemon: &Api) -> Result<Status> {
@@ -78,7 +79,10 @@ async fn end_hold(daemon: &Api, status: &Status, change_options: &ChangeOptions)
     if !change_options.dry_run {
         daemon.post::<Value>(path, &body).await?;
     }
-    print_notice(change_options, &format!("the hold on the HSM work of {} has ended", status.fsname));
+    print_notice(
+        change_options,
+        &format!("the hold that suspended the HSM work of {} has ended", status.fsname),
+    );
     Ok(())
 }
 
@@ -87,7 +91,8 @@ fn warn_if_locked_by_operator(status: &Status) {
     let is_locked = status.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::Locked);
     if is_locked && supports_holds(status) {
         print_error(&format!(
-            "the HSM coordinator of {} stays locked by an operator; to unlock it, run `ctool hsm unlock`",
+            "the HSM coordinator of {} stays locked, because an operator has locked it; to unlock it, run \
+             `ctool hsm unlock`",
             status.fsname
         ));
     }
@@ -151,9 +156,9 @@ impl NewHolds {
             for daemon in self.daemons {
                 match query_status(&daemon).await {
                     Ok(status) => drop(end_holds(&[(daemon, status)], change_options).await),
-                    Err(why) => {
-                        print_error(&format!("{why}\nHSM work may still be held; run `ctool hsm unlock`"))
-                    }
+                    Err(why) => print_error(&format!(
+                        "{why}\nHSM work may still be held; to resume it, run `ctool hsm unlock`"
+                    )),
                 }
             }
         };
@@ -277,8 +282,8 @@ impl HsmOptions {
             print_notice(
                 change_options,
                 &format!(
-                    "ctool will not drain any HSM work, because {NO_COORDINATOR}; the manager still \
-                     drains the HSM daemons in its own configuration"
+                    "ctool will not drain any HSM work, because {NO_COORDINATOR}; if the HA configuration \
+                     lists HSM daemons, the HA manager will drain those daemons itself"
                 ),
             );
         }
@@ -286,7 +291,8 @@ impl HsmOptions {
         // Hold all daemons before waiting for any, so that they drain at the same time.
         for (daemon, status) in &daemons {
             let notice = format!(
-                "the HSM work of {} is held; waiting up to {} for {} running requests",
+                "the HSM work of {} is held (no more requests are dispatched); waiting up to {} for {} \
+                 running requests",
                 status.fsname,
                 span(self.hsm_wait),
                 status.running.sum()
@@ -354,7 +360,8 @@ impl HsmOptions {
         change_options: &ChangeOptions,
     ) -> Outcome {
         let hint = format!(
-            "if the stop of a file system has put HSM work on hold, that work stays held until the next {}",
+            "if HSM work was suspended when a file system was stopped, the work stays held until the next \
+             {}",
             start_command(fsname)
         );
         let daemons = match self.find_daemons(manager, fsname).await {
@@ -385,8 +392,8 @@ impl HsmOptions {
         {
             for (_, status) in all.iter().filter(|(_, status)| status.release_after_stop().is_some()) {
                 print_error(&format!(
-                    "the HSM work of {} stays held; after all running commands have completed, resume it \
-                     with {}",
+                    "the HSM work of {} stays held; wait until all running HA commands have completed, then \
+                     resume the HSM work with {}",
                     status.fsname,
                     start_command(fsname)
                 ));

@@ -64,13 +64,13 @@ pub(super) enum Rejection {
     Ticket,
     #[error("it applies to the role {0}, and resource roles are not supported")]
     Role(String),
-    #[error("an order of {first} before {then} is not supported")]
+    #[error("ordering the action {first} before the action {then} is not supported")]
     OrderOfActions { first: String, then: String },
-    #[error("it compares the node attribute {0} instead of hosts")]
+    #[error("it colocates resources by the node attribute {0}, but only colocation by host is supported")]
     ColocationByAttribute(String),
     #[error("the pattern {0:?} uses syntax that differs between regex libraries")]
     AmbiguousPattern(String),
-    #[error("the constraints relate more than {0} pairs of resources")]
+    #[error("the order and colocation constraints expand to more than {0} pairs of resources")]
     TooManyPairs(usize),
 }
 

@@ -146,7 +146,8 @@ fn placement_notes(
 
     for clone in prefers {
         notes.push(format!(
-            "the group prefers hosts where {clone} runs, but is not stopped if {clone} fails on all hosts"
+            "the group prefers hosts where {clone} runs, but the HA manager does not stop the group if \
+             {clone} fails on all hosts"
         ));
     }
     notes

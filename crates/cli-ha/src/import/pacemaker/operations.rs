@@ -231,15 +231,16 @@ fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut 
         // Both make Pacemaker move the resources off the host, so a move is the closest reaction.
         "fence" | "standby" => {
             report.error(format!(
-                "{setting} is not supported and was imported as `retries: 0`: the group moves, but the \
-                 host stays in use unless the stop fails; check that this reaction is acceptable"
+                "{setting} is not supported and was imported as `retries: 0`: after a failure, the group \
+                 moves to another host. The old host stays in use, and is fenced only if the group cannot \
+                 be stopped there; check that this reaction is acceptable"
             ));
             FailureReaction::Move
         }
         _ => {
             report.error(format!(
-                "{setting} is not supported: a failed resource is stopped and restarted; adjust `failures`, \
-                 or run `ctool ha unmanage` for its group"
+                "{setting} is not supported: the HA manager stops and restarts a failed resource; adjust \
+                 `failures`, or run `ctool ha unmanage` for the resource's group"
             ));
             FailureReaction::Restart
         }
@@ -250,12 +251,12 @@ fn check_on_fail_of_stop(setting: &str, value: &str, report: &mut Report) {
     match value {
         // For a stop, Pacemaker replaces `stop` with its default, which is `fence`.
         "fence" | "stop" => {}
-        "restart" => {
-            report.warn(format!("{setting} is not imported: if the stop fails twice, the host is fenced"))
-        }
+        "restart" => report.warn(format!(
+            "{setting} is not imported: if the stop fails twice, the HA manager fences the host"
+        )),
         _ => report.error(format!(
-            "{setting} is not supported: if the stop fails twice, the host is fenced; to prevent that, \
-             remove `fencing` from the hosts of the resource"
+            "{setting} is not supported: if the stop fails twice, the HA manager fences the host; to \
+             prevent that, remove `fencing` from the hosts of the resource"
         )),
     }
 }

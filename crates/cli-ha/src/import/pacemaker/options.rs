@@ -146,8 +146,10 @@ fn report_property(name: &str, value: &str, report: &mut Report) {
         return report.warn(format!("{property} is not imported; see {key}"));
     }
     if name == "stonith-enabled" && boolean(value) == Some(false) {
-        return report
-            .warn(format!("{property}: a lost host must still be fenced before its groups fail over"));
+        return report.warn(format!(
+            "{property} is ignored: the HA manager still requires that a lost host is fenced before its \
+                 groups fail over"
+        ));
     }
 
     // The other properties restrict the cluster, so losing them is an error.
@@ -159,7 +161,8 @@ fn report_property(name: &str, value: &str, report: &mut Report) {
             "{property} is not supported; do not enable `manage` while the resources must stay stopped"
         )),
         "shutdown-lock" => report.error(format!(
-            "{property} is not supported: groups fail over when a host shuts down; set `shutdown_wait`"
+            "{property} is not supported: the HA manager fails over the groups of a host that shuts down; \
+             to delay that failover, set `shutdown_wait`"
         )),
         "placement-strategy" => report.error(format!(
             "{property} is not supported: hosts have no capacity limits; use `apart_from` or shorter \
@@ -183,7 +186,8 @@ pub(super) fn report_unsupported_meta(object: &str, meta: &Pairs, report: &mut R
                 report.warn(format!("{setting} is not imported"));
             }
             "multiple-active" => report.warn(format!(
-                "{setting} is not imported: a group that is active on two hosts is frozen, as with `block`"
+                "{setting} is not imported: the HA manager freezes a group that is active on two hosts, as \
+                 Pacemaker does with multiple-active=block"
             )),
 
             // The resource may not work without these, so losing them is an error.

@@ -97,8 +97,8 @@ fn score_on_node(location: &Location, context: &Context<'_>, report: &mut Report
     let label = &location.label;
     if location.rule.can_ban() {
         report.error(format!(
-            "{label}: the rule depends on {input}; remove the hosts that it bans from `home_host` and \
-             `failover_hosts`, or give the group a `test`"
+            "{label}: the rule depends on {input}, and is not imported; edit `home_host` and \
+             `failover_hosts` so that they list no host that the rule bans, or give the group a `test`"
         ));
     } else {
         report.warn(format!("{label}: the preference depends on {input}, and is not imported"));

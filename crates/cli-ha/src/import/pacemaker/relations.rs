@@ -196,7 +196,8 @@ impl<'a> Relations<'a> {
 
         let OrderConstraint { label, first, then, .. } = order;
         let difference = format!(
-            "imported as `after`: {then} waits at most five minutes for {first}, and is not stopped with it"
+            "imported as `after`: {then} waits at most five minutes for {first}, and keeps running when \
+             {first} stops"
         );
 
         // Lustre targets may start in any order. They wait for each other over the network.
@@ -251,8 +252,8 @@ impl<'a> Relations<'a> {
         let (primary, dependent) = (self.group_of(primary), self.group_of(dependent));
         if primary == dependent {
             return report.error(format!(
-                "{label}: {resource} and {with} must run both together and apart; correct the constraints in \
-                 the input"
+                "{label}: this constraint keeps {resource} and {with} apart, but other constraints put them \
+                 into one group; correct the constraints in the input"
             ));
         }
         self.apart.entry(dependent).or_default().insert(primary);
@@ -273,8 +274,8 @@ impl<'a> Relations<'a> {
         if is_mandatory && !clone.is_health_check() {
             let id = &self.primitives[index].id;
             report.error(format!(
-                "{label}: imported as `prefers`, so {id} also runs if {} is down on all its hosts; to \
-                 prevent that, give the group a `test`",
+                "{label}: imported as `prefers`, so {id} keeps running even if the clone {} is down on \
+                 every host; to prevent that, give the group a `test`",
                 clone.name
             ));
         }

@@ -111,7 +111,7 @@ fn a_lustre_site_is_imported_from_every_format() {
         for secret in ["geheim", "privat", "***"] {
             assert!(!imported.yaml.contains(secret), "{}", imported.yaml);
         }
-        imported.expect_warning("is not stopped if healthLNET fails on all hosts");
+        imported.expect_warning("does not stop the group if healthLNET fails on all hosts");
         imported.expect_warning("pool1 apart from mds (score -1000)");
         assert_eq!((&config.hosts, &config.resources), (&from_xml.config.hosts, &from_xml.config.resources));
     }
@@ -250,7 +250,7 @@ fn colocations_and_orders_shape_groups() {
     assert_eq!(Imported::clean("colocation c inf: ( a b )").config.groups.len(), 2);
     let ordered = Imported::clean("order o Mandatory: a:stop b:stop");
     assert_eq!(ordered.config.resources["a"].after, ["b".into()]);
-    ordered.expect_warning("is not stopped with it");
+    ordered.expect_warning("and keeps running when");
 }
 
 #[test]
@@ -308,7 +308,7 @@ fn a_dropped_restriction_is_an_error() {
         ("group g a b meta is-managed=no", "remove group a from"),
         ("primitive c Dummy meta requires=unfencing", "unfencing is not supported"),
         ("primitive c Dummy meta novel=1", "meta attribute novel"),
-        ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "that a rule selects"),
+        ("primitive c Dummy params rule #uname eq n1 device=/dev/c", "a rule limits its values"),
         ("primitive c Dummy params $id-ref=gone", "id-ref gone is not defined"),
         ("primitive c Dummy params passwd=\"******\"", "hides the value of passwd"),
         ("primitive c Dummy op monitor interval=5 on-fail=block", "on-fail=block"),
@@ -329,9 +329,9 @@ fn a_dropped_restriction_is_an_error() {
             "no host for all of a, b",
         ),
         ("colocation c inf: a b node-attribute=rack", "node attribute rack"),
-        ("group g a b\ncolocation c -inf: a b", "both together and apart"),
+        ("group g a b\ncolocation c -inf: a b", "apart, but other constraints put them into one group"),
         (&format!("{LNET}colocation c -inf: a lnet-clone"), "not kept apart"),
-        ("primitive c Dummy\nclone cc c\ncolocation l inf: a cc", "also runs if c is down"),
+        ("primitive c Dummy\nclone cc c\ncolocation l inf: a cc", "even if the clone c is down"),
         ("primitive c Dummy\nclone cc c meta clone-max=2", "fewer instances"),
         ("primitive c Dummy\norder o Mandatory: c a", "never run without c"),
         ("group g a b\norder o Mandatory: b a", "contradicts"),

@@ -12,7 +12,8 @@ use crate::doctor::facts::{HsmFacts, Service};
 use crate::doctor::report::{Check, Finding, Status};
 
 const READ_LOG: &str = "read the daemon's log with `journalctl -u 'coordinatool@*'`";
-const START_DAEMON: &str = "start the daemon, for /mnt/lustre with `systemctl start coordinatool@mnt-lustre`";
+const START_DAEMON: &str = "start the daemon, for example with `systemctl start coordinatool@mnt-lustre` if \
+                            Lustre is mounted on /mnt/lustre";
 const START_MOVER: &str = "start a mover that serves this archive id, for example with `systemctl start \
                            coordinatool-native-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre (for \
                            another copytool: coordinatool-mover@mnt-lustre)";
@@ -104,7 +105,7 @@ fn store(status: &DaemonStatus) -> Vec<Finding> {
 
 fn store_fix(alert: &Alert) -> &'static str {
     match AlertKind::from_name(&alert.kind) {
-        AlertKind::StoreFull => "free space on the store's disk, or in redis",
+        AlertKind::StoreFull => "make more space available on the store's disk, or in redis",
         AlertKind::StoreBehind => "check the latency of the store's disk, or of redis",
         AlertKind::StoreTrouble => {
             "check that redis and its Sentinels are running and reachable from the daemon's host; \
@@ -258,7 +259,7 @@ mod tests {
         let no_alerts = (OK, "no other alerts");
         for (alerts, store, others) in [
             (vec![], (OK, "embedded store /state"), no_alerts),
-            (vec![alert("store_full", Severity::Critical)], (Failed, "free space"), no_alerts),
+            (vec![alert("store_full", Severity::Critical)], (Failed, "make more space"), no_alerts),
             (vec![alert("store_settings", Severity::Warning)], (Warning, "redis"), no_alerts),
             (vec![alert("no_mover", Severity::Critical)], (OK, ""), no_alerts),
             (vec![locked], (OK, ""), (Warning, "run `ctool hsm unlock`")),

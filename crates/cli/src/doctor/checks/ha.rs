@@ -186,7 +186,7 @@ fn fence_alert(host: &HostStatus, alert: &Alert) -> Finding {
         "add a `fencing` section for the host to the HA configuration, then run `ctool ha reload`";
     match alert.kind {
         AlertKind::NoFenceDevice if host.self_protected => {
-            check.warning("no fence device; only the host's watchdog can stop it", configure)
+            check.warning("no fence device; the host can be stopped only by its own watchdog", configure)
         }
         AlertKind::NoFenceDevice => {
             check.failed("no fence device, so its resources cannot fail over", configure)
@@ -218,8 +218,8 @@ fn unchecked_agent_certificate(host: &HostStatus, hosts_with_certificate: &[&str
     if hosts_with_certificate.iter().any(|other| is_same_host(other, name)) {
         return None;
     }
-    let how_to_check =
-        "run `ctool doctor` on each of these hosts, or `ctool cert show` on the host of the authority";
+    let how_to_check = "run `ctool doctor` on each of these hosts, or `ctool cert show` on the host that \
+                        has the certificate authority";
     Some(
         Check::Certificates
             .not_checked("the agent's certificate is not on this host", how_to_check)

@@ -17,10 +17,11 @@ fn finding(fsname: &str, state: &RecoveryState) -> Finding {
     match state {
         RecoveryState::Full => check.ok("in effect for all clients"),
         RecoveryState::Startup => check
-            .ok("clients are notified; recovery windows are longer for some minutes after the MGS starts"),
+            .ok("clients are notified when a target restarts; the MGS has started recently, so recovery \
+                 windows are longer for some minutes"),
         RecoveryState::Partial => check.warning(
-            "some clients do not use imperative recovery, so after a failover, a target waits until those \
-             clients find its new server",
+            "some clients do not use imperative recovery. After a failover, the recovery of a target waits \
+             until those clients have found the new server",
             "find the clients on which `lctl get_param mgc.*.ir_state` shows DISABLED, and mount them \
              without `noir`",
         ),
@@ -47,7 +48,7 @@ mod tests {
         let recorded = include_str!("../../../../../tests/data/lustre/mgs-live.2.15.txt");
         for (state, status, text) in [
             ("full", Status::Ok, "testfs: in effect"),
-            ("startup", Status::Ok, "after the MGS starts"),
+            ("startup", Status::Ok, "the MGS has started recently"),
             ("partial", Status::Warning, "noir"),
             ("disabled", Status::Warning, "mgs.MGS.live.testfs=state=full"),
             ("new", Status::NotChecked, "`new`"),

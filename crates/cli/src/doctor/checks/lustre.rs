@@ -165,7 +165,8 @@ impl MdtChecks<'_> {
             Err(reason) => return vec![check.not_checked(reason.to_string(), how)],
         };
 
-        let unreadable = || check.not_checked(format!("cannot read {parameter}; it may need root"), &how);
+        let unreadable =
+            || check.not_checked(format!("cannot read {parameter}; you may need to be root"), &how);
         let local =
             mdts.local.iter().map(|(name, mdt)| judge(mdt).unwrap_or_else(unreadable).with_subject(name));
         let remote = mdts
@@ -196,18 +197,17 @@ impl MdtChecks<'_> {
         let mut findings = Vec::new();
         for mdt in logs.by_mdt.keys() {
             let finding = match persistent_value(logs, mdt, parameter) {
-                Some(value) if !is_good(value) => {
-                    check.warning(format!("a restart or failover of the MDT sets it to {value}"), &fix)
-                }
+                Some(value) if !is_good(value) => check
+                    .warning(format!("a restart or failover of the MDT sets the parameter to {value}"), &fix),
                 Some(value) if self.logs_omit_deleted_settings => {
                     check.ok(format!("stored on the MGS as {value}"))
                 }
                 Some(value) => check.not_checked(
                     format!(
-                        "the MGS lists {value}, but the setting may have been deleted: before Lustre \
-                         2.15, the MGS also lists deleted settings"
+                        "the MGS lists the value {value}, but the setting may have been deleted: before \
+                         Lustre 2.15, deleted settings stay in the list"
                     ),
-                    format!("read the value after the MDT's next restart, or {fix}"),
+                    format!("check whether the MDT has this value after its next restart, or {fix}"),
                 ),
                 None => check.warning(not_stored(parameter), &fix),
             };
@@ -254,7 +254,8 @@ impl MdtChecks<'_> {
             0 => check.failed("0, so the MDT dispatches no requests", fix),
             1..=DEFAULT_MAX_REQUESTS => check.warning(
                 format!(
-                    "only {limit} at a time, which is too few to keep movers busy or to reorder requests"
+                    "the MDT dispatches only {limit} requests at a time, which is too few to keep movers \
+                     busy or to reorder requests"
                 ),
                 fix,
             ),
@@ -281,11 +282,16 @@ impl MdtChecks<'_> {
 
         // The MDT's list does not show which copytool is the daemon, so the daemon's state decides.
         match &self.facts.daemon {
-            Service::Running(status) if is_unregistered(status) => check
-                .failed(format!("the daemon is not registered, but the client {clients} is"), STOP_COPYTOOLS),
+            Service::Running(status) if is_unregistered(status) => check.failed(
+                format!("the daemon is not registered as a copytool, but the client {clients} is"),
+                STOP_COPYTOOLS,
+            ),
             Service::Down(_) => check.warning(
-                format!("the daemon is down, but the client {clients} is registered"),
-                format!("ignore this if it is the daemon's own mount; otherwise {STOP_COPYTOOLS}"),
+                format!("the daemon is down, but the client {clients} is registered as a copytool"),
+                format!(
+                    "ignore this if that client is the daemon's own Lustre mount; otherwise \
+                     {STOP_COPYTOOLS}"
+                ),
             ),
             // They share no archive id, so they do not compete.
             _ if copytools.len() > 1 => {
@@ -305,9 +311,11 @@ impl MdtChecks<'_> {
         if registered <= 1 + failed_daemons {
             return Check::Copytools.warning(
                 format!(
-                    "the clients {clients} are registered as copytools; one of them may be a failed daemon"
+                    "the clients {clients} are registered as copytools; one registration may be left over \
+                     from a failed daemon"
                 ),
-                "kill that daemon if it hangs; otherwise wait until Lustre has evicted its client",
+                "if the failed daemon hangs, kill it; otherwise wait until the MDT has evicted that \
+                 daemon's Lustre client",
             );
         }
 
@@ -492,7 +500,7 @@ mod tests {
     fn the_last_matching_record_is_the_persistent_value() {
         let stored = (OK, "stored on the MGS as enabled");
         let missing = (Warning, "HSM is off after a restart");
-        let disabled = (Warning, "sets it to disabled");
+        let disabled = (Warning, "sets the parameter to disabled");
         for (set_param, conf_param, expected) in [
             (&[][..], &[][..], missing),
             (&[("mdt.*.hsm_control", "enabled")], &[], stored),
@@ -524,7 +532,7 @@ mod tests {
     fn a_raised_max_requests_must_be_persistent() {
         for (facts, expected) in [
             (with_logs(&[], &[]), (Warning, "hsm.max_requests=500")),
-            (with_logs(&[("mdt.*.hsm.max_requests", "2")], &[]), (Warning, "sets it to 2")),
+            (with_logs(&[("mdt.*.hsm.max_requests", "2")], &[]), (Warning, "sets the parameter to 2")),
             (with_logs(&[], &["mdt.hsm.max_requests=500"]), (OK, "as 500")),
         ] {
             assert_findings(&findings(&facts), Check::MaxRequestsPersistent, &[expected]);

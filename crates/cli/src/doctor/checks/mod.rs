@@ -68,7 +68,8 @@ mod ha {
     pub(super) fn findings(_: &Service<ManagerStatus>, _: &[&str], _: Issuer, _: SystemTime) -> Vec<Finding> {
         vec![Check::Ha.not_checked(
             "this build of ctool has no HA support",
-            "if the site uses HA, run `ctool doctor` from the package on the manager's host",
+            "if the site uses HA, run `ctool doctor` on the manager's host, with the ctool that the package \
+             installs",
         )]
     }
 }

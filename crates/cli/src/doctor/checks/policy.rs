@@ -13,8 +13,8 @@ pub(super) fn findings(engine: &Service<PolicyStatus>) -> Vec<Finding> {
         Service::Running(status) => running(status),
         Service::Down(cause) => vec![check.failed(
             cause,
-            "start the engine, because unread changelog records fill the MDTs, and read \
-             `journalctl -u 'coordinatool-policy*'`",
+            "start the engine soon: while it is down, unread changelog records fill the MDTs. To find out \
+             why it is down, read `journalctl -u 'coordinatool-policy*'`",
         )],
         Service::CannotQuery(reason) => vec![check.not_checked(reason, "run `ctool doctor` as root")],
         // The engine is optional, so its absence must not fail `--strict`.

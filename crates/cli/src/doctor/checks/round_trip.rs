@@ -21,7 +21,8 @@ pub(in crate::doctor) fn findings(outcome: &Outcome) -> Vec<Finding> {
             findings.extend(leftovers.iter().map(|leftover| finding_of_leftover(leftover, outcome)))
         }
         None => findings.push(Check::Cleanup.warning(
-            "the cleanup has not finished; if Lustre is blocking it, it continues in the background",
+            "the cleanup has not finished; it may be waiting for Lustre, and then continues in the \
+             background",
             format!("if {path} still exists later, run `lfs hsm_remove` on it and delete it"),
         )),
     }

@@ -16,7 +16,7 @@ pub(super) fn findings(site: &Result<Option<Site>>, now: SystemTime) -> Vec<Find
         Ok(Some(site)) => site,
         Ok(None) => return Vec::new(),
         Err(error) => {
-            let how = "correct the file or the certificate, or run `ctool doctor` as root";
+            let how = "correct the list of services or the client certificate, or run `ctool doctor` as root";
             return vec![Check::Services.not_checked(error.to_string(), how)];
         }
     };

@@ -56,7 +56,9 @@ fn unsupported_syntax(name: &[u8]) -> Option<&'static str> {
 /// Detects a name that can look like an existing one, but has other bytes.
 fn other_encoding(name: &[u8]) -> Option<&'static str> {
     let Ok(name) = str::from_utf8(name) else {
-        return Some("the line is not UTF-8; the list may be saved in another encoding than the file names");
+        return Some(
+            "the line is not UTF-8; the list and the file names in Lustre may use different encodings",
+        );
     };
     if name.contains(|letter| COMBINING_ACCENTS.contains(&letter)) {
         return Some(

@@ -233,9 +233,11 @@ impl Line<'_> {
             Role::Row(_) if name_part.is_none_or(|cell| trimmed(cell).is_empty()) => {
                 Some("the row has no path in the column that the table's header names".to_owned())
             }
-            Role::AboveTable => {
-                Some("the line is above the header of a table; remove it, or begin it with `#`".to_owned())
-            }
+            Role::AboveTable => Some(
+                "the list is a table, and this line is above the header row; remove the line, or begin \
+                     it with `#`"
+                    .to_owned(),
+            ),
             _ => hints::cause(cleanest_spelling, exists),
         }
     }

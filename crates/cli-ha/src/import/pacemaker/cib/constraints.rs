@@ -100,8 +100,8 @@ impl<'a> Reader<'a> {
                 }
                 _ => (
                     Err(Rejection::Ticket),
-                    "if another site can run the resources of this constraint, keep them out of the \
-                     configuration",
+                    "if another site can run the resources of this constraint, remove those resources from \
+                     the generated configuration",
                 ),
             };
             if let Err(cause) = result {

@@ -186,8 +186,8 @@ impl<'a> Reader<'a> {
         for set in sets {
             let Some(set) = self.resolve(set) else { continue };
             if !set.read_children(&["rule"]).is_empty() {
-                let cause = "its values apply only on the hosts or at the times that a rule selects, which \
-                             is not supported";
+                let cause =
+                    "a rule limits its values to certain hosts or times, and such rules are not supported";
                 self.reject(set, cause, "set one value by hand that is right on every host and at all times");
                 continue;
             }
