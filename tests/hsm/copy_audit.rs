@@ -91,7 +91,7 @@ fn skipped_work_is_not_a_success() {
     fs::write(&copy, "foo.7\n").unwrap();
     // Like a file that only another tool has archived. Without root, it has no reference anyway.
     let _ = rustix::fs::removexattr(bed.mount(0).join("tests1/file.7"), "trusted.coordinatool.copy.1");
-    assert!(run(&bed, "verify --checksum", "", 0).contains("1 of them only by length"));
+    assert!(run(&bed, "verify --checksum", "", 0).contains("1 of them checked only by length"));
     bed.configure(&Settings::new().line(format!("destination 2 {}/c", bed.directory().display())));
     assert!(run(&bed, "verify", "", 1).contains("6 files unchecked"));
 }

@@ -56,7 +56,7 @@ enum Chunk {
 /// The reason why a listing cannot be served to its end.
 #[derive(Debug, thiserror::Error)]
 pub enum StreamError {
-    #[error("an earlier reading of the list {} has not finished", .0.name())]
+    #[error("an earlier request is still reading the list {}", .0.name())]
     Busy(HsmList),
     #[error("cannot start a reader process: {0}")]
     Start(#[source] io::Error),

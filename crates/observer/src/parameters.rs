@@ -111,7 +111,7 @@ impl Parameters {
             // An example is `acct_project` of a ZFS target without project accounting (`osd_it_acct_init`,
             // lustre/osd-zfs/osd_quota.c).
             Some(Errno::NOENT) if path.is_file() => {
-                "the file exists, but the target does not provide its data".to_owned()
+                "the parameter file exists, but the Lustre target provides no data for it".to_owned()
             }
             // A target can be unmounted at any time. Its files then disappear or have no device.
             Some(Errno::NOENT | Errno::NOTDIR | Errno::NODEV | Errno::NXIO) => return,

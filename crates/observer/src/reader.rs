@@ -378,7 +378,7 @@ pub fn print(source: Source, has_baseline: bool, root: &Path, run_dir: Option<&P
     let _lock = become_reader(source.name(), run_dir)?;
     let reading = if has_baseline {
         baseline_file::update(|baseline| source.read_since(root, baseline))
-            .context("cannot keep the counters for the next reading")?
+            .context("cannot save the counters for the next reading of this source")?
     } else {
         source.read(root)
     };

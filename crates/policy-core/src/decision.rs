@@ -62,7 +62,7 @@ pub enum Reason {
     Migrated,
     #[error(
         "no changelog record shows that the file was deleted, and it may have moved to another MDT; if the \
-         MDTs have never allowed that, set `migrate_hsm_allowed: false`"
+         MDTs have never allowed such moves, set `migrate_hsm_allowed: false`"
     )]
     PossiblyMigrated,
     #[error("the file is being undeleted")]
@@ -75,13 +75,13 @@ pub enum Reason {
     NoMatch,
     #[error("an earlier rule applies to the file")]
     EarlierRule,
-    #[error("the directory is in the top levels, which `keep_levels` keeps")]
+    #[error("the directory is in one of the top levels of the tree, which `keep_levels` protects")]
     TopLevel,
     #[error("the directory is not empty")]
     NotEmpty,
     #[error(
-        "the file belongs to root or is in a user's sticky directory, and its owner may not write to the \
-         file or to its directory"
+        "the file must be removed as its owner, because it belongs to root or is in a user's sticky \
+         directory; but the owner lacks write permission on the file or on the directory"
     )]
     OwnerCannotRemove,
 }

@@ -271,7 +271,7 @@ pub enum Blocked {
     IndexIncomplete,
     #[error("the system clock has jumped; check it, then use `ctool policy run` or wait for an hour")]
     ClockJump,
-    #[error("the clock of this host is more than five minutes ahead of that of an MDS; synchronize them")]
+    #[error("this host's clock is more than five minutes ahead of an MDS's clock; synchronize the clocks")]
     ClockAhead,
     #[error("the archive is paused or unavailable")]
     ArchivePaused,
@@ -279,7 +279,10 @@ pub enum Blocked {
     NotDispatching,
     #[error("the MDTs' remaining request slots are reserved for restores")]
     SlotsReserved,
-    #[error("an MDT has not delivered earlier requests; check `hsm.max_requests` and `hsm_control`")]
+    #[error(
+        "an MDT has not delivered earlier requests to the HSM daemon; check `hsm.max_requests` and \
+         `hsm_control`"
+    )]
     Undelivered,
     #[error("{0}")]
     Error(String),
@@ -318,17 +321,17 @@ pub enum RunEnd {
     AboveWatermark,
     /// In JSON, this is `out_of_candidates` with an `end_detail`.
     #[schemars(skip)]
-    #[error("stopped because the OSTs free no space")]
+    #[error("stopped because the usage of the OSTs did not fall")]
     SpaceNotFreed,
     #[error("too few eligible files to reach the low watermark")]
     OutOfCandidates,
-    #[error("left unfinished requests to the next run")]
+    #[error("ended with unfinished requests, which are left to the next run")]
     RequestsPending,
     #[error("reached its cap")]
     Capped,
     #[error("stopped after too many errors")]
     TooManyErrors,
-    #[error("stopped by a jump of the clock")]
+    #[error("stopped because the system clock jumped")]
     ClockJump,
     #[error("stopped by an administrator")]
     Stopped,

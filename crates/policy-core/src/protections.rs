@@ -26,7 +26,7 @@ pub enum Cause {
     MissingPath(String),
     #[error("{0:?} is a symbolic link, and rules see only real paths; use the path that `realpath` prints")]
     SymbolicLink(String),
-    #[error("no OST is in such a pool; see `lfs pool_list`")]
+    #[error("the pool does not exist or has no OSTs; see `lfs pool_list`")]
     MissingPool,
 }
 

@@ -142,7 +142,10 @@ impl Reader {
     fn restart_after_gap(&mut self, expected: Position, records: &[Record], now: Timestamp) {
         self.record_gap(
             now,
-            format!("the last record that was read (number {}) was purged or replaced", expected.index),
+            format!(
+                "the last changelog record that was read (number {}) was purged or replaced",
+                expected.index
+            ),
         );
         self.cursor.position = None;
         self.pass_started = None;

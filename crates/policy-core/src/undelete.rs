@@ -170,7 +170,7 @@ pub enum Refusal {
     Special,
     #[error("the quarantine period has ended, and the file is being deleted")]
     QuarantineEnded,
-    #[error("the record of the file changed meanwhile; try again")]
+    #[error("the state of the file changed during the undelete; try again")]
     Changed,
 }
 

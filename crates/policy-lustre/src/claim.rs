@@ -104,9 +104,11 @@ impl Lustre {
     pub fn lock_undelete(&self) -> Result<CommandLock> {
         let mut lock = self.lock_command("undelete")?;
         for name in [UNDELETE_GATE_LOCK, UNDELETE_BATCHES_LOCK] {
-            lock.locks.extend(self.in_state_directory("wait for the undeletes of users", |directory| {
-                self.lock(directory, name, FlockOperation::LockExclusive)
-            })?);
+            lock.locks.extend(
+                self.in_state_directory("wait for the undelete commands of ordinary users", |directory| {
+                    self.lock(directory, name, FlockOperation::LockExclusive)
+                })?,
+            );
         }
         Ok(lock)
     }

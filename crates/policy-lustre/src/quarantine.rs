@@ -249,7 +249,10 @@ impl Lustre {
         let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
         self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}/{name}"))?;
         if !self.is_plain_directory_on(mdt, &dir_entry)? {
-            return Err(io::Error::other(format!("Lustre has not placed it on {}", self.mdt_name(mdt))));
+            return Err(io::Error::other(format!(
+                "Lustre has not placed the directory on {}",
+                self.mdt_name(mdt)
+            )));
         }
         dir_entry.open(DIRECTORY_FLAGS)
     }
@@ -271,8 +274,8 @@ impl Lustre {
             Some(Err(Errno::PERM)) => Ok(()),
             Some(Err(errno)) => Err(errno.into()),
             _ => Err(io::Error::other(
-                "the MDT allows names to be removed from an append-only directory, so it cannot protect the \
-                 quarantine",
+                "the quarantine cannot be protected, because the MDT allows names to be removed from an \
+                 append-only directory",
             )),
         }
     }

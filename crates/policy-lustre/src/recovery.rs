@@ -117,7 +117,7 @@ impl OpenDirectory<'_> {
         work: impl FnOnce(&DirectoryEntry<'_>) -> io::Result<T>,
     ) -> Result<T> {
         let result = if self.is_internal(name) {
-            Err(io::Error::other("the name belongs to Lustre or coordinatool"))
+            Err(io::Error::other("the name is reserved for Lustre or coordinatool"))
         } else {
             DirectoryEntry::new(self.descriptor.as_fd(), name).and_then(|dir_entry| work(&dir_entry))
         };

@@ -57,7 +57,9 @@ pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Re
 
     match references.replace(file, fid, version).map_err(io::Error::other)? {
         Replacement::Done => Ok(()),
-        Replacement::Overtaken => Err(io::Error::other("another process has changed the file's reference")),
+        Replacement::Overtaken => Err(io::Error::other(
+            "another process has changed the xattr that names the file's archived version",
+        )),
         Replacement::NotPermitted => Err(io::ErrorKind::PermissionDenied.into()),
     }
 }

@@ -109,7 +109,9 @@ impl Coordinator for DaemonClient {
             let response: FileActivities = self.get(&format!("/api/v1/hsm/files?fid={}", names.join(",")))?;
             self.check_fsname(&response.fsname)?;
             if !response.files.iter().map(|file| &file.fid.0).eq(batch) {
-                return Err(Error::Coordinator("the HSM daemon did not return the queried files".to_owned()));
+                return Err(Error::Coordinator(
+                    "the HSM daemon's response does not list the files that were queried".to_owned(),
+                ));
             }
             for FileActivity { archiving, removing, copy_in_doubt, last, .. } in response.files {
                 requests.push(FileRequests {

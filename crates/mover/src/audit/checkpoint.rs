@@ -37,7 +37,7 @@ pub(super) struct Checkpoint {
 /// Why a file cannot be resumed.
 #[derive(Debug, thiserror::Error)]
 enum InvalidCheckpoint {
-    #[error("it is not a file of `ctool copy verify`: {0}")]
+    #[error("it was not written by `ctool copy verify`: {0}")]
     Syntax(#[from] serde_json::Error),
     #[error("its format {0} needs a newer coordinatool")]
     Format(u32),

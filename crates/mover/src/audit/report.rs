@@ -229,7 +229,10 @@ impl Totals {
         let mut text =
             format!("{} good ({}), checked by {method}\n", count(self.good, "file"), size(self.bytes));
         if by_checksum && self.without_checksum > 0 {
-            text += &format!("  {} of them only by length: a copy has no checksum\n", self.without_checksum);
+            text += &format!(
+                "  {} of them checked only by length, because a copy has no checksum\n",
+                self.without_checksum
+            );
         }
 
         let other_states = [
@@ -238,12 +241,12 @@ impl Totals {
             (self.unchecked, "unchecked: see the errors above"),
             (
                 self.degraded,
-                "degraded: one copy is bad; restore the file if it is released, then run `ctool file \
+                "degraded: one copy is bad; if the file is released, restore it first; run `ctool file \
                  archive --force`",
             ),
             (
                 self.unprotected,
-                "unprotected: no good copy; run `ctool file archive --force` before any release",
+                "unprotected: no good copy; run `ctool file archive --force` before the file is released",
             ),
             (self.lost, "LOST: released without a good copy; recover the copy from a backup of the archive"),
         ];

@@ -38,7 +38,8 @@ pub enum RebindListError {
 enum OrderError {
     #[error(
         "{old} is the new FID in one line, and the old FID in a later line; move the line `{old} {new}` \
-         before the other, or rebind through a spare placeholder if the FIDs form a cycle"
+         above the earlier line. If the FIDs form a cycle, rebind one of the copies to a spare placeholder \
+         file first"
     )]
     ReusedAsOld { old: Fid, new: Fid },
     #[error("{new} is the new FID of two lines; delete one of them")]

@@ -100,7 +100,7 @@ impl Worker<'_> {
         if restored.needs_repair()
             && let Err(error) = self.repair(&restored, &released, &volatile, metadata)
         {
-            tracing::error!("cannot repair the other copy of {fid}: {error}");
+            tracing::error!("cannot repair the missing or damaged copy of {fid}: {error}");
         }
         Ok(volatile)
     }
@@ -164,7 +164,7 @@ impl Worker<'_> {
             &self.attempt.control,
         )?;
         self.shared.repaired_copies.fetch_add(1, Ordering::Relaxed);
-        tracing::warn!("repaired the other copy of {}", self.item.fid);
+        tracing::warn!("repaired the missing or damaged copy of {}", self.item.fid);
         Ok(())
     }
 

@@ -404,16 +404,16 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
     }
     if let Some(fid) = &purge.unpurgeable_example {
         let text = format!(
-            "rule {name} cannot purge {} whose age suffices; `ctool policy explain {fid}` shows the reason \
-             for one of them",
+            "rule {name} has found {} old enough to purge, but cannot purge them; `ctool policy explain \
+             {fid}` shows the reason for one of them",
             count(purge.unpurgeable.files, "file")
         );
         alerts.push(AlertKind::UnpurgeableFiles.warning(name, text, None));
     }
     if purge.quarantined.files > 0 && rule.mode != Mode::Active {
         let text = format!(
-            "rule {name} is paused or a dry run, so the {} in its quarantine are not deleted, and keep \
-             their space",
+            "rule {name} is paused or in dry-run mode, so it does not delete the {} in its quarantine, and \
+             their space is not freed",
             count(purge.quarantined.files, "file")
         );
         alerts.push(AlertKind::QuarantineNotEmptied.warning(
@@ -427,8 +427,8 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
 
 fn abandoned_quarantine(files: u64) -> PolicyAlert {
     let text = format!(
-        "the policy has no purge rule, so the {} in the quarantine are not deleted, and keep their space; \
-         enable any purge rule until the quarantine is empty",
+        "the policy has no purge rule, so nothing deletes the {} in the quarantine, and their space is not \
+         freed; add and enable any purge rule, and keep it until the quarantine is empty",
         count(files, "file")
     );
     AlertKind::QuarantineNotEmptied.warning("", text, None)
@@ -473,9 +473,9 @@ fn space_not_freed(rule: &RuleStatus) -> Option<PolicyAlert> {
     let osts = rule.state.unfreed.iter().flat_map(|space| &space.osts);
     let osts: Vec<_> = osts.map(|ost| format!("OST{:04x}", ost.0)).collect();
     let text = format!(
-        "rule {name} has stopped taking files from {}, because their usage did not fall; destroy the \
-         snapshots that keep the data, or check that the MDTs can reach the OSTs; the rule continues when \
-         the usage falls, or after `ctool policy run {name}`",
+        "rule {name} has stopped taking files from {}, because the usage of these OSTs did not fall. \
+         Destroy any snapshots that keep the data, or check that the MDTs can reach the OSTs. The rule \
+         continues when the usage falls, or after `ctool policy run {name}`",
         osts.join(", ")
     );
     Some(AlertKind::SpaceNotFreed.critical(name, text, None))

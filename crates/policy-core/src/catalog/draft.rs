@@ -216,7 +216,8 @@ impl Draft {
 
         if self.earlier_layers + self.layers.len() > MAX_LAYERS {
             return Err(Error::Archive(
-                "the series has too many layers, and needs a full catalog".to_owned(),
+                "the incremental catalogs have too many layers of changes; a new full catalog is needed"
+                    .to_owned(),
             ));
         }
         Ok(())

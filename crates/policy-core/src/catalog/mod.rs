@@ -51,7 +51,7 @@ pub enum Damage {
     Missing,
     #[error("its length or checksum is wrong")]
     Checksum,
-    #[error("it exceeds the limits of the format")]
+    #[error("it exceeds a size limit of the catalog format")]
     TooLarge,
     /// The text is from the gzip or JSON parser.
     #[error("{0}")]

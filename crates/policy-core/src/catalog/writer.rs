@@ -233,7 +233,11 @@ impl Writer {
         if numbers.len() <= number as usize || bytes < last.bytes {
             // This check is repeated until a full catalog has succeeded, so avoid repeating the warning.
             if self.full.is_none() && self.state.error.is_none() {
-                tracing::warn!("the catalog {} in {} has lost files", last.id, self.settings.destination);
+                tracing::warn!(
+                    "some files of the catalog {} are missing from {}",
+                    last.id,
+                    self.settings.destination
+                );
             }
             return Ok(None);
         }
@@ -255,9 +259,9 @@ impl Writer {
             if !files.iter().any(|file| file.name.ends_with(SEAL_SUFFIX)) {
                 break files;
             }
-            series = series
-                .checked_add(1)
-                .ok_or_else(|| Error::Archive("all numbers for a series of catalogs are used".to_owned()))?;
+            series = series.checked_add(1).ok_or_else(|| {
+                Error::Archive("no sequence number is left for a new full catalog".to_owned())
+            })?;
         };
 
         self.state.is_writing_full = true;

@@ -28,7 +28,7 @@ pub enum ParseError {
     SplitQuantity { number: String, unit: String },
     #[error("write the OST index `{0}` in decimal, without leading zeros")]
     PaddedOstIndex(String),
-    #[error("`{0}` is ambiguous; write minutes like {0}in, and months in days, like 180d")]
+    #[error("`{0}` is ambiguous; write `{0}in` for minutes, or give months in days, like 180d")]
     AmbiguousAge(String),
     #[error("the user `{0}` is unknown on this host; check the name, or use the id")]
     UnknownUser(String),
@@ -87,7 +87,7 @@ pub enum PatternError {
     ImpossibleName,
     #[error("a name cannot contain a slash; use `path`")]
     SlashInName,
-    #[error("`==` does not match the files in a directory; use `path under`")]
+    #[error("this path names a directory, and `==` does not match the files inside it; use `path under`")]
     EqualsDirectory,
     #[error("the path is empty; the root directory is \".\"")]
     EmptyPath,

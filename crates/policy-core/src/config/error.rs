@@ -22,12 +22,13 @@ pub(super) enum InvalidValue {
     Path,
     #[error("`{0}` is not HOST:PORT ([ADDRESS]:PORT for IPv6)")]
     Address(String),
-    #[error("`{0}` is ambiguous; write minutes like {0}in, and months in days, like 180d")]
+    #[error("`{0}` is ambiguous; write `{0}in` for minutes, or give months in days, like 180d")]
     AmbiguousPeriod(String),
     #[error("`{0}` is not a date such as 2027-03-31")]
     Date(String),
     #[error(
-        "expected an address on one line; that of `mail` must contain {{user}}, as in '{{user}}@example.org'"
+        "expected an address on one line; the address in `mail` must contain {{user}}, as in \
+         '{{user}}@example.org'"
     )]
     MailAddress,
     #[error("{0} (`never` turns it off)")]

@@ -156,7 +156,7 @@ fn check_keys(rule: Field<'_>, kind: Kind) {
         let is_action_key = ACTION_KEYS.contains(&entry.key) || purge::KEYS.contains(&entry.key);
         if is_action_key && !kind.keys().contains(&entry.key) {
             entry.error(format!(
-                "not a key of {action} rules; their own keys are: {}",
+                "not a key of {action} rules; the keys specific to such rules are: {}",
                 kind.keys().join(", ")
             ));
         }
@@ -231,7 +231,9 @@ fn mirror_action(rule: Field<'_>, quiet: Duration, watermark: Option<Watermark>)
     let drop_others = rule.optional("drop_others", parse_switch).unwrap_or(false);
     if let Some(field) = rule.get("watermark") {
         if !drop_others {
-            field.error("a mirror rule with a watermark only drops mirrors; add `drop_others: true`");
+            field.error(
+                "a mirror rule with a watermark drops mirrors and creates none; add `drop_others: true`",
+            );
         }
         if let Some(pool) = watermark.as_ref().and_then(|watermark| watermark.pool.as_ref())
             && pools.iter().flatten().any(|kept| kept == pool)

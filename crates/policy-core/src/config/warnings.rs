@@ -65,8 +65,8 @@ fn setting_warning(config: &Config, key: &str) -> Option<String> {
             "without a changelog, new files are found only when you run `ctool policy scan`"
         }
         "keep_deleted" if config.keep_deleted < longest_grace(&config.policy) => {
-            "this is shorter than the `grace` of a remove rule, so an undeleted tree can lack symbolic \
-             links and empty files"
+            "`keep_deleted` is shorter than the `grace` of a remove rule, so an undeleted tree can lack \
+             symbolic links and empty files"
         }
         _ => return None,
     };
@@ -80,7 +80,8 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
 
     if let Some(earlier) = policy.rules_ahead_of(rule).find(|earlier| shadows(earlier, rule)) {
         messages.push(format!(
-            "it never acts, because the earlier rule `{}` matches all its files; put the narrower rule first",
+            "the rule never acts, because the earlier rule `{}` matches all its files; put the narrower \
+             rule first",
             earlier.name
         ));
     }
@@ -92,8 +93,8 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
                 .push("only archived files can be released, but the policy has no archive rule".to_owned());
         }
         Action::Migrate { ref pool, .. } if tests_ost(&rule.when) => messages.push(format!(
-            "it skips the files that are already in the pool {pool}; to empty an OST within its pool, use \
-             `from_osts` in place of `pool`"
+            "the rule skips the files that are already in the pool {pool}; to move the files of an OST to \
+             other OSTs of the same pool, use `from_osts` in place of `pool`"
         )),
         Action::Remove { grace } => messages.extend(remove_rule_warnings(config, rule, grace)),
         Action::Purge(ref purge) => {
@@ -115,9 +116,9 @@ fn remove_rule_warnings(config: &Config, rule: &Rule, grace: Duration) -> Vec<St
     let mut messages = Vec::new();
     if has_no_changelog && policy.migrate_hsm_allowed != MdtSetting::Off {
         messages.push(
-            "it never acts, because only a changelog can distinguish a deletion from a move to another MDT; \
-             set `changelog_user`, or `migrate_hsm_allowed: false` if the MDTs have never allowed such \
-             moves"
+            "the rule never acts, because only a changelog can distinguish a deletion from a move to \
+             another MDT; set `changelog_user`, or set `migrate_hsm_allowed: false` if the MDTs have never \
+             allowed such moves"
                 .to_owned(),
         );
     }
@@ -128,16 +129,18 @@ fn remove_rule_warnings(config: &Config, rule: &Rule, grace: Duration) -> Vec<St
         rules.flat_map(|rule| [&rule.when, &rule.unless]).chain([&policy.exclude]).collect();
     if has_no_changelog && conditions.iter().copied().any(tests_path_or_name) {
         messages.push(
-            "it never acts where the result depends on a path or name, because only a changelog shows where \
-             a file was when it was deleted; set `changelog_user`, or test the owner or project instead"
+            "the rule skips each file for which the path or name would decide, because only a changelog \
+             shows where a file was when it was deleted; set `changelog_user`, or test the owner or project \
+             instead"
                 .to_owned(),
         );
     }
 
     if let Some(name) = conditions.into_iter().flat_map(Condition::xattrs).next() {
         messages.push(format!(
-            "it never acts where the result depends on `xattr.{name}`, because rules cannot test the \
-             extended attributes of deleted files; test them only in rules with other actions"
+            "the rule skips each file for which `xattr.{name}` would decide, because rules cannot test the \
+             extended attributes of deleted files; test extended attributes only in rules with other \
+             actions"
         ));
     }
 

@@ -170,8 +170,8 @@ impl IndexerState {
         }
         Err(Error::Index(format!(
             "the index belongs to the file system with the identity {0}, but the mounted one has \
-             {identity}; mount the right file system. If it is the right one and its directory \
-             .coordinatool-policy was deleted, keep the index and run `ln -sfn {0} \
+             {identity}; mount the right file system. If the right file system is mounted, but its \
+             directory .coordinatool-policy was deleted, keep the index and run `ln -sfn {0} \
              MOUNT/.coordinatool-policy/identity`. Only a new file system needs a new index",
             self.file_system
         )))

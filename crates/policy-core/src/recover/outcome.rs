@@ -77,7 +77,7 @@ pub enum Shortcoming {
     AttributesMissing,
     #[error("lacks its default layout, which this file system rejects; check its pool")]
     LayoutRejected,
-    #[error("is open only to root, because its owner is unknown")]
+    #[error("is accessible only to root, because its owner is unknown")]
     OwnerUnknown,
     #[error(
         "existed already, and keeps its present owner, group, mode and ACL, which differ from the recorded \

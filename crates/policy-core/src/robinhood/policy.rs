@@ -117,7 +117,10 @@ impl Policy<'_> {
             self.add_rules(trigger, &mut rules, notes)?;
         }
         if rules.len() > 1 {
-            notes.insert(format!("it became {} rules, and the caps apply to each of them", rules.len()));
+            notes.insert(format!(
+                "the policy became {} rules, and the `limits` apply to each rule separately",
+                rules.len()
+            ));
         }
 
         let mut text = String::new();
@@ -174,8 +177,8 @@ impl Policy<'_> {
         let triggers = self.site.file.all(&name).map(Item::block).collect::<Result<Vec<_>>>()?;
         match triggers.as_slice() {
             [] => Err(self.rules.place.error(format!(
-                "it has no trigger, but converted rules run automatically; to allow that, add \
-                 `{name} {{ trigger_on = periodic; check_interval = 1h; }}`"
+                "the policy has no trigger, but converted rules run automatically; to allow automatic \
+                 runs, add `{name} {{ trigger_on = periodic; check_interval = 1h; }}`"
             ))),
             [_, second, ..] if self.kind != Kind::Release => {
                 Err(second.place.error("only a release policy can have several triggers"))
@@ -420,8 +423,8 @@ fn remove_condition(condition: Formula, request: &Request, rule: &Item) -> Resul
 
 fn archive_settings(request: &Request, notes: &mut Notes) -> Vec<String> {
     notes.insert(
-        "`quiet: 1min` only keeps files from being archived while they are written; prefer `quiet` to a \
-         test of `last_modified`"
+        "`quiet: 1min` was added only so that files are not archived while they are written; for a longer \
+         delay, raise `quiet` rather than testing `last_modified`"
             .to_owned(),
     );
     let mut lines = vec!["quiet: 1min".to_owned()];

@@ -171,7 +171,7 @@ fn anything_unknown_fails_only_its_policy() {
         (release("", "free_parameters { lru_sort_attr = last_access(desc); }"), "order"),
         (release("", "free_parameters { action = common.unlink; }"), "not supported"),
         (release("", "free_parameters { action = cmd('lfs hsm_release {path} x'); }"), "plain"),
-        (release("", "free_trigger { trigger_on = user_usage; }"), "no trigger like"),
+        (release("", "free_trigger { trigger_on = user_usage; }"), "trigger cannot be converted"),
         ("drop_rules { rule default { condition { rm_time > 1d or size > 1 } } }".to_owned(), "`rm_time`"),
         ("other_rules { }".to_owned(), "no `define_policy`"),
     ] {

@@ -90,7 +90,7 @@ pub(super) fn watermarks(trigger: &Block, kind: Kind) -> Result<Vec<Watermark>> 
             scopes.collect::<std::result::Result<_, _>>().map_err(|cause| trigger_on.place.error(cause))?
         }
         _ => {
-            let message = format!("{} rules have no trigger like this `{name}`", kind.name());
+            let message = format!("this `{name}` trigger cannot be converted for {} rules", kind.name());
             return Err(trigger_on.place.error(message));
         }
     };
@@ -197,14 +197,16 @@ fn max_files_entry(cap: Option<u64>, kind: Kind, notes: &mut Notes) -> Option<St
         let is_purge = matches!(kind, Kind::PurgeFiles | Kind::PurgeDirectories);
         let default = if is_purge { MAX_FILES } else { DEFAULT_MAX_FILES };
         notes.insert(format!(
-            "robinhood had no cap, but a run now takes at most {default} files; raise `max_files` \
-             in `limits`, or shorten `every`"
+            "robinhood had no limit, but a run now handles at most {default} files; if you need more, \
+             raise `max_files` in `limits`, or shorten `every`"
         ));
         return None;
     };
 
     if files > MAX_FILES as u64 {
-        notes.insert(format!("`max_action_count` was lowered to the largest `max_files`, {MAX_FILES}"));
+        notes.insert(format!(
+            "`max_action_count` was lowered to {MAX_FILES}, the largest value that `max_files` allows"
+        ));
     }
     Some(format!("max_files: {}", files.min(MAX_FILES as u64)))
 }

@@ -61,7 +61,10 @@ pub(super) fn restore_newly_protected_files(
     let mut remaining = Vec::new();
     for (release, lookup) in unchecked.into_iter().zip(lookups) {
         if let Err(error) = lookup.and_then(|lookup| restore_if_protected(context, release, lookup)) {
-            tracing::warn!(rule = decider.rule.name, "the check after a release will be repeated: {error}");
+            tracing::warn!(
+                rule = decider.rule.name,
+                "cannot check whether a file changed during its release, and will try again: {error}"
+            );
             remaining.push(release);
         }
     }
@@ -99,7 +102,12 @@ fn restore_if_protected(
     // during the release is the only one that knows of that release.
     context.ports.actions.restore(file.fid)?;
     let rule = &context.decider.rule.name;
-    tracing::info!(rule, fid = %file.fid, "restoring a file that was moved or protected during its release");
+    tracing::info!(
+        rule,
+        fid = %file.fid,
+        "restoring a file whose path, owner, group, project or xattrs changed during its release; the rule \
+         may no longer apply to the file"
+    );
     Ok(())
 }
 

@@ -32,12 +32,14 @@ fn action(action: &Action) -> String {
             format!("archive {} to archive {}", files(*quiet), archive.0)
         }
         Action::Release { .. } => "release archived files".to_owned(),
-        Action::Remove { grace } => format!("remove the copies of deleted files after {}", span(*grace)),
+        Action::Remove { grace } => {
+            format!("remove a file's copies {} after the file is deleted", span(*grace))
+        }
         Action::Mirror { quiet, pools, drop_others, watermark } => {
             let pools: Vec<_> = pools.iter().map(|pool| pool.as_deref().unwrap_or("any pool")).collect();
             if watermark.is_some() {
                 let pools = pools.join(" and ");
-                return format!("drop mirrors of {} and keep fresh ones on {pools}", files(*quiet));
+                return format!("drop mirrors of {}, but keep up-to-date mirrors on {pools}", files(*quiet));
             }
             let others = if *drop_others { ", and drop their other mirrors" } else { "" };
             format!("mirror {} on {}{others}", files(*quiet), pools.join(" and "))

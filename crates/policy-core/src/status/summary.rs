@@ -25,7 +25,7 @@ impl Status {
         }
         let uncovered_bytes = unarchived.amount.bytes.saturating_sub(headline.covered.amount.bytes);
         if uncovered_bytes > 0 {
-            text += &format!("; no archive rule covers {} of it", size(uncovered_bytes));
+            text += &format!("; no archive rule covers {} of this data", size(uncovered_bytes));
         }
         if !headline.complete {
             text += " (from an INCOMPLETE index)";

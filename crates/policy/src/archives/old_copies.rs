@@ -237,10 +237,7 @@ impl OldCopies for OldArchives {
 
         if let Attachment::OwnCopy(_) = self.attachment {
             let origin = Origin::parse(&copy.origin).ok_or_else(|| {
-                Error::Archive(
-                    "the file's origin (the xattr that names its copy in an old archive) is invalid"
-                        .to_owned(),
-                )
+                Error::Archive("the xattr that names the file's copy in an old archive is invalid".to_owned())
             })?;
             archive.duplicate_origin(&origin, placeholder, &Control::default()).map_err(archive_error)?;
         }

@@ -20,8 +20,8 @@ pub(super) enum Error {
     #[error("it has too many symbolic links")]
     Loop,
     #[error(
-        "it is not below the `mount` of the policy file (undelete does not follow the symbolic links of \
-         users)"
+        "it is not below the `mount` of the policy file (undelete does not follow symbolic links that \
+         users can change)"
     )]
     OutsideMount,
 }

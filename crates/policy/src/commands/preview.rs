@@ -208,19 +208,21 @@ impl<'a> Preview<'a> {
         }
         if let Some(taken) = self.at_watermark {
             notes.push(format!(
-                "if usage reached the high watermark, a run would take up to {}",
+                "if usage reached the high watermark, a run would act on up to {}",
                 amount(taken)
             ));
         }
         if let Some(notice) = self.notice {
             notes.push(format!(
-                "a run puts the matching files on their owners' lists, and purges them only {} later",
+                "a run lists the matching files for their owners; the files are purged at the earliest {} \
+                 later",
                 span(notice)
             ));
         }
         if let Some(count) = self.directory_count {
             notes.push(format!(
-                "old empty directories: {count}; old parents are removed too when they become empty"
+                "old empty directories: {count}; an old parent directory is also removed when it becomes \
+                 empty"
             ));
         }
         if self.capped {

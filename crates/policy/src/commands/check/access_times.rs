@@ -22,8 +22,8 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
         findings.warning("mount", format!("mount: {}", crate::setup::NO_ATIME_WARNING));
     }
     findings.unchecked.push(
-        "the mounts of other clients; a purge rule does not see reads on a client that is mounted with \
-         `noatime` or read-only"
+        "the mount options of other clients; if a client mounts Lustre with `noatime` or read-only, a \
+         purge rule does not see that client's reads"
             .to_owned(),
     );
 
@@ -32,8 +32,8 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
         match get(&format!("mdd.{name}.atime_diff")).and_then(|value| value.trim().parse().ok()) {
             Some(seconds) if Duration::from_secs(seconds) > age / MAX_ATIME_DIFF_DIVISOR => {
                 let message = format!(
-                    "age: {name} updates a file's atime only if the stored one is older than {}, so files \
-                     can be purged that much too early; lower `mdd.{name}.atime_diff`",
+                    "age: {name} updates a file's atime only if the stored atime is older than {}, so a \
+                     file can be purged too early by up to that time; lower `mdd.{name}.atime_diff`",
                     span(Duration::from_secs(seconds))
                 );
                 findings.warning("age", message);
@@ -44,9 +44,9 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
     }
     if !remote_mdts.is_empty() {
         let mdts = remote_mdts.join(", ");
-        findings
-            .unchecked
-            .push(format!("`atime_diff` of {mdts}, which only an MDS can read; its default is safe"));
+        findings.unchecked.push(format!(
+            "`atime_diff` of {mdts}, which can be read only on an MDS; Lustre's default value is safe"
+        ));
     }
     Ok(())
 }

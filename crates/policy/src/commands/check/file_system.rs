@@ -105,7 +105,9 @@ fn check_changelog_user(
     };
 
     if cursor.user == user && cursor.user_lost {
-        let message = format!("changelog_user: {name} has rejected {user}; see `ctool policy status`");
+        let message = format!(
+            "changelog_user: {name} has rejected the changelog user {user}; see `ctool policy status`"
+        );
         findings.error("changelog_user", message);
     }
 }

@@ -48,8 +48,9 @@ impl MdtParameters {
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
         if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {
             let message = format!(
-                "grace: {name} removes each copy when its file is deleted, so nothing can be undeleted; run \
-                 `lctl set_param -P mdt.{name}.hsm.remove_archive_on_last_unlink=0` on the MGS"
+                "`grace` has no effect: {name} removes each copy when its file is deleted, so nothing can \
+                 be undeleted; run `lctl set_param -P mdt.{name}.hsm.remove_archive_on_last_unlink=0` on \
+                 the MGS"
             );
             findings.error("grace", message);
         }

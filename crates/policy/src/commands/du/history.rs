@@ -75,7 +75,10 @@ pub(super) fn print_days(site: &Site, options: &DuReportOptions, json: bool) -> 
     if !has_rows {
         return Err(Exit::NoMatch.because(match &options.only {
             Some(name) => format!("the history of the last year has no files of {name}"),
-            None => "the history is empty; the engine starts it when its index is complete".to_owned(),
+            None => {
+                "the history is empty; the engine starts to record the history when the index is complete"
+                    .to_owned()
+            }
         }));
     }
     if !json {
@@ -119,8 +122,10 @@ impl Selection {
             OwnerKind::Group => SystemAccounts.gid(name),
             OwnerKind::Project => None,
         });
-        let unknown =
-            || Exit::Usage.because(format!("--only: {name:?} is no known {}; give its id", kind.name()));
+        let unknown = || {
+            Exit::Usage
+                .because(format!("--only: {name:?} is not a known {}; give the numeric id", kind.name()))
+        };
         Ok(Self::One(kind, id.ok_or_else(unknown)?))
     }
 

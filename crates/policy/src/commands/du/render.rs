@@ -74,7 +74,7 @@ impl Report<'_> {
         let mut warnings = Vec::new();
         if let Some(surveyed) = self.surveyed {
             warnings.push(format!(
-                "the numbers are from the engine's survey of {} ago; use --fresh to read the whole index",
+                "the engine counted these numbers {} ago; use --fresh to read the whole index",
                 span(self.now.since(surveyed))
             ));
         }

@@ -243,7 +243,7 @@ fn watermark_note(site: &Site, rule: &Rule, subject: &Subject) -> Option<String>
 
     Some(if !level.space_to_free.needs_space_of(subject.attributes()) {
         let osts = if level.reached { "that are too full" } else { "of the watermark" };
-        format!("but the rule can free no data of the file on the OSTs {osts}")
+        format!("but the rule would free none of the file's space on the OSTs {osts}")
     } else if level.reached {
         format!("{}, least recently used first", level.describe())
     } else {

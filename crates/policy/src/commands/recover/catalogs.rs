@@ -96,14 +96,15 @@ pub(super) fn choose(
             }
             Err(error) => {
                 return Err(format!(
-                    "{error}; use the other destination, or choose a catalog with --list and --catalog"
+                    "{error}; give another destination with --from, or choose a catalog with --list and \
+                     --catalog"
                 )
                 .into());
             }
         }
     }
     Err(Exit::Failure
-        .because("all catalogs are damaged; use the other destination, or give --without-catalog"))
+        .because("all catalogs are damaged; give another destination with --from, or use --without-catalog"))
 }
 
 /// Reads and checks a catalog. One that has any of the `damaged_files` fails without being read.

@@ -45,7 +45,7 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<Exit> {
         if let Some(ost) = lost_osts.iter().find(|lost| existing.iter().all(|ost| ost.index != **lost)) {
             return Err(Exit::Usage.because(format!("the file system has no OST {}", ost.0)));
         }
-        warn("no file in this directory has data on these OSTs; check their indexes");
+        warn("no file in this directory has data on the given OSTs; check the OST indexes");
     }
 
     report.start(fids.len() as u64);

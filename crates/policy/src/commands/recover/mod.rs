@@ -71,7 +71,7 @@ impl<'a> Site<'a> {
 
         let target = match arguments::relative_to(mount, &directory) {
             Err(arguments::Error::OutsideMount) => {
-                return Err(unusable(&"its path has a symbolic link of a user"));
+                return Err(unusable(&"its path contains a symbolic link that a user can change"));
             }
             target => target.map_err(|error| unusable(&error))?,
         };
@@ -80,7 +80,8 @@ impl<'a> Site<'a> {
             && (lustre.entry_at(&target)?.is_some() || lustre.open_path(paths::split(&target).0)?.is_none())
         {
             return Err(unusable(
-                &"it must be a directory or a new name in one, with no symbolic link of a user in its path",
+                &"it must be a directory, or an unused name in an existing directory; its path must not \
+                  contain a symbolic link that a user can change",
             ));
         }
 
@@ -112,7 +113,9 @@ impl<'a> Site<'a> {
         let is_own_archive = owner.is_some() && owner == self.id;
         if !is_own_archive {
             if self.options.own_copies {
-                return Err(Exit::Usage.because("--own-copies needs the file system's own archive"));
+                return Err(Exit::Usage.because(
+                    "--own-copies works only if --from names the mounted file system's own archive",
+                ));
             }
             if self.destinations.is_current_destination(location) {
                 return Err(Exit::Usage.because(format!(
@@ -136,13 +139,14 @@ impl<'a> Site<'a> {
         }
         if self.target.is_empty() {
             return Err(Exit::Usage.because(
-                "this is the mounted file system's own archive; name a spare directory for a rehearsal, or \
-                 give --own-copies to bring back missing files",
+                "this is the mounted file system's own archive; for a rehearsal, name a spare directory as \
+                 the target; to bring back missing files, give --own-copies",
             ));
         }
         warn(
-            "this is a rehearsal: each new file loses its data when the copy of its original is removed or \
-             replaced; for files that you want to keep, give --own-copies",
+            "this is a rehearsal: each new file shares the archive copy of the original file, and loses \
+             its data when that copy is removed or replaced; for files that you want to keep, give \
+             --own-copies",
         );
         Ok(Attachment::Rehearsal(self.own_archives()?))
     }

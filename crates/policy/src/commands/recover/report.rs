@@ -86,7 +86,7 @@ impl<'a> Report<'a> {
         if !self.options.json {
             let fsname = manifest.fsname.escape_debug();
             say(&format!(
-                "Using the catalog of {fsname} that is complete until {}",
+                "Using the catalog of {fsname} that includes all changes up to {}",
                 time(manifest.current_until)
             ));
         }

@@ -54,7 +54,7 @@ impl FileRecreator<'_> {
             // The index expects a copy, so the MDT has probably removed it together with the file.
             VersionOutcome::Refused(refusal @ Refusal::NoCopy) if item.file.copy == CopyState::Kept => {
                 Outcome::Failed(format!(
-                    "{refusal}, although it was archived; check that \
+                    "{refusal}, although the file was archived; check that \
                      mdt.*.hsm.remove_archive_on_last_unlink is 0"
                 ))
             }

@@ -233,7 +233,8 @@ fn recreate_all(
     let parent_type = site.lustre.entry_at(parent)?.map(|entry| entry.attributes.file_type);
     if options.to.is_some() && parent_type != Some(FileType::Directory) {
         return Err(Exit::Usage.because(format!(
-            "--to: the directory {} does not exist, or its path has a symbolic link of a user",
+            "--to: the directory {} does not exist, or its path contains a symbolic link that a user can \
+             change",
             site.absolute(parent)
         )));
     }

@@ -38,9 +38,9 @@ pub(crate) enum Shortcoming {
     OlderVersion,
     #[error("comes back empty; it may have received data that was never archived")]
     Empty,
-    #[error("is open only to its owner, because its last mode and ACL are unknown")]
+    #[error("is accessible only to its owner, because its last mode and ACL are unknown")]
     Private,
-    #[error("belongs to root and is private, because its last owner is unknown")]
+    #[error("belongs to root and is accessible only to root, because its last owner is unknown")]
     OwnerUnknown,
     #[error("lacks extended attributes that were too large for the index")]
     XattrsMissing,

@@ -31,7 +31,7 @@ pub(in crate::commands) enum Denial {
     #[error("you may not create files in its directory; choose another place with --to")]
     DirectoryClosed,
     #[error(
-        "its data now belongs to another user, or is in a directory that is closed to you; ask an \
+        "its data now belongs to another user, or is in a directory that you may not access; ask an \
          administrator"
     )]
     DataOutOfReach,

@@ -108,7 +108,7 @@ impl Requester {
     /// permissions.
     pub(super) fn relative(&self, path: &Path) -> Result<Vec<u8>> {
         let invalid =
-            || Exit::Usage.because(format!("{} is not a plain path in the file system", shown(path)));
+            || Exit::Usage.because(format!("{} is outside the file system, or contains `..`", shown(path)));
         let mut relative = Vec::new();
         for component in path.strip_prefix(&self.mount).map_err(|_| invalid())?.components() {
             let Component::Normal(name) = component else { return Err(invalid()) };

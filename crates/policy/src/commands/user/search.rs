@@ -85,7 +85,8 @@ pub(in crate::commands) fn walk(search: &mut Search<'_>, requester: &Requester) 
 
     if closed_directories > 0 {
         warn(&format!(
-            "left out the content of the directories that you may not list ({closed_directories})"
+            "skipped the content of directories that you may not list; number of such directories: \
+             {closed_directories}"
         ));
     }
     Ok(())

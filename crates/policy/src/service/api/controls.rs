@@ -51,8 +51,8 @@ enum Conflict<'a> {
     #[error("cannot run {rule}: the rule is paused; use `ctool policy resume {rule}`")]
     RulePaused { rule: &'a str },
     #[error(
-        "cannot enable {rule}: the engine runs another version of the rule; reload the engine if you have \
-         edited the policy file, and review the rule again"
+        "cannot enable {rule}: the engine has loaded a different version of the rule; reload the engine if \
+         you have edited the policy file, and review the rule again"
     )]
     OtherDefinition { rule: &'a str },
     #[error("cannot disable {rule}: it has no dry-run mode; use `ctool policy pause {rule}`")]
@@ -148,7 +148,7 @@ fn request_run(policy: &Policy, rule: &Rule, controls: &mut Controls) -> Reply {
 fn resume_rule(name: &str, controls: &mut Controls) -> Reply {
     controls.paused_rules.remove(name);
     Reply::new(if controls.paused {
-        format!("All rules are still paused. The rule {name} will resume with them.")
+        format!("All rules are still paused. The rule {name} will resume when you run `ctool policy resume`.")
     } else {
         format!("The rule {name} is resumed.")
     })

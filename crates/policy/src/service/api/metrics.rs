@@ -38,7 +38,11 @@ fn gauge(page: &mut Page, name: &'static str, help: &str, value: impl std::fmt::
 }
 
 fn add_engine(page: &mut Page, status: &Status) {
-    page.family("lustre_policy_info", Gauge, "The file system and the engine's version.");
+    page.family(
+        "lustre_policy_info",
+        Gauge,
+        "Labels with the name of the file system and the version of the policy engine.",
+    );
     page.value(&[("fsname", &status.engine.fsname), ("version", &status.engine.version)], 1);
     let is_active = u8::from(status.index.is_some());
     gauge(page, "lustre_policy_active", "1 if this engine is active and can read its index.", is_active);
@@ -141,7 +145,11 @@ fn add_catalogs(page: &mut Page, catalogs: &[CatalogStatus]) {
         page.value(&[("destination", destination)], latest.age_seconds);
     }
 
-    page.family("lustre_policy_catalog_size_bytes", Gauge, "The size of the latest series of catalogs.");
+    page.family(
+        "lustre_policy_catalog_size_bytes",
+        Gauge,
+        "The size of the latest full catalog and of the incremental catalogs after it.",
+    );
     for (destination, latest) in &written {
         page.value(&[("destination", destination)], latest.bytes);
     }
