@@ -13,8 +13,8 @@ pub(crate) fn run(command: &PskCommand) -> ExitCode {
     let result = match command {
         PskCommand::New { file } => psk::create(file).map(|id| {
             format!(
-                "{}: key {id}; copy it to the daemon's host and every mover (owner root, mode 0600), and \
-                 set psk_file there",
+                "{}: key {id}; copy this file to the hosts of the daemon and of all movers (owner root, \
+                 mode 0600), and set psk_file on each of these hosts",
                 file.display()
             )
         }),

@@ -18,8 +18,8 @@ pub enum ConfigError {
     #[error("{place}: old_destination: {source}")]
     OldLine { place: String, source: InvalidLine },
     #[error(
-        "{place}: this old destination is also the destination of new copies; choose another directory or \
-         prefix for the new copies"
+        "{place}: `old_destination` names a place to which new copies are also written; choose another \
+         directory or prefix for the new copies"
     )]
     OldIsCurrent { place: String },
     #[error(

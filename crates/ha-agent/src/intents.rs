@@ -147,7 +147,7 @@ impl Writer {
             // A `Stored` event can report an error only for its last record, so retry the records
             // individually.
             Err(error) if batch.len() > 1 => {
-                tracing::debug!("cannot store a batch of intents, retrying them individually: {error}");
+                tracing::debug!("cannot write several records at once, retrying them one by one: {error}");
                 for record in batch.chunks(1) {
                     self.store(record);
                 }
@@ -159,7 +159,7 @@ impl Writer {
     fn report(&mut self, records: usize, result: io::Result<()>) {
         let error = result.err().map(|error| with_path(&self.intents.path, error).to_string());
         if let Some(error) = &error {
-            tracing::error!("cannot store an intent, so its operation will not run: {error}");
+            tracing::error!("cannot record an operation on disk, so the operation will not run: {error}");
         }
 
         self.completed += records as u64;

@@ -85,8 +85,8 @@ impl MainProcesses {
                 reported.push(operation_id);
             } else {
                 tracing::error!(
-                    "found processes of operation {operation_id}, but its intent record is lost; leaving \
-                     them running"
+                    "found processes of operation {operation_id}, but the agent's record of this operation \
+                     is lost; leaving the processes running"
                 );
             }
         }

@@ -99,7 +99,8 @@ impl Shell {
 
                     tracing::info!(
                         target: NOTICE,
-                        "this machine is shutting down; waiting for the manager to stop its resources"
+                        "this machine is shutting down; waiting for the manager to stop the resources that \
+                         run here"
                     );
                     is_machine_shutting_down = true;
                     // The state machine tells the manager, and requests the exit when it may.
@@ -207,7 +208,7 @@ impl Shell {
         match frame::encode(message).map(|frame| outgoing.try_send(frame)) {
             Ok(Ok(())) => return,
             Ok(Err(_)) => {
-                tracing::warn!(%link, "closing the connection: the manager is not reading its messages")
+                tracing::warn!(%link, "closing the connection: the manager has stopped reading from it")
             }
             Err(error) => tracing::error!(%link, "{error}"),
         }

@@ -111,8 +111,12 @@ async fn connect(address: &HsmAddress, tls: Option<Endpoint>) -> io::Result<Conn
     match address {
         HsmAddress::Socket(path) => Ok(Connection::start(UnixStream::connect(path).await?).await?),
         HsmAddress::Host(host, port) => {
-            let tls =
-                tls.ok_or_else(|| io::Error::other("a manager with --insecure-loopback has no certificate"))?;
+            let tls = tls.ok_or_else(|| {
+                io::Error::other(
+                    "cannot connect over TLS: the manager runs with --insecure-loopback, so it has no \
+                     certificate",
+                )
+            })?;
             let stream = connect_tcp(&*names::addresses(host, *port).await?).await?;
             Ok(Connection::start(tls.connect_to_api(host, stream).await?).await?)
         }

@@ -458,7 +458,10 @@ async fn forward_hangup(mut hangup: Signal, socket: PathBuf) {
     while hangup.recv().await.is_some() {
         match crate::api::sent_files::reload_through(&socket, "SIGHUP").await {
             Ok(()) => {
-                tracing::info!(target: NOTICE, "the leader has loaded this manager's configuration files")
+                tracing::info!(
+                    target: NOTICE,
+                    "this standby sent its configuration files to the leader, which has loaded them"
+                )
             }
             Err(why) => tracing::error!("cannot reload the configuration: {why}"),
         }

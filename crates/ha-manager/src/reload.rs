@@ -55,7 +55,7 @@ pub async fn reload(
 ) -> Result<Reloaded, Vec<String>> {
     if manager.versions().is_ok_and(|versions| versions.files.path != file) {
         return Err(vec![format!(
-            "cannot reload {}: the manager was started with another configuration file",
+            "cannot reload {}: this is not the configuration file that the manager was started with",
             file.display()
         )]);
     }

@@ -10,7 +10,7 @@ use coordinatool_cli_common::text::duration;
 use super::common::{DaemonOptions, PolicyEngineOptions};
 
 const EXAMPLES: [(&str, &str); 3] = [
-    ("Check this host, and the services that it runs or lists", "ctool doctor"),
+    ("Check this host, its services, and the services in services.conf", "ctool doctor"),
     ("Check the HSM of one file system", "ctool doctor --only hsm /mnt/lustre"),
     ("Also archive and restore a scratch file", "ctool doctor --round-trip /mnt/lustre/tmp"),
 ];

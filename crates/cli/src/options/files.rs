@@ -51,7 +51,7 @@ pub enum FileCommand {
             "Stage a job's input, and give up after two hours",
             "ctool file restore --from-file input.txt --timeout 2h",
         ),
-        ("Find out how much data that is", "ctool file restore --from-file input.txt --dry-run"),
+        ("Show how much data would be restored", "ctool file restore --from-file input.txt --dry-run"),
     ]))]
     Restore(RestoreOptions),
 

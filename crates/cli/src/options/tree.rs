@@ -129,7 +129,7 @@ pub enum Command {
     #[cfg(feature = "ha")]
     #[command(after_help = examples(&[
         ("Draft a file system on the free devices", "ctool fs discover --devices scratch"),
-        ("Format and start it, after reviewing the draft", "ctool fs create scratch"),
+        ("After you review the draft, format and start the file system", "ctool fs create scratch"),
         ("Set a parameter on all targets", "ctool fs param set max_dirty_mb=512"),
     ]))]
     Fs(WithManager<ha::FsSubcommand>),

@@ -31,18 +31,24 @@ pub(crate) fn cancellation(report: &CancelReport, columns: usize) -> String {
 
 /// Renders the counts and some examples of the differences.
 pub(crate) fn reconciliation(report: &Reconciled) -> String {
-    let mut text =
-        format!("{} listed, {} of them known to the daemon\n", count(report.listed, "request"), report.known);
+    let mut text = format!(
+        "{} listed by the MDTs, {} of them known to the daemon\n",
+        count(report.listed, "request"),
+        report.known
+    );
 
     // Each kind of difference between the MDT's listing and the daemon's requests, with its resolution.
     let counts = [
         (report.waiting, "not dispatched by the MDT yet"),
         (report.elsewhere, "dispatched to another copytool"),
         (report.other_file_systems, "for other file systems: ignored"),
-        (report.different, "known with a different action or archive id: the daemon's version is kept"),
+        (
+            report.different,
+            "listed with another action or archive id than in the daemon: the daemon keeps its own values",
+        ),
         (report.adopted, "unknown to the daemon: adopted"),
         (report.stale, "unknown to both the daemon and the MDT: already completed"),
-        (report.alive, "missing from the listing, but confirmed by the MDT"),
+        (report.alive, "not in the MDT's list, but still active according to a query to the MDT"),
         (report.forgotten, "lost by the MDT: resubmitted"),
         (report.dropped, "already completed on the MDT: dropped"),
         (report.undecided, "undecided: the MDT could not be queried"),
@@ -73,8 +79,8 @@ mod tests {
         };
         assert_eq!(
             reconciliation(&report),
-            "3 requests listed, 2 of them known to the daemon\n  1 unknown to the daemon: \
-                 adopted\n    x y\n"
+            "3 requests listed by the MDTs, 2 of them known to the daemon\n  1 unknown to the daemon: \
+             adopted\n    x y\n"
         );
     }
 }

@@ -44,7 +44,8 @@ impl Issuer {
             (Self::Setup, false) => "run `ctool setup renew`",
             (Self::Setup, true) => "run `ctool setup replace-authority`",
             (Self::Cert, false) => {
-                "renew it with `ctool cert issue --renew NAME` and the same --role, and install the new files"
+                "run `ctool cert issue --renew NAME` with the --role of the old certificate, and install \
+                 the new files"
             }
             (Self::Cert, true) => {
                 "create a new authority with `ctool cert init`, and issue all certificates again"
@@ -109,7 +110,7 @@ impl Certificates {
     /// Describes the certificate that expires first.
     pub(crate) fn describe_first_expiry(&self) -> Option<String> {
         let KnownCertificate { host, name, expires, .. } = self.known.iter().min_by_key(|one| one.expires)?;
-        Some(format!("the first certificate of the site expires on {} ({name} on {host})", date(*expires)))
+        Some(format!("the site's next certificate expiry is on {} ({name} on {host})", date(*expires)))
     }
 }
 

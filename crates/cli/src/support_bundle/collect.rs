@@ -166,7 +166,7 @@ impl Bundle {
     fn add_yaml(&mut self, name: String, content: &[u8]) {
         match configuration::yaml_file(content, &mut self.secrets) {
             Some(text) => self.files.push((name, Content::Filtered(text))),
-            None => self.omit(&name, "it is not valid YAML, so its harmless values cannot be told apart"),
+            None => self.omit(&name, "it is not valid YAML, so secrets in it cannot be found and hidden"),
         }
     }
 

@@ -22,8 +22,9 @@ use crate::outcome::{CommandError, CommandResult, Outcome, runtime};
 
 const README: &str = "\
 This bundle was written by `ctool support-bundle`. Review it before you share it: it has the names of hosts,
-users and files. `(hidden)` replaces each value that is not known to be harmless, and comments are removed.
-The directory config has only the files of this host. Run the command on other hosts for theirs.
+users and files. In configuration files, `(hidden)` replaces each value that is not known to be harmless.
+The comments in these files are removed. The `config` directory has only the files of this host. To collect
+the files of another host, run the command on that host.
 ";
 
 pub(crate) fn run(options: &SupportBundleOptions) -> CommandResult {

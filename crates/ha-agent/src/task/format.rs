@@ -171,7 +171,9 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     let was_tried_before = match format::examine(wanted, &content, intent.as_ref()) {
         Condition::Formatted { tried } => tried,
         Condition::Blank | Condition::Unused => return Err(format!("{path} is not formatted yet").into()),
-        Condition::Registered => return Err(format!("{path} has already had its first mount").into()),
+        Condition::Registered => {
+            return Err(format!("cannot do the first mount of {path}: the target was mounted before").into());
+        }
         Condition::Refused(why) => return Err(why.into()),
     };
 

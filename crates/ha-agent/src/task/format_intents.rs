@@ -19,16 +19,17 @@ const MAX_FILE_BYTES: u64 = 1 << 21;
 
 #[derive(Debug, thiserror::Error)]
 pub(super) enum FormatIntentError {
-    #[error("cannot read the device's format record {}: {source}", path.display())]
+    #[error("cannot read {}, which records the progress of formatting the device: {source}", path.display())]
     Read { path: PathBuf, source: io::Error },
     #[error(
-        "cannot read the device's format record {}: the file is damaged or was written by a newer version",
+        "cannot read {}, which records the progress of formatting the device: the file is damaged or was \
+         written by a newer version",
         path.display()
     )]
     Damaged { path: PathBuf },
-    #[error("cannot delete the format record {}: {source}", path.display())]
+    #[error("cannot delete {}, which records the progress of formatting a device: {source}", path.display())]
     Delete { path: PathBuf, source: io::Error },
-    #[error("cannot store the format record {}: {source}", path.display())]
+    #[error("cannot record the progress of formatting the device in {}: {source}", path.display())]
     Store { path: PathBuf, source: io::Error },
 }
 

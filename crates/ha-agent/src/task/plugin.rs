@@ -30,7 +30,10 @@ struct PlanReply {
 /// Fails if the reply contains no plan, as with a plugin that can only list components.
 pub fn parse_plan(reply: &str) -> Result<Vec<String>, String> {
     let PlanReply { plan } = serde_json::from_str(reply.trim_start_matches('\u{feff}')).map_err(|error| {
-        format!("the plugin returned no plan, so it cannot be used for actions ({error})")
+        format!(
+            "the plugin returned no plan (a description of what the action would do), so the action cannot \
+             run: {error}"
+        )
     })?;
     Ok(plan.iter().map(|sentence| sentence.replace(char::is_control, " ")).collect())
 }

@@ -42,8 +42,8 @@ fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     // act until an operator resumes it.
     if !is_import {
         let why = format!(
-            "the manager on {host} has records that etcd lacks (its last batch of records is number \
-             {local_batch}, and the last one in etcd is number {shared_batch})"
+            "the manager on {host} has records that etcd lacks (the manager's local copy ends with write \
+             batch {local_batch}, and etcd ends with write batch {shared_batch})"
         );
         state.apply(&Record::WentBack { why, missing: None });
     }

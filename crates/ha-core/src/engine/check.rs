@@ -49,7 +49,8 @@ impl Engine {
                 );
                 assert!(
                     self.is_stored_candidate(&definition.identity, host),
-                    "{name} is starting on {host}, which is not a recorded candidate"
+                    "{name} is starting on {host}, but the stored state does not list {host} as a host \
+                     where it may be active"
                 );
             }
         }
@@ -89,11 +90,11 @@ impl Engine {
                 assert_eq!(
                     self.hosts.links().get(&link),
                     Some(id),
-                    "the connection of {id} is indexed under a different host"
+                    "the table of connections does not map the connection of {id} to {id}"
                 );
                 if stage == LinkStage::Up {
                     assert!(host.agent.is_some(), "{id} is registered, but its agent never sent Welcome");
-                    assert!(host.off_proof.is_none(), "{id} has an off-proof but is connected");
+                    assert!(host.off_proof.is_none(), "{id} is proven to be off, but is connected");
                 }
             }
         }
@@ -102,7 +103,7 @@ impl Engine {
                 .links()
                 .iter()
                 .all(|(link, host)| { self.hosts.get(host).is_some_and(|host| host.link() == Some(*link)) }),
-            "an indexed connection does not belong to its host"
+            "the table of connections maps a connection to a host that does not have that connection"
         );
     }
 
@@ -119,7 +120,8 @@ impl Engine {
             };
             assert!(
                 self.state.fence_attempts(host).iter().any(|attempt| attempt.id == id && attempt.is_open()),
-                "the power state of {host} is being changed without a recorded intent"
+                "the power state of {host} is being changed, but the state records no open attempt to \
+                 change it"
             );
         }
     }

@@ -34,8 +34,8 @@ impl View<'_> {
         for (id, resource) in &new.resources {
             if self.config.resources.get(id).is_some_and(|old| old.definition() != resource.definition()) {
                 consequences.push(format!(
-                    "the definition of {id} changes; the new definition starts only after the old \
-                         one is proven stopped on all hosts"
+                    "the kind or the parameters of {id} change; the resource starts with the new settings \
+                     only after it is proven stopped with the old settings on all hosts"
                 ));
             }
         }
@@ -134,7 +134,8 @@ impl View<'_> {
             }
             let hosts: Vec<&HostId> = members_by_host.keys().collect();
             return vec![format!(
-                "{id} will be frozen: its resources are active on more than one host ({})",
+                "{id} will be frozen: its resources are active on more than one host ({}), so the manager \
+                 will take no action on the group",
                 join(&hosts, ", ")
             )];
         }
@@ -170,7 +171,7 @@ impl View<'_> {
             let mut text = format!("{member} is the same resource as {previous}, which is running on {host}");
             if may_stay {
                 text.push_str(&format!(
-                    "; it keeps running if its resource agent detects it with the new definition; \
+                    "; the resource keeps running if a probe with the new definition finds it active; \
                      otherwise you must stop and start {id}"
                 ));
             }
@@ -180,8 +181,8 @@ impl View<'_> {
         // Next, describe the effect on the group as a whole. A level selects which processes of a group run.
         if !may_stay && after.may_act() && after.is_managed(id) {
             consequences.push(format!(
-                "{id} will move away from {host}, which is no longer one of its hosts; it will be stopped \
-                 there as soon as one of its hosts can run it"
+                "{id} will move away from {host}, which is no longer one of its configured hosts; the move \
+                 begins as soon as a configured host can run the group"
             ));
         } else if !may_stay {
             consequences.push(format!(
@@ -190,8 +191,8 @@ impl View<'_> {
             ));
         } else if old.is_some_and(|old| old.rules.level != group.rules.level) {
             consequences.push(format!(
-                "processes of {id} that are not part of its new level will be stopped on {host}, then the \
-                 missing ones will be started"
+                "the `level` of {id} changes: on {host}, the processes that the new level does not include \
+                 will be stopped, then the processes that it adds will be started"
             ));
         } else if old.is_none() && consequences.is_empty() {
             consequences.push(format!("{id} stays on {host}, where its resources are running"));

@@ -229,7 +229,8 @@ impl View<'_> {
         // An instance of a shared resource runs only while one of its parents needs it.
         if matches!(self.need_of_shared_resource(group), Some(SharedNeed::Unneeded | SharedNeed::Unmanaged)) {
             return failed(format!(
-                "{id} starts only when a managed resource that it depends on runs on {}",
+                "{id} depends on other resources, and starts only when one of them is managed and is \
+                 running on {}",
                 group.home
             ));
         }

@@ -53,7 +53,9 @@ impl DrainEnd {
 
         let why = match self {
             Self::Complete => return format!("the HSM work of {system} was drained in {seconds} s"),
-            Self::ByClient => format!("`ctool` or the web UI had already stopped waiting{left}"),
+            Self::ByClient => {
+                format!("`ctool` or the web UI had already stopped waiting for the drain{left}")
+            }
             Self::Skipped => format!("an operator skipped the drain{left}"),
             Self::TimedOut => format!("the time ran out after {seconds} s{left}"),
             Self::Failed(why) => why.clone(),
@@ -123,7 +125,10 @@ impl Engine {
         for MdtToDrain { system, mdt, host, time_limit } in mdts {
             let has_begun = self.hsm.add_mdt_to_drain(&system, &mdt, &host, now, time_limit, origin);
             if has_begun {
-                let comment = format!("holding and draining HSM work before {mdt} stops");
+                let comment = format!(
+                    "before {mdt} stops, new HSM requests are held back, and the manager waits for the \
+                     running ones"
+                );
                 self.record_event(now, EventKind::HsmDraining, &system, None, Some(comment));
             }
             waits.extend(self.view().drain_wait_reason(&system));
@@ -182,7 +187,8 @@ impl Engine {
             } else {
                 self.hsm.set_overdue(&system, now.mono);
                 let comment = format!(
-                    "resuming HSM work, although the MDTs have not stopped or moved within {} s",
+                    "the MDTs have not stopped or moved within {} s after the drain; resuming HSM work \
+                     anyway",
                     MAX_HOLD_AFTER_DRAIN.as_secs()
                 );
                 self.record_event(now, EventKind::HsmHoldOverdue, &system, None, Some(comment));
@@ -268,14 +274,14 @@ impl Engine {
             return;
         }
         let (event, comment) = match error {
-            None => (EventKind::HsmResumed, "the manager's hold on HSM work has ended".to_owned()),
+            None => (EventKind::HsmResumed, "the manager no longer holds back HSM requests".to_owned()),
             Some(HsmError { message, .. }) => {
                 let seconds = HOLD_TIME.as_secs();
                 (
                     EventKind::HsmNotResumed,
                     format!(
-                        "cannot end the hold on HSM work: {message}; the hold expires by itself within \
-                         {seconds} s"
+                        "cannot tell the HSM daemon to resume dispatching: {message}; the manager's hold on \
+                         HSM requests expires by itself within {seconds} s"
                     ),
                 )
             }

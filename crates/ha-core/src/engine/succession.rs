@@ -123,7 +123,8 @@ impl Engine {
 
         // This record suspends the manager.
         let why = format!(
-            "the agent on {id} has seen records that etcd lacks (epoch {agent_epoch}, batch {})",
+            "the agent on {id} reports that an earlier leader stored records that etcd lacks (epoch \
+             {agent_epoch}, batch {})",
             position.batch
         );
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });

@@ -292,7 +292,7 @@ impl PowerChange {
         if matches!(verdict, Verdict::Off { .. }) {
             assert!(
                 self.all_report(Power::Off),
-                "an off verdict requires every device of the level to report off"
+                "a host counts as off only if every device of the fencing level reports off"
             );
         }
         self.verdict = Some(verdict.clone());

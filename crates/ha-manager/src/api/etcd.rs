@@ -19,12 +19,12 @@ use crate::restart::EtcdSwitch;
 const DETACH_CONSEQUENCES: &[&str] = &[
     "this manager continues alone with its local copy of the state, and the agents reject all \
          other managers",
-    "this manager's local copy of the state lacks any decisions that a leader made since this manager last \
-     reached etcd",
+    "if another leader has made decisions since this manager last reached etcd, they are missing from the \
+     local copy of the state",
     "if any host uses self_protection, make sure that no other manager is running",
 ];
 const ATTACH_CONSEQUENCES: &[&str] =
-    &["this manager writes its state to etcd; resources are not managed until etcd responds"];
+    &["this manager will write its state to etcd, and will not manage any resource until etcd responds"];
 
 pub(super) fn router(switch: Option<EtcdSwitch>) -> Router {
     Router::new().route("/api/v1/ha/etcd/{verb}", post(detach_or_attach)).with_state(switch)

@@ -229,8 +229,8 @@ impl<'a> PendingCommand<'a> {
             Some(_) => Retirement::Deactivate,
             None => {
                 self.notes.after.push(format!(
-                    "warning: cannot read the Lustre version of the MGS, so {name} stays in its \
-                     configuration logs; repeat this command when the MGS responds"
+                    "warning: cannot read the Lustre version of the MGS, so {name} is not deleted from the \
+                     MGS configuration logs; repeat this command when the MGS responds"
                 ));
                 Retirement::Deactivate
             }

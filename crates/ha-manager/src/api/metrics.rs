@@ -68,7 +68,8 @@ fn add_alerts(page: &mut Page, status: &DetailedStatus) {
     for alert in &status.alerts {
         *counts.entry((alert.kind.as_str(), alert.subject.as_str(), alert.severity)).or_default() += 1;
     }
-    let help = "Number of active alerts of one kind about one subject. An empty subject is the cluster.";
+    let help = "Number of active alerts of one kind about one subject. The subject label is empty for \
+         alerts about the whole cluster.";
     page.family("lustre_ha_active_alerts", Kind::Gauge, help);
     for ((kind, subject, severity), count) in counts {
         page.value(
@@ -118,7 +119,8 @@ fn add_hosts(page: &mut Page, status: &DetailedStatus) {
         page.value(&[("host", host.id.as_str())], f64::from(host.active));
     }
 
-    let help = "1 if the host was fenced and has not been reset since.";
+    let help = "1 if the host was fenced, or automatic fencing was attempted, since the last \
+         `ctool ha reset` of the host.";
     page.family("lustre_ha_host_fenced", Kind::Gauge, help);
     for host in &status.hosts {
         page.value(&[("host", host.id.as_str())], f64::from(host.fenced));

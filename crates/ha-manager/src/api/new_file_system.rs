@@ -45,7 +45,9 @@ pub(super) async fn create(
     // continue the command.
     let proposal = add_file_to_configuration(manager, file, FileMode::Write).await?;
     submit(manager, name, proposal, &warnings, change).await.map_err(|mut problem| {
-        problem.errors.push(format!("ha.d/{name}.yaml was written and remains as a draft"));
+        problem
+            .errors
+            .push(format!("the draft ha.d/{name}.yaml was written before this error, and was not removed"));
         problem
     })
 }

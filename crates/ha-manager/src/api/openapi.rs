@@ -71,7 +71,7 @@ const OPERATIONS: &[Operation] = &[
     jobs(
         "/api/v1/ha/file-systems/{name}/create",
         "Reload the configuration and create a file system; with `disks` (objects with `serial`, `role` and \
-         `home`), write its file in ha.d first",
+         `home`), first write the file system's configuration file in ha.d",
     ),
     jobs(
         "/api/v1/ha/file-systems/{name}/extend",
@@ -117,16 +117,17 @@ const OPERATIONS: &[Operation] = &[
     .returns::<Surveys>(),
     read(
         "/api/v1/ha/file-systems",
-        "List configured, drafted and unconfigured but mounted file systems; with `warnings`, also \
-             the hosts that did not respond",
+        "List the file systems that are configured, drafted or mounted; with `warnings`, also list the \
+         hosts that did not respond",
         &[("warnings", "boolean")],
     )
     .returns::<FileSystemList>(),
     read("/api/v1/ha/file-systems/{name}", "Get one file system", &[]).returns::<FileSystemStatus>(),
     read(
         "/api/v1/ha/file-systems/{name}/draft",
-        "Generate a draft configuration for a file system, `from` the free devices of `hosts` or \
-             from the mounted targets; `zfs_devices` puts the free devices into pools of the given `layout`",
+        "Generate a draft configuration for a file system. `from` selects the source: `devices` uses the \
+         free devices of `hosts`, `zfs_devices` puts these devices into ZFS pools of the given `layout`, \
+         and `mounted` uses the mounted targets",
         &[("from", "devices zfs_devices mounted"), ("hosts", "string"), ("layout", "string")],
     )
     .returns::<Draft>(),
@@ -199,7 +200,7 @@ const OPERATIONS: &[Operation] = &[
     ),
     command(
         "/api/v1/ha/etcd/attach",
-        "Write this manager's state back to etcd and use etcd again (Unix socket only)",
+        "Undo a detach: write this manager's state to etcd, and use etcd again (Unix socket only)",
     ),
     read(
         "/api/v1/ha/file-systems/{name}/parameters",

@@ -140,7 +140,7 @@ async fn receive(request: Request, next: Next) -> Result<Response, Problem> {
     let mut body = read(body).await?;
     let files = match number(&length).and_then(|length| usize::try_from(length).ok()) {
         Some(length) if length <= body.len() => body.split_to(length),
-        _ => return Err(unreadable_files("the header with their length is invalid")),
+        _ => return Err(unreadable_files("the HTTP header that gives the length of the files is invalid")),
     };
     let sent: Arc<SentFiles> =
         blocking(move || serde_json::from_slice(&files).map_err(unreadable_files)).await?;

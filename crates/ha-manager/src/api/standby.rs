@@ -96,7 +96,7 @@ fn leader_unreachable(leader: &Member, why: impl std::fmt::Display) -> Response 
     .into_response()
 }
 
-const NO_ADDRESS: &str = "it was started without --api-listen; run the command on that host";
+const NO_ADDRESS: &str = "it was started without --api-listen; run the command on the leader's host";
 const NO_LEADER: &str = "no manager is the leader";
 
 async fn redirect(State(context): State<Context>, uri: Uri) -> Response {

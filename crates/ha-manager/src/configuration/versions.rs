@@ -131,7 +131,10 @@ impl ConfigVersions {
         let own = self.files.path.display().to_string();
         let (host, path) = sent.map_or((self.files.host.as_str(), own.as_str()), SentFiles::place);
         let leader = &self.files.host;
-        Some(format!("the leader, {leader}, used {path} on {host} and the ha.d directory next to it"))
+        Some(format!(
+            "the leader ({leader}) used these configuration files from {host}: {path} and the ha.d \
+             directory next to it"
+        ))
     }
 
     /// Reads the files that a standby has sent, or else the leader's own.

@@ -357,8 +357,8 @@ fn outdated_warning(paths: &[String], version: VersionNumber) -> Option<String> 
         return None;
     }
     Some(format!(
-        "not updating {} to configuration version {version}, to preserve possible local edits; run `ctool ha \
-         config diff` on this host",
+        "not updating {} to configuration version {version}, because that could overwrite local edits; run \
+         `ctool ha config diff` on this host",
         paths.join(", ")
     ))
 }

@@ -146,8 +146,8 @@ impl SelfCheck {
     fn configuration_problem(&self) -> Option<String> {
         let key = self.files.rejected_key()?;
         Some(format!(
-            "its release cannot load `{key}` in the configuration; upgrade the standby, or undo the change \
-             of that key"
+            "the coordinatool version on the standby does not accept `{key}` in the configuration; upgrade \
+             the standby, or undo the change of that key"
         ))
     }
 

@@ -120,7 +120,7 @@ impl Shell {
             }
             _ => "not sending an operation to an agent".to_owned(),
         };
-        tracing::warn!("{undone}: the state was stored too late, so the decision may be outdated");
+        tracing::warn!("{undone}: storing this decision took too long, so it may be outdated");
         if let Event::Disconnected { link, .. } = &instead
             && self.links.remove(link).is_none()
         {

@@ -85,7 +85,7 @@ pub(crate) enum Store {
 pub(crate) enum StopReason {
     #[error("cannot store the manager state, and too many decisions are waiting to be stored")]
     StoreStalled,
-    #[error("it cannot reach any host, so a standby takes over")]
+    #[error("this manager cannot reach any host, so a standby takes over")]
     HandedOver,
     /// See [`Report::LostLeadership`].
     #[error("{0}")]

@@ -30,8 +30,8 @@ const MOUNT_POINTS: &[(&str, &str)] =
 
 const DUPLICATE_HINT: &str =
     "a device can belong to only one resource; remove the duplicate or correct its parameters";
-const REPEATED_LOCAL_NAME_HINT: &str = "a device can belong to only one resource; a device name may repeat \
-    only in groups that have no host in common";
+const REPEATED_LOCAL_NAME_HINT: &str = "a device can belong to only one resource; two resources may use the \
+     same device name only if their groups have no host in common";
 
 /// Runs all checks that involve several parts of the configuration.
 pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations) {
@@ -116,8 +116,8 @@ fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locat
             reader.error_with_hint(&at, message, hint);
         } else if watchdog_time < detection_time {
             let message = format!(
-                "host {id} resets itself after {} without contact, before the manager considers it lost \
-                 (detection_time {})",
+                "self_protection ({}) is shorter than detection_time ({}), so host {id} would reset itself \
+                 before the manager considers it lost",
                 format_duration(watchdog_time),
                 format_duration(detection_time)
             );
@@ -244,7 +244,8 @@ fn warn_about_reused_names(reader: &mut Reader, reused_names: &[(Location, Strin
         count => format!(" ({count} more resources have a repeated name)"),
     };
     let message = format!(
-        "{first}; the two resources have no host in common, so they count as different devices{more}"
+        "{first}; the two resources have no host in common, so the manager assumes that they use different \
+         devices{more}"
     );
     let hint = "if their hosts see the same disks, keep only one of the resources".to_owned();
     reader.warn_with_hint(at, message, hint);

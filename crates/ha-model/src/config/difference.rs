@@ -209,7 +209,11 @@ fn setting_changes(old: &Settings, new: &Settings) -> Vec<String> {
         changes.add("etcd settings changed".to_owned());
     }
     if *etcd_user != new.etcd_user {
-        changes.add("etcd user changed; each manager reads it from its own file when it starts".to_owned());
+        changes.add(
+            "etcd user changed; each manager reads this setting from its own configuration file, and only \
+             at startup"
+                .to_owned(),
+        );
     }
     changes.into_lines()
 }

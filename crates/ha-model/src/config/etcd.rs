@@ -132,7 +132,8 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
     for host in config.hosts.values() {
         if host.self_protection.is_some_and(|watchdog_time| watchdog_time < takeover_time) {
             let message = format!("host {} may reset itself while a standby manager takes over", host.id);
-            let hint = format!("set its `self_protection` to at least {}", format_duration(takeover_time));
+            let hint =
+                format!("set the host's `self_protection` to at least {}", format_duration(takeover_time));
             let place = locations.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
             reader.warn_with_hint(&Location::new(place, "hosts"), message, hint);
         }

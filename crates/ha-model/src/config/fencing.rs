@@ -122,10 +122,10 @@ pub(super) const AGENT_WARNINGS: &[(&str, &str)] = &[
     ("fence_mpath", TAKES_RESERVATION),
     ("fence_rcd_serial", "can only reset a server, which does not prove that it is off"),
 ];
-const CUTS_PORT: &str = "disables a switch port instead of the power, which is safe only if the server has \
-    no other path to the storage; reboot the server before you use it again";
-const TAKES_RESERVATION: &str = "revokes disk reservations, and unfencing must run on the fenced server \
-    itself, which is not supported; no resource will be started on this host";
+const CUTS_PORT: &str = "disables a switch port instead of the power. This is safe only if the server has \
+     no other path to the storage. Reboot a fenced server before it runs resources again";
+const TAKES_RESERVATION: &str = "fences by revoking disk reservations. Only the fenced server itself can \
+     unfence, and the manager does not support that, so no resource will be started on this host";
 
 /// Returns whether a fence agent is unable to report that a server is off.
 pub(super) fn has_no_status_action(agent: &str) -> bool {
@@ -348,7 +348,10 @@ fn add_secret_files(reader: &mut Reader, secrets: &Field<'_>, parameters: &mut B
         if !is_parameter(&name) {
             reader.error(&at, "invalid parameter name: use only letters, digits, _ and -");
         } else if !file.starts_with('/') || file.contains('\0') {
-            let hint = "a literal secret goes in `parameters`, but a file is safer".to_owned();
+            let hint =
+                "put the secret in a file and give its path here; you can also write the secret itself \
+                 under `parameters`, which is less safe"
+                    .to_owned();
             reader.error_with_hint(&at, "expected the absolute path of a file", hint);
         } else {
             match parameters.entry(name) {

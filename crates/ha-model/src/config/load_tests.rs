@@ -325,7 +325,7 @@ fn a_host_local_name_may_repeat_on_pairs_without_a_common_host() {
     ] {
         let warnings = pairs(kind, parameters, "c").expect(parameters).warnings;
         assert!(
-            warnings.iter().any(|warning| warning.message.contains("count as different devices")),
+            warnings.iter().any(|warning| warning.message.contains("they use different devices")),
             "{warnings:#?}"
         );
         assert!(pairs(kind, parameters, "b").is_err(), "{parameters} with a common host");

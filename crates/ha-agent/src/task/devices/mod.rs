@@ -33,7 +33,7 @@ const WWID_LINK_PREFIXES: [&str; 3] = ["wwn-", "nvme-eui.", "md-uuid-"];
 pub(super) enum WrongDevice {
     #[error("{path} has the serial {found}, not {expected}")]
     OtherSerial { path: String, found: String, expected: String },
-    #[error("{path} has no serial, but the serial {expected} is expected")]
+    #[error("{path} has no serial, so it cannot be identified as the device with the serial {expected}")]
     NoSerial { path: String, expected: String },
     #[error("there is no block device {path}")]
     Missing { path: String },

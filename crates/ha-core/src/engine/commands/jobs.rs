@@ -111,7 +111,8 @@ impl View<'_> {
         };
         let Some(stored_jobs) = self.state.jobs.get(&command) else {
             return conflict(format!(
-                "Command {command} has no jobs to control; its changes are already in effect."
+                "Command {command} has no jobs to pause, resume, cancel or retry. Its changes are already \
+                 in effect."
             ));
         };
 

@@ -233,8 +233,8 @@ impl View<'_> {
         let flags = GroupFlags { unmanaged: false, ..self.group_flags(&group) };
         Ok(CommandPlan {
             consequences: vec![format!(
-                "{group} will be probed on all its hosts, then kept running on its current host or started \
-                 on its home host"
+                "{group} will be probed on all its hosts; if it is running, it stays where it is; otherwise \
+                 it will be started on its home host"
             )],
             records: vec![Record::GroupFlags { group: group.clone(), flags }],
             follow_up: FollowUp::Reprobe(vec![group.clone()]),

@@ -51,7 +51,7 @@ impl View<'_> {
             });
         }
         if consequences.is_empty() {
-            consequences.push(format!("no group will be placed on {host}; none is running there now"));
+            consequences.push(format!("no group will be placed on {host}; no group is running there now"));
         }
 
         let flags = HostFlags { deactivated: true, ..self.host_flags(&host) };

@@ -128,7 +128,8 @@ impl View<'_> {
         Ok(CommandPlan {
             what: format!("clear the failures of {object}"),
             consequences: vec![
-                "the recorded failures will be cleared, and resources that they kept stopped will be retried"
+                "the recorded failures will be cleared, and the manager will try again to start the \
+                 resources that are stopped because of these failures"
                     .to_owned(),
             ],
             follow_up: FollowUp::ClearFailures(resources),

@@ -103,7 +103,7 @@ impl Engine {
     fn replace_idle_run(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let is_idle = run.kind() == PowerKind::Query || run.awaits_retry();
-        assert!(is_idle, "cannot begin a power run while another is active: {:?}", run.kind());
+        assert!(is_idle, "the host's previous power operation is still active: {:?}", run.kind());
 
         let why = "replaced by another power command";
         self.end_attempt(now, host, &run, Err(why));

@@ -93,7 +93,7 @@ impl Engine {
 
         let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
         let comment = format!(
-            "a power change that a previous manager process began has timed out; power state: {outcome}"
+            "a previous manager process began a power change, which has timed out; power state: {outcome}"
         );
         self.record_host_event(now, kind, host, comment);
 

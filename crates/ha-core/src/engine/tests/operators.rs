@@ -102,7 +102,7 @@ fn previews_and_progress_describe_the_command() {
     harness.runs_on("h1", "h1");
     let accepted =
         harness.submit_with(Command::Deactivate { host: "h0".into(), force: false }, true).unwrap();
-    assert_eq!(accepted.consequences, ["no group will be placed on h0; none is running there now"]);
+    assert_eq!(accepted.consequences, ["no group will be placed on h0; no group is running there now"]);
     harness.submit(Command::Activate { host: "h0".into() }).unwrap();
     harness.submit(stop("ost0")).unwrap();
     let progress = harness.status().commands[0].progress.clone();

@@ -163,7 +163,11 @@ fn two_pairs_that_are_renamed_at_once_each_keep_their_own_pool() {
 fn the_preview_announces_a_freeze() {
     let mut harness = two_pairs();
     let preview = reload(&mut harness, &[("c", TANK, "h4 h5")]);
-    assert_eq!(preview, "c will be frozen: its resources are active on more than one host (h0, h2)");
+    assert_eq!(
+        preview,
+        "c will be frozen: its resources are active on more than one host (h0, h2), so the manager will \
+         take no action on the group"
+    );
     harness.run(MINUTE);
     assert_eq!(harness.group("c").phase, coordinatool_ha_model::status::Phase::Frozen);
     assert!(harness.log.is_empty(), "{:?}", harness.log);

@@ -340,8 +340,8 @@ impl View<'_> {
             let Some(original) = earlier.find(|alias| alias.is_configured) else { continue };
 
             let text = format!(
-                "this resource duplicates {}: all parameters that {} marks as unique are equal, so only one \
-                 of the two will be started; fix the configuration",
+                "this resource duplicates {}: both have the same values for the parameters that identify a \
+                 {} resource, so only one of the two will be started; fix the configuration",
                 original.spec.id, definition.spec.kind
             );
             let name = definition.spec.id.as_str();

@@ -217,7 +217,7 @@ impl View<'_> {
         if drain.stage != DrainStage::Held || !is_confirmed {
             return None;
         }
-        let text = "HSM work is held until the MDTs have stopped or moved";
+        let text = "no HSM request is dispatched until the MDTs have stopped or moved";
         Some(DetailedAlert::new(AlertKind::HsmHeld, system, text, since))
     }
 }

@@ -45,7 +45,7 @@ const LDISKFS_OPTIONS: [&str; 4] = ["--backfs-mount-opts", "--device-size", SKIP
 enum InvalidOption {
     #[error("contains a control character")]
     ControlCharacter,
-    #[error("is not allowed: only blank devices are formatted, as new targets")]
+    #[error("is not allowed: the manager never reformats a device or replaces an existing target")]
     Overwrites,
     #[error("is not allowed: this setting is derived from `name`, `mgs`, `hosts` and `nids`")]
     Reserved,
@@ -72,7 +72,9 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>, is_dataset: bool) -> 
             reader.warn_with_hint(
                 &at,
                 message,
-                "remove it: it also turns off the protection against a double mount".to_owned(),
+                "remove --skipmmp; where mkfs.lustre accepts this option, it turns off the protection \
+                 against a double mount"
+                    .to_owned(),
             );
         }
         match check(&option).and_then(|()| check_backend(&option, is_dataset)) {

@@ -126,7 +126,9 @@ impl Systems {
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
                 let line = reader.describe_line(&resources[*first].at, &raw.at);
-                let hint = format!("if that resource mounts this target, write `resource: {id}`");
+                let hint = format!(
+                    "if the existing resource mounts this target, add `resource: {id}` to the target"
+                );
                 let message = format!("resource {id} is already defined in {line}");
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
                 continue;
@@ -175,7 +177,8 @@ impl Systems {
             let id = resource.spec.id.clone();
             if let Some(first) = index.get(&id) {
                 let line = reader.describe_line(&resources[*first].at, &raw.at);
-                let hint = "a pool that already has a resource needs no entry in `zpools`".to_owned();
+                let hint =
+                    "if the existing resource imports this pool, remove the pool from `zpools`".to_owned();
                 let message = format!("resource {id} is already defined in {line}");
                 reader.error_with_hint(&raw.at.key("name"), message, hint);
                 continue;
@@ -279,10 +282,12 @@ impl Systems {
         for (position, RawTarget { at, target, .. }) in mgs_targets.iter().enumerate() {
             for other in mgs_targets[..position].iter().map(|raw| &raw.target) {
                 let Some(host) = target.contested_host(other) else { continue };
-                let conflict =
-                    format!("{} and {} are each an MGS, and a server runs only one", target.name, other.name);
+                let conflict = format!(
+                    "{} and {} are both an MGS, but a server can run only one MGS",
+                    target.name, other.name
+                );
                 let hint =
-                    "share one MGS between the file systems (`mgs: NAME`), or give them separate hosts"
+                    "share one MGS between the file systems (`mgs: NAME`), or give each MGS its own hosts"
                         .to_owned();
 
                 if target.hosts.len() == 1 && other.hosts.len() == 1 {
@@ -415,8 +420,8 @@ fn only_importer(
     match importers.get(pool).map(Vec::as_slice) {
         Some([importer]) => Some(*importer),
         Some(_) => {
-            let hint =
-                "define the target as a dependent of its pool's resource, and name its `resource` here";
+            let hint = "define a resource for the target as a dependent of the resource that imports the \
+                 right pool; then set `resource` here to the name of the new resource";
             reader.reject_with_hint(at, format!("several resources import a pool named {pool}"), Some(hint))
         }
         None => {

@@ -230,7 +230,7 @@ fn failover_risks_cause_warnings() {
         (
             "hosts: d",
             "hosts: b",
-            "ha.d/other.yaml:2: targets[1]: other-MGT and home-MDT0000 are each an MGS, and a server runs only one: a failover",
+            "ha.d/other.yaml:2: targets[1]: other-MGT and home-MDT0000 are both an MGS, but a server can run only one MGS: a failover",
         ),
         (
             "'--mkfsoptions=-i 4096'",
