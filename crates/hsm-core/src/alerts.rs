@@ -215,7 +215,8 @@ fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
 
     if facts.waiting_at_mdts > 0 {
         let text = format!(
-            "{} waiting at the MDTs and not yet delivered to the coordinator (as of the last reconciliation)",
+            "{} waiting at the MDTs and not yet delivered to the coordinator (counted when the coordinator \
+             last read the MDTs' request lists)",
             plural(facts.waiting_at_mdts, "request")
         );
         alerts.push(alert::new(Warning, AlertKind::WaitingAtMdts, WHOLE_DAEMON, text, NO_ACTION));
@@ -224,7 +225,7 @@ fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
     let maybe_forgotten = facts.counters.doubtful;
     if maybe_forgotten > 0 {
         let text = format!(
-            "{} held back: an MDT may have lost its requests in a restart, or is not responding",
+            "{} held back: an MDT may have lost requests in a restart, or is not responding",
             plural(maybe_forgotten, "request")
         );
         alerts.push(alert::new(Warning, AlertKind::Doubtful, WHOLE_DAEMON, text, NO_ACTION));
@@ -310,7 +311,7 @@ pub fn unconfirmed_copies(count: u64, files: &[String]) -> Option<HsmAlert> {
         return None;
     }
     let text = format!(
-        "no copy found so far for {} (first: {}); the restores will be retried when the archive's other \
+        "no copy found so far for {} (including {}); the restores will be retried when the archive's other \
          movers are available",
         plural(count, "released file"),
         files.join(", ")
@@ -337,8 +338,8 @@ pub fn recall_limit(waiting: u64) -> Option<HsmAlert> {
         return None;
     }
     let text = format!(
-        "the daily limit of recalls from cold storage is reached, which delays {} until after 00:00 UTC. \
-         Raise recall_limit in the movers' destination, or cancel the restores that nobody needs",
+        "the daily limit of recalls from cold storage is reached; this delays {} until after 00:00 UTC. \
+         Raise recall_limit in the movers' `destination` URL, or cancel the restores that nobody needs",
         plural(waiting, "restore")
     );
     Some(alert::new(Warning, AlertKind::RecallLimit, WHOLE_DAEMON, text, NO_ACTION))

@@ -14,8 +14,8 @@ use crate::ids::HostId;
 /// The default port of agents, the same as in HALO.
 pub const DEFAULT_PORT: u16 = 8000;
 
-const OTHER_PORT_HINT: &str = "a different port does not make a different host; for two agents on one \
-     machine, use two names with the same `address`";
+const OTHER_PORT_HINT: &str = "hosts need different names, even if their ports differ; for two agents on \
+                               one machine, use two names with the same `address`";
 
 /// The reason why a name does not identify a host.
 #[derive(Debug, thiserror::Error)]

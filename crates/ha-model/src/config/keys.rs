@@ -62,15 +62,15 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "manage",
-            "Whether the manager starts, stops and fences. Default: the command-line option, otherwise \
-             observe only.",
+            "Whether the manager starts and stops resources and fences hosts. Default: the command-line \
+             option, otherwise observe only.",
         ),
         ("heartbeat_interval", "How often agents send a heartbeat. Default: 1s."),
         ("detection_time", "Time without heartbeats after which a host is considered lost. Default: 8s."),
         (
             "fresh_time",
-            "An agent rejects a start if the last heartbeat that the manager had received from the agent \
-             is older than this. Default: 4s.",
+            "Each start request names the last heartbeat that the manager has received from the agent. The \
+             agent rejects the request if that heartbeat is older than this. Default: 4s.",
         ),
         (
             "agent_grace",
@@ -80,8 +80,9 @@ pub const CLUSTER: Section = Section {
         ("startup_fencing", "Fence lost hosts that this manager has never seen alive. Default: false."),
         (
             "fence_attempts",
-            "Limit on automatic fencing per host: a mapping with `count` and `window`, or `once`, which \
-             allows no further fencing until `ctool ha reset` (HALO's rule and the default).",
+            "Limit on automatic fencing per host: either `once`, or a mapping with `count` and `window`. \
+             With `once` (HALO's rule and the default), a host is not fenced again until you run `ctool ha \
+             reset`.",
         ),
         ("power_on_after_fence", "Power a fenced host on again. Default: false."),
         ("fence_monitor_interval", "How often fence devices are checked; 0 disables the check. Default: 5m."),
@@ -93,8 +94,8 @@ pub const CLUSTER: Section = Section {
         ("monitor", "Monitor settings for all resources."),
         (
             "shutdown_wait",
-            "How long the groups of a server that shuts down or reboots wait for it before they start \
-             elsewhere. Default: 0.",
+            "When a server shuts down or reboots, its groups wait this long for the server to return before \
+             they start on another host. Default: 0.",
         ),
         (
             "lustre_order",
@@ -102,7 +103,7 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "check_service_nodes",
-            "Start a target only on hosts whose NIDs it has registered with the MGS. Default: true.",
+            "Start a target only on its service nodes, as registered with the MGS. Default: true.",
         ),
         (
             "failback_after",
@@ -111,8 +112,8 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "leave_after",
-            "How long a preferred clone must be down on a host before a group moves away from that host. \
-             Default: 30s.",
+            "How long a clone in a group's `prefers` list must be down on a host before the group moves away \
+             from that host. Default: 30s.",
         ),
         (
             "unfinished_limit",
@@ -121,8 +122,8 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "proof_age",
-            "Maximum age, at the time of a start, of the proof that a resource is stopped or a host is off. \
-             Default: 5s.",
+            "Before the manager starts a resource, it needs proof that each other host is off or has the \
+             resource stopped. This is the maximum age of that proof. Default: 5s.",
         ),
         (
             "blast_radius",
@@ -131,8 +132,8 @@ pub const CLUSTER: Section = Section {
         ),
         (
             "web",
-            "Highest role of the web UI on the API: `viewer`, `operator` or `admin` (aliases: `read`, \
-             `operate`, `administer`). Default: viewer.",
+            "Highest role that the manager's API grants to the web UI: `viewer`, `operator` or `admin` \
+             (aliases: `read`, `operate`, `administer`). Default: viewer.",
         ),
         ("barred", "Names of certificates that the API rejects."),
         (
@@ -187,8 +188,8 @@ pub const HOST: Section = Section {
         ("port", "Port of the host's agent. Default: 8000."),
         (
             "fencing",
-            "Fence devices in order of preference, instead of `fence_agent`. A nested list holds devices \
-             that must all be switched to power the host off.",
+            "Fence devices in order of preference, instead of `fence_agent`. An entry can be a list of \
+             devices; the host is then off only when all of them have switched it off.",
         ),
         (
             "self_protection",
@@ -208,10 +209,17 @@ pub const FENCE_DEVICE: Section = Section {
             "secrets",
             "Parameters whose values are read from the first line of a file that only root can read.",
         ),
-        ("plug", "Shorthand for `plug` in `parameters`: the device's name for this host."),
+        (
+            "plug",
+            "Shorthand for `plug` in `parameters`: the outlet or name under which the fence device controls \
+             this host.",
+        ),
         ("timeout", "Timeout of one call of the fence agent. Default: 60s."),
         ("delay", "Delay before the first `off`. Default: 0."),
-        ("attempts", "Number of `off` attempts before the next level is tried. Default: 2."),
+        (
+            "attempts",
+            "Number of `off` attempts before the manager tries the next entry of `fencing`. Default: 2.",
+        ),
     ],
 };
 
@@ -228,8 +236,9 @@ pub const RESOURCE: Section = Section {
         ("parameters", "As in HALO: Parameters of the resource agent."),
         (
             "dependents",
-            "As in HALO: Names of resources that are started after this one and stopped before it. A \
-             dependent of several groups runs on each host that runs one of its parents.",
+            "As in HALO: Names of resources that are started after this one and stopped before it. If \
+             resources of several groups list the same dependent, it runs on each host that runs one of \
+             these resources.",
         ),
         ("after", "Names of resources that must be running, on any host, before this one is started."),
         ("operations", "Timeouts and intervals of the resource's operations."),
@@ -283,8 +292,8 @@ pub const FAILURES: Section = Section {
         ),
         (
             "threshold",
-            "Number of failures on all hosts within `window` after which the resource stays stopped until it \
-             is cleared. Default: never.",
+            "Number of failures within `window`, summed over all hosts, after which the resource stays \
+             stopped until it is cleared. Default: never.",
         ),
         ("window", "How long a failure is counted. Default: 1h."),
     ],
@@ -298,8 +307,8 @@ pub const GROUP: Section = Section {
         ("home_host", "As in HALO: The host on which the group normally runs."),
         (
             "failover_hosts",
-            "As in HALO, which allows at most one: Other hosts on which the group may run, in order of \
-             preference.",
+            "As in HALO: Other hosts on which the group may run, in order of preference. Unlike HALO, more \
+             than one host is accepted.",
         ),
         ("after", "Names of groups that must be running, on any host, before this one is started."),
         (
@@ -308,8 +317,8 @@ pub const GROUP: Section = Section {
         ),
         (
             "prefers",
-            "Names of clones. The group moves to hosts where they run, and away from hosts where they \
-             do not.",
+            "Names of clones that this group prefers to run with. The group moves from a host where these \
+             clones are down to a host where they run.",
         ),
         (
             "hosts",
@@ -324,7 +333,8 @@ pub const GROUP: Section = Section {
         ),
         (
             "test_interval",
-            "How often the test is repeated while the group runs; 0 disables repetition. Default: 1m.",
+            "How often the `test` commands are repeated while the group runs; 0 disables repetition. \
+             Default: 1m.",
         ),
         ("test_timeout", "Timeout of all test commands together. Default: 1m."),
         ("name", "Name of a group that has `processes` instead of a `root`."),
@@ -342,13 +352,13 @@ pub const PROCESS: Section = Section {
         ("mode", "`wait`, `once`, `respawn`, `test` or `off`. Default: respawn."),
         (
             "levels",
-            "Levels in which the process runs: any names, or the special levels `plan`, `test` and \
-             `stop`. Default: start.",
+            "Run levels of the group in which the process runs. You can choose the names freely, but `plan`, \
+             `test` and `stop` have a special meaning. Default: start.",
         ),
         (
             "timeout",
-            "How long to wait for the process, in the modes and levels that wait for it to exit. \
-             Default: 5m.",
+            "How long the agent waits for the command to exit. Applies to the modes `wait` and `test`, and \
+             to the levels `plan`, `test` and `stop`. Default: 5m.",
         ),
     ],
 };
@@ -459,8 +469,8 @@ pub const NOTIFY: Section = Section {
         ("webhook", "A URL that receives notifications in Alertmanager's webhook format."),
         (
             "secrets",
-            "Files that only root can read, with the value of `webhook` (the URL) or `authorization` \
-             (the HTTP header).",
+            "A mapping from `webhook` (the URL) or `authorization` (the HTTP header) to the file that holds \
+             the value. The file must be readable only by root.",
         ),
         (
             "program",
@@ -470,12 +480,13 @@ pub const NOTIFY: Section = Section {
         (
             "about",
             "List of topics: `alerts`, `failovers`, `fencing`. If this key is set, the receiver is also \
-             notified of planned work in these topics. Default: all topics, without planned work.",
+             notified of planned work, such as a move, in these topics. Default: all topics, but planned \
+             work only if it fails or takes too long.",
         ),
         (
             "severity",
-            "Minimum severity of alerts: `critical` or `warning`. If this key is set, the receiver also \
-             gets the alerts that planned work causes. Default: warning, without planned work.",
+            "Minimum severity of alerts: `critical` or `warning`. The receiver gets alerts that are caused \
+             by planned work, such as a move, only if this key is set. Default: warning.",
         ),
         (
             "per_hour",

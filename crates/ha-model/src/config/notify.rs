@@ -45,7 +45,7 @@ pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Pr
 
     // Only the HA manager sends the other topics.
     if receivers.iter().any(|receiver| !receiver.about.contains(&Topic::Alerts)) {
-        let message = "a receiver would get no messages, because its `about` lacks `alerts`";
+        let message = "a receiver would get no messages, because its `about` list does not include `alerts`";
         return Err(vec![Problem::of_file(file, message)]);
     }
     Ok(receivers)

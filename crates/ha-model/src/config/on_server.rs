@@ -107,8 +107,8 @@ fn resource_problems<'a>(resource: &'a Resource, installed: &dyn Installed) -> V
         && kernel_name != target
     {
         let message = format!(
-            "{kind} reports {target} as not mounted even when it is, because the kernel lists the device as \
-             {kernel_name}; use that name as `target`"
+            "{kind} reports {target} as not mounted even when it is mounted, because the kernel lists the \
+             device as {kernel_name}; use that name as `target`"
         );
         problems.push((target, message));
     }
@@ -420,7 +420,7 @@ mgs@tcp:/lustre /lustre lustre defaults 0 0
             "f:3: resource pool: heartbeat/ZFS is not installed",
             "f:4: resource ost: lustre/Lustre is not installed",
             "f:5: resource other: lustre/Lustre reports /dev/vg/ost1 as not mounted even when it \
-                 is, because the kernel lists the device as /dev/mapper/vg-ost1; use that name as \
+                 is mounted, because the kernel lists the device as /dev/mapper/vg-ost1; use that name as \
                  `target`",
         ];
         assert_eq!(reported, expected);

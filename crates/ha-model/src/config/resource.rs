@@ -200,7 +200,7 @@ fn read_parameters(reader: &mut Reader, fields: &Field<'_>, kind: &str) -> BTree
         } else if name == ZPOOL_ATTRIBUTE {
             reader.error(
                 &at,
-                "this parameter is reserved for the entries of `zpools` and cannot be configured",
+                "this parameter is set automatically for the pools in `zpools` and cannot be configured",
             );
         } else if !is_value(&value) {
             reader.error(&at, "this value is too long or contains a null byte");

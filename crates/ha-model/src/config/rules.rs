@@ -145,7 +145,8 @@ fn why_not_together(group: &Group, companion: &Group, groups: &Groups) -> Option
     let id = &companion.id;
     if let Some(first) = &companion.rules.together_with {
         return Some(format!(
-            "{id} has `together_with: {first}` itself; name a group that has no `together_with`"
+            "{id} already has `together_with: {first}`, and chains are not allowed; name a group that has no \
+             `together_with`"
         ));
     }
 

@@ -121,8 +121,8 @@ fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
 
     if fresh_time >= detection_time {
         let message = format!(
-            "with fresh_time {fresh} and detection_time {detection}, an agent would accept a start when its \
-             host already counts as lost"
+            "with fresh_time {fresh} and detection_time {detection}, an agent would still accept a start \
+             request after the manager has declared the agent's host lost"
         );
         let hint = "fresh_time must be less than detection_time";
         report_conflict(reader, fields, ["fresh_time", "detection_time"], message, hint);
@@ -130,8 +130,8 @@ fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
 
     if fresh_time <= heartbeat_interval {
         let message = format!(
-            "with heartbeat_interval {heartbeat} and fresh_time {fresh}, agents would reject many starts \
-             because the last heartbeat is too old"
+            "with heartbeat_interval {heartbeat} and fresh_time {fresh}, agents would reject many start \
+             requests because the last heartbeat is too old"
         );
         let hint = "fresh_time must be more than heartbeat_interval";
         report_conflict(reader, fields, ["fresh_time", "heartbeat_interval"], message, hint);
@@ -139,8 +139,8 @@ fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
 
     if proof_age > detection_time {
         let message = format!(
-            "with proof_age {proof} and detection_time {detection}, a proof would stay valid longer than it \
-             takes to detect a lost host"
+            "with proof_age {proof} and detection_time {detection}, the proof that a resource is stopped or \
+             a host is off would stay valid longer than it takes to detect a lost host"
         );
         let hint = "proof_age must not be more than detection_time";
         report_conflict(reader, fields, ["proof_age", "detection_time"], message, hint);

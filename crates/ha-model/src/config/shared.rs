@@ -124,12 +124,12 @@ impl Unshareable {
     fn hint(&self, raw: &[RawResource]) -> String {
         match self {
             Self::Exclusive(member) => format!(
-                "a resource with several parents runs on several hosts, but {} must never be active on two; \
-                 keep only one parent",
+                "a resource with several parents runs on several hosts, but {} must never be active on two \
+                 hosts; keep only one parent",
                 raw[*member].spec.id
             ),
             Self::ParentWithoutGroup(parent) => format!(
-                "if a resource has several parents, each of them must belong to exactly one group with a \
+                "when a resource has several parents, every parent must belong to exactly one group with a \
                  `home_host`, and {} does not",
                 raw[*parent].spec.id
             ),

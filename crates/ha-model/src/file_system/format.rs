@@ -241,7 +241,7 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
         return Condition::Unused;
     }
     Condition::Refused(format!(
-        "refusing to reformat {path}: it contains {signature}, which may have been mounted"
+        "refusing to reformat {path}: it contains {signature}, which may have been mounted and may hold data"
     ))
 }
 
@@ -250,8 +250,8 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
     // This may be a target that has lost its first superblock, which `e2fsck` can restore.
     if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
         return Condition::Refused(format!(
-            "{path} was a target and may now be a damaged one that e2fsck can repair; to discard its data \
-             and format it again, overwrite its first MiB with zeros"
+            "{path} was a target, and e2fsck may be able to repair it; to discard the data and format the \
+             device again, overwrite its first MiB with zeros"
         ));
     }
 
@@ -312,7 +312,7 @@ mod tests {
             ("", "", None, "Blank"),
             ("", "", Some(("fs-OST0001", "a", Mounted)), "Blank"),
             ("", "used", None, "in use"),
-            ("", "data", Some(("fs-OST0002", "b", Mounting)), "may now be a damaged one"),
+            ("", "data", Some(("fs-OST0002", "b", Mounting)), "may be able to repair it"),
             ("", "data", Some(("fs-OST0001", "a", Formatting)), "Blank"),
             ("data", "", None, "contains data (ext4)"),
             ("fs:OST0001", "whole", None, "not created for"),

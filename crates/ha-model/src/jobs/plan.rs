@@ -169,7 +169,7 @@ fn stop_job(target: &Target, stage: u32) -> Job {
 fn offline_job(target: &Target, stage: u32, work: OfflineWork) -> Result<Job, Denied> {
     let Some(device) = target.device_name() else {
         return conflict(format!(
-            "Cannot work on the device of {}: the target has no `serial` in the configuration.",
+            "Cannot identify the device of {}: the target has no `serial` in the configuration.",
             target.name
         ));
     };
@@ -310,7 +310,7 @@ impl<'a> Planner<'a> {
         let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
         if new.is_empty() {
             return conflict(format!(
-                "{} has no new targets: all targets with `format: true`, if any, are already in service.",
+                "{} has no new targets: no target with `format: true` is waiting to be created.",
                 system.name
             ));
         }
@@ -366,7 +366,10 @@ impl<'a> Planner<'a> {
                 (Some(wanted), Some(home)) => {
                     format!("on {home}, if all disks are blank: {}", PoolChange::CreatePool(wanted))
                 }
-                _ => format!("pool {name} must be imported on one of its hosts"),
+                _ => format!(
+                    "pool {name} is not created by this command; it must already be imported on one of its \
+                     hosts"
+                ),
             });
         }
         planned.jobs.splice(..0, jobs);

@@ -321,9 +321,11 @@ impl fmt::Display for Refusal {
             Self::Sealed(epoch) => write!(f, "another manager has registered the higher epoch {epoch}"),
             Self::NotSealed => f.write_str("the manager has not registered its epoch on this connection"),
             Self::StaleHeartbeat(age_ms) => {
-                write!(f, "the manager acted on a heartbeat that is already {age_ms} ms old")
+                write!(f, "the manager's request is based on a heartbeat that is already {age_ms} ms old")
             }
-            Self::OtherRun => f.write_str("the host or the agent has restarted"),
+            Self::OtherRun => {
+                f.write_str("the host or the agent has restarted since the manager prepared the operation")
+            }
             Self::Busy(other) => write!(f, "operation {other} on the same resource is still running"),
             Self::Unacceptable(why) | Self::NotStored(why) => f.write_str(why),
         }

@@ -183,11 +183,15 @@ impl fmt::Display for JobFailure {
             Self::InServiceOnOtherDevice { storage_id } => write_other_device(f, storage_id),
             Self::TargetOlderThanMgs { target, mgs } => write!(
                 f,
-                "{target} may be registered with another MGS; if it is a new target, add it after {mgs} is \
-                 in service"
+                "{target} may be registered with another MGS; if {target} is new, put {mgs} into service \
+                 first, and add {target} afterwards"
             ),
             Self::PredecessorNotInService { target } => {
-                write!(f, "the target is formatted, but cannot be mounted because {target} is not in service")
+                write!(
+                    f,
+                    "this target is formatted, but cannot be mounted because it needs {target}, which is not \
+                     in service"
+                )
             }
             Self::IndexInUse { target } => {
                 write!(f, "{target} is already registered with the MGS; choose another index")
@@ -254,8 +258,8 @@ fn write_other_device(f: &mut fmt::Formatter<'_>, storage_id: &str) -> fmt::Resu
     };
     write!(
         f,
-        "the target is already in service {place} {storage_id}; restore that {key} in the file system's \
-         configuration file"
+        "the target is already in service {place} {storage_id}; set `{key}` back to that value in the file \
+         system's configuration file"
     )
 }
 

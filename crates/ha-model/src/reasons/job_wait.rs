@@ -227,7 +227,9 @@ impl fmt::Display for JobWait {
                 write!(f, "checking that {resource} is stopped on {host}")
             }
 
-            Self::TargetStarting => f.write_str("the target is in service; waiting for it to start"),
+            Self::TargetStarting => {
+                f.write_str("the target has been put into service; waiting for the manager to start it")
+            }
             Self::UnmountingTarget => f.write_str(
                 "the first mount was interrupted; unmounting the target in order to mount it again",
             ),
@@ -237,7 +239,9 @@ impl fmt::Display for JobWait {
             Self::Failover { target } => {
                 write!(f, "the target is formatted; its first mount is waiting for {target} to run again")
             }
-            Self::PoolStarting => f.write_str("the pool is in service; waiting for its group to run"),
+            Self::PoolStarting => {
+                f.write_str("the pool has been put into service; waiting for the manager to start its group")
+            }
             Self::PoolNotInService { pool } => write!(f, "waiting for {}", pool_key(pool)),
             Self::PoolNotImported { pool, host } => write!(f, "pool {pool} is not imported on {host}"),
 

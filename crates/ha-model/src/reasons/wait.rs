@@ -197,8 +197,8 @@ impl fmt::Display for WaitReason {
             ),
             Self::DiskInUse { resource, host, user } => write!(
                 f,
-                "the disk refused the start of {resource} on {host}: {user}; make sure that nothing else \
-                 uses the disk, then run `ctool ha clear {resource}`"
+                "the disk's multi-mount protection refused the start of {resource} on {host}: {user}; make \
+                 sure that nothing else uses the disk, then run `ctool ha clear {resource}`"
             ),
 
             Self::NoHost { obstacles, suggested_command } => {

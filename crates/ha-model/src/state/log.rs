@@ -193,7 +193,7 @@ pub fn read(bytes: &[u8]) -> Result<Recovered, UnsupportedFormat> {
     // Every file is written with a snapshot, so a file without one has lost its beginning.
     let mut damage = lines.damaged;
     if !has_snapshot {
-        damage.push("the snapshot of the earlier records is missing".to_owned());
+        damage.push("the snapshot at the beginning of the state file is missing".to_owned());
     }
     let damage = if damage.is_empty() { None } else { Some(damage.join("; ")) };
     Ok(Recovered { state, damage })

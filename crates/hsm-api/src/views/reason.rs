@@ -338,7 +338,9 @@ impl Text<'_> {
             "archive {archive_id} has been paused for {time} because {movers} cannot write to it: {error}"
         )?;
         match until {
-            Some(until) => write!(f, "; retrying with one request in {}", self.left(*until)),
+            Some(until) => {
+                write!(f, "; in {}, one request will be sent to test the archive", self.left(*until))
+            }
             None => f.write_str("; retrying with the next request"),
         }
     }
@@ -374,8 +376,9 @@ impl fmt::Display for Text<'_> {
                 self.left(*until)
             ),
             Reason::RemovesHeld => f.write_str(
-                "remove requests are held until no other daemon can have dispatched them: for about \
-                 lease_ms after a start or after redis may have lost writes, and while MDT 0 is unreachable",
+                "remove requests are held because another daemon may already have dispatched them; the hold \
+                 lasts for about lease_ms after this daemon starts or redis may have lost writes, and while \
+                 MDT 0 is unreachable",
             ),
             Reason::Limit { name, running, until } => {
                 write!(f, "the limit `{name}` is reached ({running} running)")?;
@@ -388,8 +391,8 @@ impl fmt::Display for Text<'_> {
                      coordinator is checking and will resubmit it if necessary",
             ),
             Reason::Asking => f.write_str(
-                "checking with the MDT that the request is still valid, so that the copy of a \
-                     released file is not removed and an archived file is not archived again",
+                "checking with the MDT that the request is still valid; this avoids removing a released \
+                 file's only copy, or archiving a file twice",
             ),
             Reason::Bound => f.write_str(
                 "the mover that began this restore is gone, and Lustre lets no other mover finish it; \
@@ -466,8 +469,8 @@ impl fmt::Display for Text<'_> {
             Reason::MoverLimit { mover, running, until } => {
                 write!(
                     f,
-                    "mover {mover} is at the limit set by limit_mover, `ctool mover limit` or the slow \
-                     start, which limits archive requests until one succeeds ({running} running)"
+                    "mover {mover} is at the limit set by limit_mover, by `ctool mover limit` or by the slow \
+                     start ({running} running); the slow start limits archive requests until one succeeds"
                 )?;
                 self.next_start(*until, f)
             }

@@ -58,7 +58,7 @@ impl Coordinator {
             tracing::error!(
                 key = %copy.key(),
                 "cannot recall {}: its {} bytes exceed the whole daily limit of {} bytes; raise recall_limit \
-                 in the movers' destination",
+                 in the movers' `destination` URL",
                 copy.location, copy.bytes, copy.daily_limit_bytes
             );
             self.mdt.add_to_failed(&mut self.cx, handle, ENOMEDIUM, effects);

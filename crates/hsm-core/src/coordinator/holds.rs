@@ -97,7 +97,11 @@ impl Coordinator {
         let expired = self.holds.iter().filter(|(_, hold)| hold.expires.is_some_and(|at| at <= now));
         let expired: Vec<String> = expired.map(|(name, _)| name.clone()).collect();
         for name in &expired {
-            tracing::warn!(hold = name, "ending a hold on dispatch because it was not renewed in time");
+            tracing::warn!(
+                hold = name,
+                "ending a hold because it was not renewed in time; this hold no longer blocks the dispatch \
+                 of requests"
+            );
         }
         self.end_holds(|name| expired.iter().any(|other| other == name), effects);
     }

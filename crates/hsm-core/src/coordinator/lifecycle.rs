@@ -115,8 +115,8 @@ impl Coordinator {
         tracing::warn!(
             %key,
             mover = %self.dispatch.movers.at(request.mover).id,
-            "restore is bound to a mover that is gone, and no other mover can finish it; failing it at the \
-             MDT and resubmitting it"
+            "restore is bound to a mover that is gone, and no other mover can finish it; reporting it to the \
+             MDT as failed, and submitting a new restore"
         );
         let mover = self.dispatch.movers.at(request.mover).id.to_string();
         self.take_from_mover(handle);

@@ -22,9 +22,12 @@ use crate::views::feed::RequestChange;
 /// Why a mover may not continue a known request.
 #[derive(Debug, thiserror::Error)]
 enum ClaimRejection {
-    #[error("rejecting a mover's claim to a request: the known request has a different action")]
+    #[error(
+        "rejecting a mover's claim to a request: the mover and the coordinator have different actions for \
+         this request"
+    )]
     OtherAction,
-    #[error("rejecting a mover's claim to a request: the MDT has given its cookie to a restore")]
+    #[error("rejecting a mover's claim to a request: the MDT has given the request's cookie to a restore")]
     CookieTaken,
     #[error(
         "rejecting a mover's claim to a restore: the mover reconnected too late and the restore is being \
@@ -159,7 +162,8 @@ impl Coordinator {
         if item.archive_id == 0 && item.action != Action::Remove {
             tracing::warn!(
                 %key, mover = %self.dispatch.movers.at(mover).id,
-                "mover claims to run an unknown request without an archive id; not tracking the request"
+                "mover claims to run an unknown request, and the request has no archive id; not tracking the \
+                 request"
             );
             return true;
         }

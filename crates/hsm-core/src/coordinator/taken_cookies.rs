@@ -53,9 +53,10 @@ impl Coordinator {
         let mover = self.dispatch.movers.at(request.mover);
         if mover.has_our_library() {
             if let Some(conn) = mover.conn {
-                effects
-                    .visible
-                    .push(Effect::Close { conn, reason: "an MDT has reused the cookie of its request" });
+                effects.visible.push(Effect::Close {
+                    conn,
+                    reason: "an MDT has reused the cookie of a request of this mover",
+                });
             }
             return;
         }

@@ -128,7 +128,8 @@ impl Dispatch {
         let Some(share) = self.share_of_file(cx, &attributes) else {
             tracing::debug!(
                 %key,
-                "file has no owner for fair share; leaving the request in the share `unknown`"
+                "the file lacks the attribute that fair_share groups requests by; leaving the request in the \
+                 share `unknown`"
             );
             return None;
         };

@@ -151,8 +151,8 @@ impl Dispatch {
                 percent,
                 limit,
                 full,
-                "file system usage crossed archives_first_when_full; archive requests have the highest \
-                 priority while the field `full` is true"
+                "file system usage crossed archives_first_when_full; archive requests now have the highest \
+                 priority (full=true), or no longer have it (full=false)"
             );
         }
         self.deficits.full = full;

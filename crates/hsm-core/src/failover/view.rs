@@ -123,7 +123,10 @@ impl Election {
     fn problem_of(&self, peer: &Peer, now: Mono) -> Option<String> {
         let timeout = self.config.timeout;
         if self.redis_error.is_some() {
-            Some("its state is unknown, because this daemon cannot read it from redis".to_owned())
+            Some(
+                "its state is unknown, because the daemon that reports this cannot read from redis"
+                    .to_owned(),
+            )
         } else if peer.is_silent(now, timeout) {
             Some("it has stopped reporting to redis".to_owned())
         } else if peer.record.problem.is_none() && peer.healthy_for(now, timeout).is_none() {

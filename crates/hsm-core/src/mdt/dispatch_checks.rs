@@ -449,14 +449,19 @@ impl Mdt {
             CheckResult::AlreadyCompleted => self.drop_duplicate_delivery(cx, handle),
 
             CheckResult::RepeatLater => {
-                tracing::debug!(%key, "pre-dispatch check is inconclusive; repeating it later");
+                tracing::debug!(
+                    %key,
+                    "the check of the request with the MDT before dispatch is inconclusive; repeating the \
+                     check later"
+                );
                 self.checks.repeat_later(handle, cx.now.mono);
                 Decision::NoAction
             }
             CheckResult::CopyAlreadyGone => {
                 tracing::info!(
                     %key,
-                    "copy has already been removed; completing the REMOVE successfully without a mover"
+                    "the archived copy has already been removed; completing the REMOVE successfully without \
+                     a mover"
                 );
                 // Nothing is in doubt here. An investigation is started only because it sends the success to
                 // the MDT, and repeats it until the MDT accepts it.
@@ -470,7 +475,7 @@ impl Mdt {
             CheckResult::ReplaceArchive => {
                 tracing::info!(
                     %key,
-                    "a REMOVE of the file has completed since this ARCHIVE arrived; resubmitting the ARCHIVE"
+                    "a REMOVE of the file completed after this ARCHIVE had arrived; resubmitting the ARCHIVE"
                 );
                 Decision::Investigate(handle, Investigation::new(InvestigationStage::ReplaceArchive))
             }

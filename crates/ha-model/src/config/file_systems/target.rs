@@ -93,7 +93,7 @@ fn read_is_mgs(reader: &mut Reader, field: &Field<'_>, role: Role) -> bool {
         Role::Ost => false,
     };
     if configured.is_some_and(|configured| configured != is_mgs) {
-        let message = "`mgs` can be chosen only for an MDT: an MGT is always an MGS, and an OST never is";
+        let message = "`mgs` can be changed only on an MDT: an MGT is always an MGS, and an OST never is";
         reader.error(&field.at, message);
     }
     is_mgs

@@ -111,7 +111,7 @@ fn each_error_is_reported_once_with_file_line_and_key() {
         ("mgs: home", "", "work.yaml:1: targets: work has no MGS"),
         ("mountpoint: /w", "mgs: true", "work.yaml:2: mgs: work already has an MGS: work-MDT0000"),
         ("/dev/y", "/dev/y, mgs: true", "other.yaml:2: targets[1]: other already has an MGS"),
-        ("OST000A", "OST000A, mgs: true", "work.yaml:6: targets[1].mgs: `mgs` can be chosen only for an MDT"),
+        ("OST000A", "OST000A, mgs: true", "work.yaml:6: targets[1].mgs: `mgs` can be changed only on an MDT"),
         ("{name: MDT0000", "{name: MDT0001", "work.yaml:1: targets: work has no MDT0000"),
         (
             "{name: MDT0000",

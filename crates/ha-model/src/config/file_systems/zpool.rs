@@ -139,7 +139,11 @@ fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, Strin
     let field = fields.get("properties");
     if field.node.is_some() && !fields.has("vdevs") {
         let hint = "change an existing pool with `zpool set`".to_owned();
-        reader.error_with_hint(&field.at, "properties are set only on a new pool, which has `vdevs`", hint);
+        reader.error_with_hint(
+            &field.at,
+            "properties are set only when a pool is created, and this pool has no `vdevs` to create it from",
+            hint,
+        );
     }
 
     let mut properties = BTreeMap::new();

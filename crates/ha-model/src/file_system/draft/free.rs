@@ -85,7 +85,7 @@ fn path_conflict(views: &DeviceViews<'_>, path_owners: &PathOwners<'_>) -> Optio
         let is_host_local = StorageName::of_device(&device.path).is_host_local();
         let mut owners = path_owners.get(device.path.as_str()).into_iter().flatten();
         if let Some(owner) = owners.find(|owner| !is_host_local || owner.hosts.contains(host)) {
-            return Some(format!("its path is taken by {}", owner.name));
+            return Some(format!("its path already belongs to {}", owner.name));
         }
     }
     None

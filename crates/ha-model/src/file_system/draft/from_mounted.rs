@@ -247,7 +247,7 @@ fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String
     let mut resources = site.config.resources.values();
     let user = resources.find(|other| Disk::of(&other.spec) == Some(Disk::Pool(pool.to_owned())))?;
     Some(format!(
-        "{} uses a pool named {pool}, but nothing imports it on {}; {advice}",
+        "{} uses a pool named {pool}, but no resource imports that pool on {}; {advice}",
         user.spec.id, mount.host
     ))
 }
@@ -335,7 +335,8 @@ fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &Serv
 
     for host in hosts.iter().filter(|host| nodes.is_unreachable(name, host, &BTreeMap::new())) {
         let advice = if is_left_out(site, mount, name, host, nodes) {
-            ", so that host is omitted from `hosts`; to fail over to it, add it and run `ctool fs nids`"
+            ", so that host is omitted from `hosts`; to allow a failover to that host, add it to `hosts` and \
+             run `ctool fs nids`"
         } else {
             "; run `ctool fs nids` to register that host's NIDs"
         };

@@ -36,8 +36,8 @@ pub enum InvalidLayout {
 #[derive(Debug, thiserror::Error)]
 pub(super) enum TooFewDevices {
     #[error(
-        "MDT0000 needs a mirror, but no other free device has the same size and the same hosts as the \
-         smallest one"
+        "the smallest free device is chosen for MDT0000, which needs a mirror, but no other free device has \
+         the same size and the same hosts"
     )]
     ForMdt,
     #[error("the layout {0} needs more free devices that have the same size and the same hosts")]

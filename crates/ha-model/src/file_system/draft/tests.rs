@@ -126,10 +126,10 @@ fn free_devices_become_a_file_system_that_loads() {
             "fs",
             "a 1 path=/dev/disk/by-label/x; b 2 path=/dev/disk/by-label/x",
             "",
-            "/dev/disk/by-label/x on b: its path is taken by the device 1",
+            "/dev/disk/by-label/x on b: its path already belongs to the device 1",
         ),
         (&[OLD], "fs", "bc gone", "", "fs-MDT0000=gone!@bc."),
-        (&[OLD], "fs", "ab gone", "b", "its path is taken by old-OST0001"),
+        (&[OLD], "fs", "ab gone", "b", "its path already belongs to old-OST0001"),
         (&[], "fs", "ab loop:x", "", "fail over only if x is the same file"),
         (&[], "fs", "ab 1; ab 2 label=MGS", "", "a already runs an MGS, and a server can run only one"),
         (
@@ -158,7 +158,8 @@ fn free_devices_become_a_file_system_that_loads() {
             "fs",
             "a old; a gone",
             "",
-            "its path is taken by old-OST0001; /dev/m/old on a: it belongs to the target old-MDT0000",
+            "its path already belongs to old-OST0001; /dev/m/old on a: it belongs to the target \
+             old-MDT0000",
         ),
         (&[OLD], "old", "ab 1; ab 2", "", "old-OST0001=-@a old-OST0004=1!@ba old-OST0005=2!@ba."),
         (&[OLD], "old", "a 1; c 2 holds=old-OST0009; c 3 holds=x-OST0010", "", " old-OST000a=1!@a."),
@@ -179,7 +180,7 @@ fn free_devices_become_pools_of_equal_disks() {
         ("raidz1:3", "ab 1; ab 2 mib=1024; ab 3; ab 4 mib=1024; ab 5", "mirror 2 4, raidz1 1 3 5"),
         ("mirror:2", "ab 1; ab 2; ab 3; bc 4; ab 5 mib=4096; bc 6", "mirror 1 2, mirror 4 6"),
         ("stripe:1", "ab 1; ab 2 mib=1024; ab 3 mib=64", "stripe 2, stripe 1"),
-        ("mirror:2", "ab 1 mib=1024; ab 2; ab 3", "MDT0000 needs a mirror"),
+        ("mirror:2", "ab 1 mib=1024; ab 2; ab 3", "MDT0000, which needs a mirror"),
     ] {
         let site = Site { config: &config(&[]), surveys: &surveys(devices) };
         let found = match from_devices_on_zfs(site, "fs", &[], &Registered::new(), &layout.parse().unwrap()) {
@@ -214,7 +215,7 @@ fn mounted_targets_become_a_file_system_that_loads() {
             &[],
             both,
             "c - label=fs-OST0000 path=tank/x",
-            "refused: zfs uses a pool named tank, but nothing imports it on c",
+            "refused: zfs uses a pool named tank, but no resource imports that pool on c",
         ),
         (&[], both, "c - label=fs-OST0000 path=p/x", "# pool p cannot fail over"),
         (&[], both, "b - label=fs-OST0007 path=p/x", "# pool p may fail over to its service nodes (a)"),

@@ -104,9 +104,11 @@ pub(super) const CATALOG: &[Entry] = &[
     entry("mdd.atime_diff", Server, Number(0, NO_LIMIT), "seconds", Fixed("60"), "Minimum change of an access time before it is written to disk"),
     entry("mdd.changelog_gc", Server, Switch, "", Uniform, "Whether idle changelog users are removed automatically"),
     // lod/lproc_lod.c, defaults in include/lu_object.h and `LOV_DESC_QOS_MAXAGE_DEFAULT`.
-    entry("lod.qos_threshold_rr", Server, Percent, "percent", Uniform, "Free-space imbalance between OSTs up to which objects are allocated round-robin"),
-    entry("lod.qos_prio_free", Server, Percent, "percent", Uniform, "Weight of free space versus spreading across servers, when the imbalance exceeds \
-         qos_threshold_rr"),
+    entry("lod.qos_threshold_rr", Server, Percent, "percent", Uniform, "\
+         Objects are allocated round-robin while the free space of the OSTs differs by at most this much"),
+    entry("lod.qos_prio_free", Server, Percent, "percent", Uniform, "\
+         How strongly allocation prefers OSTs with more free space over an even spread across servers, once \
+         qos_threshold_rr is exceeded"),
     entry("lod.qos_maxage", Server, Number(1, NO_LIMIT), "seconds", Fixed("5"), "How often an MDT queries the free space of the OSTs"),
     // osp/lproc_osp.c; `OST_MIN_PRECREATE` and `OST_MAX_PRECREATE`.
     entry("osp.max_create_count", Server, ZeroOr(32, 20_000), "", Fixed("20000"), "Maximum number of objects that an MDT precreates on an OST; 0 stops new objects on that OST"),

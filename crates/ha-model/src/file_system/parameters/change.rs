@@ -97,8 +97,8 @@ impl Parameters {
         if logs.method() == Method::SetParam {
             notes.extend(note_about_neighbours(name, neighbours));
             if name::is_squash_of_mdts(name) {
-                let note = "clients older than Lustre 2.15.2 ignore this name; to reach them too, use only \
-                     the last part of the name";
+                let note = "clients older than Lustre 2.15.2 ignore this name; to apply the setting to these \
+                            clients too, use only the part of the name after the last dot";
                 notes.push(note.to_owned());
             }
         }
@@ -313,7 +313,8 @@ fn conf_param_calls(logs: &Logs, system: &str, name: &str, value: &str) -> Resul
     let names = conf_param::names(name, system, &logs.targets);
     if names.is_empty() {
         return Err(conflict(format!(
-            "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set {name}"
+            "cannot set {name}: the MGS is older than Lustre 2.12, so only `conf_param` can be used, and \
+             `conf_param` does not support this parameter"
         )));
     }
     Ok(names.iter().map(|name| call(["conf_param", &format!("{name}={value}")])).collect())

@@ -289,7 +289,8 @@ fn old_mgs_uses_conf_param_and_lists_removed_settings() {
     );
     assert_eq!(
         outcome(&known, "jobid_name=%j"),
-        "the MGS is older than Lustre 2.12 and needs `conf_param`, which cannot set jobid_name"
+        "cannot set jobid_name: the MGS is older than Lustre 2.12, so only `conf_param` can be used, and \
+         `conf_param` does not support this parameter"
     );
 }
 
@@ -352,7 +353,8 @@ fn block_quota_and_root_squash_reach_every_device_that_enforces_them() {
             "mdt.fs-*.root_squash=7:7",
             "set_param -P mdt.fs-*.root_squash=7:7 | note: *.fs-*.root_squash=9:9 stays in the MGS logs, \
              but the new setting overrides it where both apply | note: clients older than Lustre 2.15.2 \
-             ignore this name; to reach them too, use only the last part of the name",
+             ignore this name; to apply the setting to these clients too, use only the part of the name \
+             after the last dot",
         ),
     ] {
         assert_eq!(outcome(&site((2, 17), facts), entered), expected);

@@ -476,7 +476,11 @@ impl Movers {
             return true;
         }
 
-        tracing::warn!(archive_id, errno = record.errno, "archive is still paused from before the restart");
+        tracing::warn!(
+            archive_id,
+            errno = record.errno,
+            "the archive was paused before the daemon restarted, and is still paused"
+        );
 
         // Give the movers time to reconnect, and limit the remaining time in case the clock was wrong.
         let left = u64::try_from(record.until.saturating_sub(cx.now.wall.0)).unwrap_or(0);
