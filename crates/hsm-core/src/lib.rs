@@ -6,7 +6,7 @@
 //!
 //! The parts are layered: `table`, then `mdt` and `dispatch` (which contains the movers), then `views`, then
 //! `coordinator`. Each part keeps its state and its timers in private fields. The coordinator owns all parts
-//! and lends a part only the layers below it. The other modules define shared types. Those
+//! and gives each part access only to the layers below it. The other modules define shared types. Those
 //! that clients of the API need are in `coordinatool_hsm_api`.
 //!
 //! Terms used throughout the crate:

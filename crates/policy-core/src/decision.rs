@@ -128,7 +128,7 @@ impl Decider<'_> {
     }
 
     /// Decides about the copy of a deleted file. `changes_applied_until` is
-    /// [`crate::documents::IndexerState::settled`].
+    /// [`crate::documents::IndexerState::changes_applied_until`].
     pub fn decide_for_deleted(&self, file: &Deleted, changes_applied_until: Uptime) -> Verdict {
         let Action::Remove { grace } = self.rule.action else { return Verdict::Ineligible(Reason::Deleted) };
         match file.copy {

@@ -21,7 +21,7 @@ const MAX_DEPTH: usize = 2048;
 
 #[derive(Debug)]
 pub(super) struct Expiry {
-    /// [`crate::documents::IndexerState::settled`]. Until then, a changelog record can still report a copy.
+    /// [`crate::documents::IndexerState::changes_applied_until`]. Until then, a changelog record can still report a copy.
     changes_applied_until: Uptime,
     keep: Duration,
     periods_with_copies: BTreeSet<u64>,

@@ -134,7 +134,7 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
 pub(super) fn describe_run(run: &RunReport) -> String {
     let mut text = match run.end {
         None => format!("running: {} of {} done", run.done.files, amount(run.selected)),
-        Some(end @ RunEnd::DryRun) => format!("{end}: would take up to {}", amount(run.selected)),
+        Some(end @ RunEnd::DryRun) => format!("{end}: would select up to {}", amount(run.selected)),
         Some(end @ (RunEnd::BelowWatermark | RunEnd::SpaceNotFreed)) if run.selected.files == 0 => {
             end.to_string()
         }
