@@ -1,4 +1,5 @@
-//! Released names that Rust requires in the crate that defines their type.
+//! Old names that released versions have made public. They are here because Rust allows inherent methods only
+//! in the crate that defines the type.
 
 use coordinatool_ha_model::ids::Epoch;
 

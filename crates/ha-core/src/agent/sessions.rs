@@ -272,7 +272,8 @@ impl Agent {
         self.send_results(link);
         self.announce_shutdown(link);
 
-        // This manager will not renew a lease, so a watchdog that is still armed would reset a healthy host.
+        // A manager that sends no lease never lets the agent feed the watchdog. Disarm the watchdog, or it
+        // would reset a healthy host.
         if lease.is_none() {
             self.effects.push(Effect::ReleaseWatchdog);
         }
@@ -293,8 +294,9 @@ impl Agent {
             return;
         }
 
-        // The lease counts from when the heartbeat was sent. The manager counts from its acknowledgement,
-        // which is later, so the agent's lease always expires first.
+        // The agent counts the lease from the time at which it sent the heartbeat. The manager counts from
+        // the time at which it acknowledged the heartbeat. That time is later, so the lease always expires on
+        // the agent first.
         self.effects.push(Effect::FeedWatchdogUntil(sent + lease));
         if is_first && self.registration.as_ref().is_some_and(|registration| registration.batch.is_some()) {
             self.send(link, FromAgent::Armed);

@@ -33,7 +33,8 @@ fn transaction(prefix: &str, Transaction { conditions, changes, reads }: &Transa
         .map(|keys| json!({"request_range": encode_range(prefix, keys)}))
         .collect();
 
-    // The reads are in both branches, because they are wanted whether or not the conditions hold.
+    // etcd runs the list `success` if the conditions hold, and the list `failure` otherwise. The caller needs
+    // the reads in either case, so both lists contain them.
     let changes = changes.iter().map(|change| encode_change(prefix, change));
     let success: Value = changes.chain(reads.clone()).collect();
     json!({"compare": compare, "success": success, "failure": reads})

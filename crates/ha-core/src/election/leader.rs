@@ -113,8 +113,8 @@ pub struct Leader {
     last_response: Mono,
     /// The earliest time to retry a write.
     write_retry_at: Mono,
-    /// An agent was registered with a batch that this manager does not have, so another manager may be
-    /// leading.
+    /// An agent has reported a batch of records that this manager does not have. Another manager may
+    /// therefore be the leader now.
     may_be_replaced: bool,
     members: Vec<Member>,
 }
@@ -194,7 +194,8 @@ impl Leader {
             _ => {}
         }
 
-        // This process may have stalled since etcd confirmed the decision, and a successor may be acting.
+        // This process may have stalled since etcd last confirmed its leadership. If the lease has expired in
+        // the meantime, a new leader may already be acting.
         let is_too_late = effect.changes_a_host() && !self.lease.is_valid(now);
         if is_too_late && let Some(instead) = effect.event_if_dropped() {
             return Some(Released::TooLate(effect, instead));
@@ -300,8 +301,8 @@ impl Leader {
             self.current_write = self.begin_write(state, details);
         }
 
-        // Every transaction confirms the leadership by what it reads. A write succeeds only if this manager
-        // still leads and etcd still has all earlier batches.
+        // Every transaction reads the key `LEADERSHIP`, which shows whether this manager still leads. A write
+        // succeeds only if this manager still leads and etcd still has all earlier batches.
         let reads = vec![keys::single(LEADERSHIP), keys::single(HEAD), keys::under_prefix(MANAGERS)];
         let mut transaction = Transaction { reads, ..Transaction::default() };
         if let Some(write) = &self.current_write
@@ -429,8 +430,8 @@ impl Leader {
             self.last_stored_commit = commit;
             outputs.push(Output::Stored(commit));
         } else if pending == PendingRequest::Write {
-            // The key `head` is unchanged. That is correct only if the write was a part of a snapshot, and
-            // not its last part.
+            // The key `head` is unchanged after a write. Only the parts of a snapshot before the last part
+            // leave `head` unchanged. In any other case, this manager must stop leading.
             match self.current_write.as_mut().and_then(|write| write.snapshot.as_mut()) {
                 Some(snapshot) if answer.succeeded => snapshot.stored_parts += 1,
                 _ => return Err(LeadershipLoss::KeysModified),

@@ -73,8 +73,9 @@ impl Lease {
             return;
         }
 
-        // A grant may have found a lease from an earlier request, so only a renewal establishes the expiry
-        // time. The next request is due at once.
+        // A grant request also succeeds if an earlier request has already created the lease, and the age of
+        // such a lease is unknown. So only a renewal establishes the expiry time. The next request is due at
+        // once.
         self.granted = exists;
         self.requested_at = None;
         self.until = Mono(0);

@@ -62,7 +62,7 @@ pub struct Readiness {
     pub problems: Vec<String>,
     /// The number of agents that completed a handshake with the standby.
     pub reached: usize,
-    /// The hosts whose agents did not, each with the error.
+    /// The hosts whose agents did not complete a handshake, each with the error.
     pub unreached: BTreeMap<HostId, String>,
     /// The longest time between two checks of the same host.
     pub period: Duration,
@@ -128,9 +128,9 @@ impl ChecklistPublisher {
         Self { run: leader.run(), leadership: leader.leadership().to_vec() }
     }
 
-    /// Returns the request that publishes `checklist` and deletes the result from this manager's time as a
-    /// standby, or `None` if etcd is up to date. The checklist outlives its leader, so that the standbys keep
-    /// checking until there is a new one.
+    /// Returns the request that publishes `checklist`, or `None` if etcd is up to date. The request also
+    /// deletes the check result that this manager published while it was a standby. The checklist stays in
+    /// etcd after the leader has died, so that the standbys keep checking until there is a new leader.
     pub fn update(&self, published: &Published, checklist: &Checklist) -> Option<Request> {
         if published.checklist.as_ref() == Some(checklist) && !published.standbys.contains_key(&self.run) {
             return None;

@@ -50,9 +50,9 @@ fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     state
 }
 
-/// Returns true if `copy` has more batches from one of the leaders in the lineage of `stored`, and all later
-/// leaders of `stored` have only observed. `stored` is then not the newer state, although its batch numbers
-/// are higher.
+/// Returns true if `copy` is the newer state, although `stored` has higher batch numbers. This is the case if
+/// `copy` has batches of an earlier leader that `stored` lacks, and all later leaders of `stored` have only
+/// observed the cluster.
 fn only_observed_since(stored: &State, copy: &State) -> bool {
     let continues =
         copy.lineage.last().is_some_and(|last| stored.lineage.contains(Position { batch: 0, ..last }));
@@ -65,7 +65,8 @@ fn only_observed_since(stored: &State, copy: &State) -> bool {
 /// Merges two states. Candidate hosts come from both, each decision of an operator comes from the state in
 /// which it was made later, and everything else comes from the newer state.
 fn join(mut newer: State, older: State) -> State {
-    // Epochs order decisions only within one cluster's history.
+    // Epochs show which decision is the later one, but only if both states come from the same cluster's
+    // history.
     if newer.lineage.shares_a_leader_with(&older.lineage) {
         newer.adopt_later_decisions(&older);
     }

@@ -199,7 +199,8 @@ impl Standby {
         Transaction { conditions: vec![self.unchanged(LEADERSHIP)], ..self.poll(vec![put, self.register()]) }
     }
 
-    /// Reads a part of the stored state. The condition shows whether a new snapshot has replaced it.
+    /// Returns a transaction that reads a part of the stored state. The condition of the transaction fails if
+    /// a new snapshot has replaced the snapshot that is being read.
     fn fetch(&self, keys: std::ops::Range<String>) -> Transaction {
         Transaction { conditions: vec![self.unchanged(BASE)], changes: Vec::new(), reads: vec![keys] }
     }

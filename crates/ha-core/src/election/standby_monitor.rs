@@ -41,22 +41,25 @@ impl StandbyMonitor {
         self.results = dated.collect();
     }
 
-    /// Restarts the wait for a handover, because an agent has sent a message, or because the leader is not
-    /// trying to connect at present.
+    /// Restarts the time that must pass before the leader hands the leadership over to a standby. Call this
+    /// when an agent has sent a message, and while the leader is not trying to connect to agents.
     pub fn postpone_handover(&mut self, now: Mono) {
         self.last_contact = Some(now);
         self.standby_better_since = None;
     }
 
     /// Returns true if the leader should give up the leadership, because a standby reaches the agents and the
-    /// leader does not. Call this regularly: it also measures for how long that has been so.
+    /// leader does not. Call this function regularly, because it also measures how long that situation has
+    /// lasted.
     ///
-    /// First no agent must respond to the leader for `detection_time`. Then a standby must reach an agent for
-    /// the same time again. Any message counts for the leader, but only a handshake for a standby, so a new
-    /// leader never hands back for the same reason.
+    /// First, the leader must receive nothing from any agent for `detection_time`. Then a standby must reach
+    /// an agent for the same time again. Any message from an agent counts as contact for the leader, but a
+    /// standby needs a complete handshake. So a new leader never hands the leadership back for the same
+    /// reason.
     ///
-    /// A standby of an older version publishes no result. It gets the leadership if the leader
-    /// `has_lost_all_hosts` that it had reached. It does not hand back, unless it has reached a host too.
+    /// A standby of an older version publishes no result. Such a standby gets the leadership if the leader
+    /// has lost all hosts that it had reached (`has_lost_all_hosts`). The older manager does not hand the
+    /// leadership back unless it has reached a host too.
     pub fn should_hand_over<'a>(
         &mut self,
         now: Mono,

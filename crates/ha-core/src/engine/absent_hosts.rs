@@ -63,8 +63,8 @@ impl Engine {
         }
     }
 
-    /// Handles evidence that a host is powered on. This ends a shutdown that this process has not observed
-    /// itself, because the host may have booted at any time since.
+    /// Handles evidence that a host is powered on. If only an earlier manager process has observed the host's
+    /// shutdown, the host no longer counts as shut down, because it may have booted at any time since.
     pub(super) fn end_stored_shutdown(&mut self, now: Now, host: &HostId) {
         let is_observed = self.hosts.get(host).is_some_and(|entry| entry.was_registered);
         if !is_observed && self.has_stored_shutdown(host) {
@@ -123,8 +123,9 @@ impl Engine {
         self.resources.withdraw_earlier_shutdowns(|_| true);
     }
 
-    /// Handles the handshake of a host that may have rebooted. While this manager is detached, a leader that
-    /// still uses etcd can have fenced that host and moved its resources to an absent host.
+    /// Stops counting stored shutdowns as proofs for the resources of `host`, if `host` has rebooted while
+    /// this manager is detached from etcd. A leader that still uses etcd may have fenced `host`, and may have
+    /// moved its resources to a host that this manager counts as shut down.
     pub(super) fn withdraw_shutdowns_after_reboot(&mut self, host: &HostId, welcome: &Welcome) {
         let has_rebooted = self
             .hosts

@@ -116,8 +116,8 @@ impl Engine {
     /// Records that a resource may be active on a host. This must be stored before any operation is sent
     /// there.
     pub(super) fn add_candidate(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: &HostId) {
-        // If an older definition may be active on the host, that record stays until the older definition is
-        // proven stopped.
+        // The host may already be stored as a candidate with an older definition. Keep the stored definition
+        // until it is proven stopped.
         if self.is_stored_candidate(identity, host) {
             return self.state.share_spec(identity, host, spec);
         }
@@ -194,7 +194,7 @@ impl Engine {
             }
         }
 
-        // The definition may be gone now, and with it the proofs that other groups needed for it.
+        // The definition may be gone now. Other groups then no longer need a proof that it is stopped.
         self.drop_unneeded_hosts();
         self.rebuild_resource_indexes();
         self.groups.mark_all_for_reconcile();

@@ -38,8 +38,8 @@ impl Engine {
     pub(super) fn record_clock_if_needed(&mut self, now: Now) {
         self.timers.set(Timer::Clock, now.mono + RECORD_INTERVAL);
 
-        // A successor resumes from the recorded time. So a deadline counts as pending until a time after it
-        // has been recorded.
+        // The next manager process resumes from the recorded time, and would still see an expired deadline as
+        // pending. So keep recording the clock until the recorded time is later than every deadline.
         let recorded = Now { wall: self.state.clock.map_or(now.wall, Wall), ..now };
         if self.has_pending_deadline(recorded) {
             self.record_clock(now, now.wall);

@@ -69,7 +69,7 @@ impl EffectClass {
 
 /// Returns true for a record that must be durable before this manager registers its epoch with an agent.
 fn must_precede_registration(record: &Record) -> bool {
-    // `Reign` stores the epoch itself.
+    // `Record::Reign` is the record that stores the epoch.
     matches!(record, Record::Reign { .. } | Record::WentBack { .. } | Record::Watchdog { armed: None, .. })
 }
 
@@ -187,7 +187,8 @@ fn release_after(waited: Duration, mut effect: Effect) -> Released {
         return Released::TooLate(effect, instead);
     }
     if let Effect::CallDevice { timeout, .. } = &mut effect {
-        // The stored record has a fixed deadline for this call, so subtract the time spent waiting.
+        // The deadline of this call is already stored and cannot move. So shorten the timeout by the time
+        // that the call has waited.
         *timeout = timeout.saturating_sub(waited);
     }
     Released::InTime(effect)

@@ -85,7 +85,8 @@ impl View<'_> {
         let host = self.current_host(group)?;
         let is_removed = !after.config.groups.contains_key(id);
 
-        // Processes are stopped when they are removed. All other removed resources keep running.
+        // When a reload removes a process resource, the manager stops it. Any other removed resource keeps
+        // running.
         let is_process_group = group.rules.level.is_some();
         if is_process_group {
             return if is_removed { Some(format!("{id} will be stopped on {host}")) } else { None };

@@ -43,7 +43,7 @@ impl Engine {
     fn allow_agent_exit_if_all_stopped(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id).filter(|host| host.is_up()) else { return };
         let (Some(link), Some(departure)) = (host.link(), host.departure) else { return };
-        // In every later stage, the agent already has the permission.
+        // In every stage after `Leaving`, the agent has already been allowed to exit.
         if departure.stage != DepartureStage::Leaving {
             return;
         }
@@ -51,7 +51,8 @@ impl Engine {
         let remaining = self.not_seen_stopped(id, departure.since);
         if remaining.is_empty() {
             self.hosts.allow_agent_exit(id);
-            // The agent disarms its watchdog before it exits, so no manager may rely on that any more.
+            // The agent disarms its watchdog before it exits, so no manager may rely on the watchdog any
+            // more.
             self.record_watchdog(id, None);
             self.effect(Effect::Send { link, message: ToAgent::Leave });
         }
@@ -103,8 +104,8 @@ impl Engine {
         }
     }
 
-    /// Handles a response from a host's kernel. If the host had shut down and gone silent, the response means
-    /// that it is booting.
+    /// Handles a response from a host's kernel. A host that responds after it has shut down and gone silent
+    /// is booting.
     pub(super) fn notice_reboot(&mut self, now: Now, id: &HostId) {
         if self.hosts.departed_kernel_answered(id, now.mono) {
             self.end_shutdown_of_returned_host(id);

@@ -52,8 +52,8 @@ impl Engine {
             return;
         }
         if let Some(host) = location {
-            // The group is on this host, so the next start there needs a new test. If the host has no result
-            // yet, this records a pass, from which the interval counts.
+            // The group is on this host, so the next start there needs a new test. If the host has no test
+            // result yet, the call records a passed test, so that the test interval begins now.
             self.eligibility.note_running_on(&group.id, host, now.mono);
         }
 

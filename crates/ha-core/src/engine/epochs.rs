@@ -14,7 +14,8 @@ use super::machine::Engine;
 use super::parts::hosts::Rejection;
 use super::timers::Timer;
 
-/// What follows when another manager process has registered this manager's epoch or a higher one.
+/// What this manager does when an agent has already registered the same or a higher epoch for another manager
+/// process.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum EpochConflict {
     TryToRegister,

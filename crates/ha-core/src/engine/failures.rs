@@ -95,7 +95,8 @@ impl Engine {
         let retry_at = self.groups.retry_at(resource, host).filter(|at| *at > now.mono);
         let has_failed_everywhere = self.view().has_failed_everywhere(now, group, resource);
 
-        // A resource that has failed everywhere shows its failure even between the delays.
+        // If a resource has failed on every host, the status shows the failure even while no retry delay is
+        // running.
         if retry_at.is_some() || has_failed_everywhere {
             pass.waits.push(WaitReason::Retrying {
                 resource: resource.clone(),

@@ -71,7 +71,8 @@ impl Engine {
             GroupLocation::Nowhere => None,
             GroupLocation::On(host) => Some(host.clone()),
             GroupLocation::Several => {
-                // The manager cannot tell which host is the right one, so an operator must decide.
+                // The manager cannot tell on which of these hosts the group should stay, so an operator must
+                // decide.
                 pass.waits
                     .push(WaitReason::ActiveOnSeveralHosts { members: self.view().members_by_host(group) });
                 return Phase::Frozen;

@@ -32,7 +32,8 @@ impl Engine {
                 // The group has arrived, or a newer command has replaced the destination.
                 InterruptedMove::Open(_) => self.commands.forget_move(&id),
                 InterruptedMove::GivenUp { destination, .. } => {
-                    // The alert ends with a new move, with the group's removal, or with its arrival.
+                    // The alert ends when a new move begins, when the group is removed, or when the group
+                    // reaches the destination.
                     let is_resolved = match self.config.groups.get(&id) {
                         Some(group) => {
                             stored_destination.is_some()

@@ -256,7 +256,8 @@ impl Engine {
             self.effect(Effect::Send { link, message: ToAgent::Acknowledge { number } });
         }
 
-        // Most heartbeats change nothing. The host's timer then makes the next assessment.
+        // Most heartbeats change nothing. If the host already counts as connected, leave the next assessment
+        // to the host's timer.
         let is_connected = self.hosts.get(id).is_some_and(|host| host.state == HostState::Connected);
         if !is_connected || !self.timers.is_set(&Timer::Host(id.clone())) {
             self.assess_host(now, id);
@@ -272,8 +273,8 @@ impl Engine {
         }
         let Welcome { obeys: agent_manager, sealed: agent_epoch, sealed_by: agent_manager_run, .. } = welcome;
 
-        // If the agent was registered with this manager before and now has another one, an operator has
-        // confirmed a takeover by that manager.
+        // If the agent was registered with this manager before and is now registered with another manager,
+        // then an operator has confirmed a takeover by the other manager.
         let other_manager = agent_manager.filter(|manager| *manager != self.leadership.manager());
         let was_ours = self.hosts.get(id).is_some_and(|host| host.was_registered);
         if other_manager.is_some() && was_ours && !self.leadership.is_taking_over(id) {
@@ -316,7 +317,8 @@ impl Engine {
         self.hosts.begin_registration(id, link, welcome.into());
         self.handle_sign_of_life(now, id);
 
-        // No manager may rely on a changed watchdog until the agent has confirmed that it is armed.
+        // If the lease or the timeout of the watchdog has changed, no manager may rely on the watchdog until
+        // the agent has confirmed that the watchdog is armed.
         if self.state.watchdogs.get(id) != self.view().watchdog(id).as_ref() {
             self.record_watchdog(id, None);
         }
@@ -386,8 +388,9 @@ impl Engine {
         self.schedule_protection_check(now, id);
     }
 
-    /// Records a widespread outage while it is still visible. The host that is connecting may be the first to
-    /// return from it, and the other hosts must get time to reconnect before they are fenced.
+    /// Records a widespread outage before a connecting host stops counting as lost. That host may be the
+    /// first to return from the outage, and the other hosts must get time to reconnect before they are
+    /// fenced.
     fn note_outage_before_return(&mut self, now: Now) {
         let is_any_lost = self.hosts.values().any(|host| host.lost_at.is_some() && host.off_proof.is_none());
         if is_any_lost && self.view().widespread_outage(now).is_some() {

@@ -152,7 +152,8 @@ impl Engine {
         self.process_input(now, input, effects, |engine| engine.dispatch(now, event));
     }
 
-    /// Like [`Self::handle`] with an [`Event::Query`], for a query that the released event cannot hold.
+    /// Like [`Self::handle`] with an [`Event::Query`], but for a `ListingQuery`. The event is part of the
+    /// released API, and cannot carry this type of query.
     pub fn handle_listing_query(
         &mut self,
         now: Now,

@@ -115,8 +115,8 @@ impl Engine {
         let has_succeeded = matches!(sent.action, Action::Monitor { .. })
             && finished.outcome.succeeded()
             && !finished.unfinished;
-        // The agent runs one operation per name at a time. The full processing probes the other definitions
-        // of this name, which may have waited for this monitor.
+        // The agent runs one operation per name at a time, so other definitions with this name may have
+        // waited for this monitor. Only the slow path probes them.
         let is_only_definition = self.resources.named(&finished.resource).count() == 1;
         if !has_succeeded || !is_only_definition {
             return false;

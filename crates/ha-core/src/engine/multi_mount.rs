@@ -47,8 +47,9 @@ impl Engine {
         self.groups.mark_for_reconcile(resource.group.clone());
     }
 
-    /// Allows starts again for each member whose disk has refused a start, if that member is running on a
-    /// connected host. That host is the one that uses the disk, and the start rule protects it from now on.
+    /// Allows starts again for each member whose disk has refused a start, if the member is running on a
+    /// connected host. The disk is then in use by that host, and the start rule prevents a second mount on
+    /// any other host.
     pub(super) fn clear_disk_refusals_of_running_members(&mut self, group: &Group) {
         for member in &group.members {
             if self.view().disk_refusal(member).is_some() && self.resources.running_on(member).is_some() {
@@ -58,7 +59,7 @@ impl Engine {
     }
 }
 
-/// The check that the protection is turned on.
+/// Checks that the multi-mount protection of shared disks is turned on.
 impl Engine {
     pub(super) fn configure_protection_checks(&mut self, now: Now) {
         self.protections.configure(&self.config);

@@ -184,7 +184,8 @@ impl Engine {
     }
 
     /// Returns true if a probe or monitor was sent before its group became managed again, and so may have
-    /// missed a manual change. One that hangs still counts as failed, because it cannot be repeated now.
+    /// missed a manual change. Returns false for a probe or monitor that hangs: it cannot be repeated now, so
+    /// it must count as failed.
     fn is_outdated_result(&self, sent: &PendingOperation, finished: &Finished) -> bool {
         let observed = self.resources.state_of_definition(sent.definition, &sent.host);
         !finished.unfinished && observed.is_some_and(|observed| observed.reprobe == Some(Reprobe::NotSent))

@@ -24,7 +24,7 @@ impl Engine {
             .map(|(id, host)| (id.clone(), host.config.as_ref().map(|config| config.fencing.clone())))
             .collect();
 
-        // The results of a test that has changed do not apply to the new test.
+        // If a group's test has changed, discard the results of the old test.
         for (id, old) in &self.config.groups {
             if config.groups.get(id).is_none_or(|new| new.rules.test != old.rules.test) {
                 self.eligibility.forget_group(id);

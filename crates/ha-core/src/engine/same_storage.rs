@@ -36,9 +36,9 @@ struct StorageUsers<'a> {
 }
 
 impl Engine {
-    /// Stores a scope for each storage name that the new configuration reuses for the first time. Must run
-    /// before the new candidates are recorded, because until now the name meant one device on all its
-    /// recorded hosts.
+    /// Stores scopes for each storage name that the new configuration uses for several devices for the first
+    /// time. Until now, such a name meant one device on all its recorded hosts. So this function must run
+    /// before the new candidates are recorded.
     pub(super) fn record_scopes_of_reused_names(&mut self) {
         if self.resources.reused_names().is_empty() {
             return;
@@ -68,7 +68,8 @@ impl Engine {
         let no_scopes = StorageScopes::new();
 
         for (storage, users) in self.users_of_storage() {
-            // A name that is no longer reused keeps its scopes until its removed definitions are gone.
+            // A storage name needs scopes while the configuration uses it for several devices. After that,
+            // the name keeps its scopes until its removed definitions are gone.
             let stored = self.state.storage_scopes.get(storage);
             let needs_scopes = self.resources.reused_names().contains(storage)
                 || (stored.is_some() && !users.removed.is_empty());
@@ -93,7 +94,8 @@ impl Engine {
         self.resources.link_storage(&scoped, links);
     }
 
-    /// Returns the users of each name that is reused, has scopes, or belongs to a removed definition. Most
+    /// Returns the definitions that use each storage name. Only three kinds of name are included: names that
+    /// mean several devices, names with stored scopes, and names that a removed definition uses. Most
     /// clusters have no such name.
     fn users_of_storage(&self) -> BTreeMap<&StorageName, StorageUsers<'_>> {
         let removed = self.resources.values().filter(|definition| !definition.is_configured);
@@ -136,8 +138,9 @@ impl<'a> StorageUser<'a> {
 }
 
 impl<'a> StorageUsers<'a> {
-    /// Links a removed definition to the `successors` that can replace it. If the removed definition kept its
-    /// name and only got new parameters, a successor with a different identity cannot replace it.
+    /// Links a removed definition to the `successors` that can replace it. If a resource with the name of the
+    /// removed definition is still configured, only a successor with the same identity can replace the
+    /// definition.
     fn links<'b>(
         &'b self,
         removed: &'b StorageUser<'a>,
@@ -151,8 +154,9 @@ impl<'a> StorageUsers<'a> {
         replacements.map(|user| (removed.id, user.id))
     }
 
-    /// Links the removed definitions of a name that means one device on all hosts. Definitions with the same
-    /// identity need no link, because that identity already connects them.
+    /// Links the removed definitions to the configured ones, for a storage name that means the same device on
+    /// all hosts. Definitions with the same identity need no link, because the identity already connects
+    /// them.
     fn link_across_cluster(&self, links: &mut Vec<(DefinitionId, DefinitionId)>) {
         for removed in &self.removed {
             let others =
@@ -176,13 +180,14 @@ impl<'a> StorageUsers<'a> {
         }
 
         for removed in &self.removed {
-            // The removed definition's device is visible on its own hosts, and on all hosts in their scopes.
+            // The device of the removed definition may be visible on the hosts of that definition, and on
+            // every host in the scope of one of these hosts.
             let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
             scope.extend(removed.all_hosts().filter_map(|host| old_scopes.get(host)).flatten());
             let successors = self.successors(removed, &scope, old_scopes);
 
-            // Sharing a scope with its successors keeps the link until the removed definition is proven
-            // stopped everywhere.
+            // Put the removed definition and its successors into one scope. The scope is stored, so they stay
+            // linked until the removed definition is proven stopped everywhere.
             scope.extend(successors.iter().flat_map(|user| user.hosts.iter().copied()));
             for user in successors.iter().chain([&removed]) {
                 user.widen_scopes(&mut scopes, &scope);
@@ -192,16 +197,17 @@ impl<'a> StorageUsers<'a> {
         scopes
     }
 
-    /// Returns the configured resources that may use the device of a removed definition: those with its name
-    /// or with a host in its `scope`. If there are none, returns those that are new to this storage name.
+    /// Returns the configured resources that may use the device of a removed definition: the resources with
+    /// the same name, and the resources with a host in `scope`. If there are none, returns the resources
+    /// whose hosts have not used this storage name before.
     fn successors(
         &self,
         removed: &StorageUser<'a>,
         scope: &BTreeSet<&HostId>,
         old_scopes: &StorageScopes,
     ) -> Vec<&StorageUser<'a>> {
-        // A host without a scope became a candidate through its agent's report, so its device may belong to
-        // any server pair.
+        // A host has no stored scope if it became a candidate only through its agent's report. The device on
+        // such a host may belong to any server pair.
         let may_be_anywhere = removed.all_hosts().any(|host| !old_scopes.contains_key(host));
         let successors: Vec<&StorageUser<'a>> = self
             .configured
@@ -212,8 +218,9 @@ impl<'a> StorageUsers<'a> {
             return successors;
         }
 
-        // The resource may have been renamed and moved at once. It then looks like a new one: none of its
-        // hosts has used this storage name, and it does not continue a removed definition of its own name.
+        // One reload may have both renamed the resource and moved it to other hosts. The resource then looks
+        // like a new one: none of its hosts has used this storage name, and no removed definition has its
+        // name.
         self.configured
             .iter()
             .filter(|user| !user.all_hosts().any(|host| old_scopes.contains_key(host)))

@@ -205,8 +205,8 @@ impl Engine {
             }
         }
 
-        // If no host is left, the NIDs are probably being changed. The target must then be able to start and
-        // register again.
+        // If all hosts of a group would be excluded, the NIDs are probably being changed. Exclude no host in
+        // that case, because the target must be able to start and register again.
         excluded.retain(|id, hosts| {
             self.config.groups.get(id).is_some_and(|group| hosts.len() < group.hosts().count())
         });

@@ -30,8 +30,8 @@ impl Engine {
         pass.waits
             .push(WaitReason::SharedDependent { resource: member.clone(), instance: instance.id.clone() });
         self.groups.hold_back(group.id.clone());
-        // Another parent can start and need the shared resource without any group changing its phase. No
-        // event would then end this wait, so poll as well.
+        // Another parent may start, and then it needs the shared resource. That can happen without a change
+        // in the phase of any group, so no event would end this wait. Therefore poll as well.
         self.reconcile_no_later_than(group, now.mono + self.config.settings.heartbeat_interval);
         true
     }

@@ -82,7 +82,7 @@ impl MemberState {
     }
 }
 
-/// A group that is on one host.
+/// The steps for a group that is on exactly one host.
 impl Engine {
     /// Keeps all members of a group running on its host, or stops the group so that it can leave. Returns the
     /// group's new phase.
@@ -260,7 +260,8 @@ impl Engine {
             .definition_of(member)
             .is_some_and(|(_, definition)| definition.has_failed_on(host));
 
-        // A member that is not started again is still stopped, because it may be partly active.
+        // The manager may have given up starting the member. It must stop a failed member all the same,
+        // because the member may be partly active.
         if let Some(until) = self.view().given_up_until(now, member) {
             self.reconcile_no_later_than(group, until);
             if must_be_stopped_first {
@@ -324,7 +325,7 @@ impl Engine {
     }
 }
 
-/// Stops.
+/// The steps that stop resources.
 impl Engine {
     /// Stops a failed resource after its dependents. A later reconciliation starts it again.
     fn stop_failed_member(&mut self, pass: &mut GroupPass<'_>, member: &ResourceId, host: &HostId) {
@@ -493,7 +494,7 @@ impl Engine {
     }
 }
 
-/// Starts.
+/// The steps that start resources.
 impl Engine {
     /// Handles a group that is not known to run anywhere: chooses a host, probes all candidates, and starts
     /// the group.
@@ -543,7 +544,8 @@ impl Engine {
             return self.phase_before_start(group);
         }
 
-        // The list of obstacles may be incomplete, so look for a remedy on all hosts.
+        // `obstacles` may not cover every host. So check all hosts of the group to find a command that the
+        // status can suggest.
         let view = self.view();
         let suggested_command =
             group.hosts().find_map(|host| view.can_run_on(now, group, host).err()?.suggested_command());
@@ -553,8 +555,8 @@ impl Engine {
         view.observed_phase(group, None)
     }
 
-    /// Returns the phase of a group whose start is waiting. It counts as planned once it is known to be
-    /// stopped.
+    /// Returns the phase of a group whose start is waiting. The phase is `Planned` once the group is known to
+    /// be stopped.
     fn phase_before_start(&self, group: &Group) -> Phase {
         match self.view().observed_phase(group, None) {
             Phase::Unknown => Phase::Unknown,

@@ -110,8 +110,8 @@ impl Engine {
             return;
         }
 
-        // A leader stores its records in numbered batches, and tells each agent its last one. The lineage
-        // lists the batches that this state includes. Older agents report only their epoch.
+        // A leader stores its records in numbered batches, and tells each agent the number of the last batch.
+        // `state.lineage` lists the batches that the state includes. Older agents report only their epoch.
         let position = Position { batch: welcome.batch.unwrap_or(0), run };
         let has_unknown_batch = welcome.batch.is_some() && !self.state.lineage.contains(position);
         let is_ahead = agent_manager == Some(self.leadership.manager())
@@ -121,7 +121,7 @@ impl Engine {
             return;
         }
 
-        // This record suspends the manager.
+        // `Record::WentBack` makes this manager suspend starts, stops and fencing.
         let why = format!(
             "the agent on {id} reports that an earlier leader stored records that etcd lacks (epoch \
              {agent_epoch}, batch {})",
@@ -130,8 +130,8 @@ impl Engine {
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
         self.record_event(now, EventKind::WentBack, "cluster", Some(id), Some(why));
 
-        // The lost records may have revoked facts about hosts that the state still contains, such as a
-        // `confirm-off`.
+        // The state may contain facts about hosts, such as a `confirm-off`, that the lost records had
+        // revoked.
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts.revoke_non_expiring_off_proof(&other) {

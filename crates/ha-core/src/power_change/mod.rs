@@ -69,11 +69,11 @@ pub struct PowerChange {
 /// The second pass of a power-on over the levels that have failed, after a later level is on.
 #[derive(Debug, Clone, Copy)]
 struct Recheck {
-    /// The fence level that reports the power as on. The second pass tries only the levels before it.
+    /// The fence level that reports the power as on. Only the levels before this one are tried again.
     powered_level: usize,
     /// Until this time, a level that does not respond may be a BMC that is booting.
     boot_deadline: Mono,
-    /// A level has failed in this pass too, and reports that the host is off.
+    /// One of the levels that were tried again has failed again, and reports that the host is off.
     is_host_off: bool,
 }
 
@@ -189,7 +189,8 @@ impl PowerChange {
         &self.levels
     }
 
-    /// Returns whether a power-on has ended without a confirmation from the levels before the one that is on.
+    /// Returns true if a power-on has ended with only a fallback level reporting the power as on. The earlier
+    /// levels have not confirmed that report.
     pub(crate) fn has_unconfirmed_level(&self) -> bool {
         self.recheck.is_some_and(|recheck| self.level == recheck.powered_level)
     }
@@ -228,7 +229,7 @@ impl PowerChange {
             sum = sum.saturating_mul(2).saturating_add(BMC_BOOT_TIMEOUT + BMC_BOOT_PAUSE);
         }
 
-        // The margin is for a slow caller.
+        // Add a margin, in case the caller is slow to execute the steps.
         sum.saturating_add(sum / 8).saturating_add(Self::SLACK)
     }
 

@@ -38,7 +38,7 @@ pub(super) struct HaloStatus {
 
 /// `GET /status`
 pub(super) async fn status(State(context): State<Context>) -> HaloResult<Json<HaloStatus>> {
-    // HALO returns all events. The client skips those before the last `clear`.
+    // HALO returns all events. Its client hides the events from before the last `clear` event.
     let filter = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
     let snapshot = context.manager.detailed_status().await.map_err(internal)?;
     let (events, _) = context.manager.events(filter).await.map_err(internal)?;

@@ -167,9 +167,9 @@ impl<'a> PendingCommand<'a> {
         Some(format!("{name} is mounted by {hosts}: {}", nids.join(", ")))
     }
 
-    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. That step runs on the
-    /// first host of the MGS that is available, so other mounts on its remaining hosts are only a warning.
-    /// Hosts that do not respond are skipped.
+    /// Refuses `fs nids` before anything is stopped if `lctl replace_nids` would fail. `replace_nids` runs on
+    /// the first available host of the MGS, and fails if that host has other Lustre mounts. Such mounts on
+    /// the other hosts of the MGS cause only a warning. Hosts that do not respond are skipped.
     async fn refuse_if_mgs_host_has_other_mounts(&mut self, name: &str) -> Result<(), Problem> {
         // Skip the check for an unknown file system, because the engine rejects the command.
         let Some(system) = self.config.file_systems.get(name).cloned() else { return Ok(()) };
@@ -180,8 +180,9 @@ impl<'a> PendingCommand<'a> {
         let device_lists = results.into_iter().filter_map(|(host, result)| Some((host, result.ok()?)));
 
         for (position, (host, device_list)) in device_lists.enumerate() {
-            // The file system's own targets are no obstacle, because the command stops them. But every
-            // separate MGT has the same label, so one on another host belongs to another file system.
+            // The file system's own targets are no obstacle, because the command stops them. But all separate
+            // MGTs have the same label. So an MGT counts as this file system's own only on the host that runs
+            // its MGS.
             let runs_own_mgs = mgs_host.as_ref() == Some(&host);
             let own_targets = system.targets.iter().filter(|target| target.role != Role::Mgt || runs_own_mgs);
             let own_labels: Vec<&str> = own_targets.map(format::label).collect();

@@ -269,7 +269,8 @@ impl ParameterScope {
             }
         }
 
-        // The manager sets `osc.active=0` when it retires an OST. That must not look like a manual change.
+        // The manager sets `osc.active=0` when it retires an OST. Hide that setting, so that it does not look
+        // like a manual change.
         let mut logs = Logs::read(&self.system, version, &texts);
         for target in &self.retired {
             logs.hide_retired_target(target);

@@ -31,7 +31,8 @@ const FILES_LENGTH: &str = "coordinatool-files-length";
 /// not loaded. A leader of an earlier release does not send it.
 const FILES_VERSION: &str = "coordinatool-files-version";
 const NOT_LOADED: u64 = 0;
-/// Enough for the largest configuration and its base, with JSON's escapes.
+/// The limit is enough for the largest configuration, plus the earlier configuration from which its files
+/// were derived, with JSON's escapes.
 const MAX_BODY_BYTES: usize = 64 << 20;
 const BODY_TIMEOUT: Duration = Duration::from_secs(30);
 

@@ -162,7 +162,8 @@ impl FileSet {
 
         let Some(text) = text else { return Ok(PreparedWrite { path, temporary_file: None }) };
 
-        // Build the result first, because dropping it removes a partly written temporary file.
+        // Create the `PreparedWrite` before the temporary file. If the write fails, dropping the
+        // `PreparedWrite` removes the partly written file.
         let temporary_file = with_suffix(&path, ".updating");
         let prepared = PreparedWrite { path, temporary_file: Some(temporary_file.clone()) };
         create(&temporary_file, text, &metadata)?;

@@ -107,8 +107,9 @@ pub(crate) fn draft(site: Site<'_>, name: &str, choices: &[DiskChoice]) -> Resul
         }
     }
 
-    // The first target, which is the MGT or else MDT0000, would hold the MGS. But a server can run only one,
-    // so an MGS on the same hosts is shared instead. `check_choices` has made sure that there is a target.
+    // Normally the first target, which is the MGT or else MDT0000, holds the MGS. But a server can run only
+    // one MGS. So if the same hosts already have an MGS, the new file system shares it. `check_choices` has
+    // made sure that there is a target.
     let mgs_owner = owner_of_mgs_to_share(site, &targets[0])?;
 
     let mut warnings = site.unresponsive_host_warnings();

@@ -77,7 +77,7 @@ impl ConfigVersions {
 
         // `config.source` is the text that is stored in etcd. Without etcd it is `None`, and only the files
         // have the configuration. `by` is the author of a version that may be added below. A stored
-        // configuration needs one only if a release without a history has stored it.
+        // configuration gets a new version only if an earlier release has stored it without a history.
         let (document, by) = match (&config.source, &stored) {
             (Some(_), Some(stored)) => (stored.document.clone(), "unknown (stored by an earlier release)"),
             (Some(source), None) => (Document::parse(source).map_err(unreadable)?, "manager start"),
@@ -96,7 +96,8 @@ impl ConfigVersions {
             history.add(Version { at: now(), by: by.to_owned(), host, changes, ..Version::default() });
         }
 
-        // The history file has no secrets. With etcd, the history also travels with the source text.
+        // The history file has no secrets. With etcd, the history is also added to `config.source`, which is
+        // stored in etcd.
         saved::write(&history_file, &Stored { document: without_secrets, history: history.clone() });
         config.source = config.source.as_ref().map(|source| history.add_to_source(source).into());
         let current = Current::new(document, history, config.source.is_some());
@@ -187,7 +188,8 @@ impl ConfigVersions {
         change: ChangeRequest,
         build_command: impl FnOnce(Box<Config>) -> Command + Send + 'static,
     ) -> Result<Result<Accepted, CommandDenied>, Problem> {
-        // A task of its own keeps this record and the engine in step if the caller disconnects.
+        // Run the change in a separate task, which continues if the client disconnects. Otherwise the engine
+        // could accept a configuration for which no version is recorded.
         let task =
             tokio::spawn(
                 async move { self.check_and_submit(&manager, proposal, change, build_command).await },

@@ -42,9 +42,11 @@ pub(crate) struct WorkingCopy {
     /// The name of this manager's host.
     pub host: String,
     pub(super) state_directory: PathBuf,
-    /// The lock also keeps the files and their base consistent with each other.
+    /// This lock also keeps the files consistent with the stored `Base`, which records their last unedited
+    /// state.
     poll_state: Mutex<PollState>,
-    /// The files, if the main one is a pipe, which can be read only once.
+    /// A cached copy of the files. It is used only if the main file is a pipe, because a pipe can be read
+    /// only once.
     piped: OnceLock<FileSet>,
     /// A key in the stored configuration that this release rejects. It has its own lock, which is never held
     /// during disk I/O.
@@ -164,7 +166,8 @@ impl WorkingCopy {
 
     /// Starts the task that keeps the files up to date. Call this with the state directory locked.
     pub(crate) fn start_following_stored_configuration(self: &Arc<Self>) {
-        // Record the files before the API is served, so that a later edit is recognized as one.
+        // Record the current state of the files before the API is served, so that later edits can be
+        // detected.
         if !self.base_path().exists()
             && let Ok(files) = self.read_files().and_then(|set| set.parse())
         {
@@ -238,7 +241,8 @@ impl WorkingCopy {
         }
 
         // If these files were just loaded as a new version, the local copy of the state may still have the
-        // previous one. Updating the files from that copy would undo the operator's edit.
+        // previous version. Do not update the files to the previous version, because that would undo the
+        // operator's edit.
         let stored = Stored::from_line(&line)?;
         let version = stored.history.number();
         if let Some((loaded_version, loaded_at)) = poll_state.last_loaded
@@ -294,8 +298,9 @@ impl WorkingCopy {
         mode: UpdateMode,
         dry_run: bool,
     ) -> Result<UpdateReport, Vec<String>> {
-        // The base has the content and modification time of each file when it last matched the configuration
-        // in force. The plan finds edits by comparing with it, and returns the next base.
+        // The `Base` records the content and modification time of each file when the file last matched the
+        // configuration in force. `plan_update` finds edits by comparing the files with the `Base`, and
+        // returns the next `Base`.
         let version = stored.history.number();
         let set = self.read_files()?;
         let files = set.parse()?;
@@ -303,7 +308,8 @@ impl WorkingCopy {
             plan_update(&files, &self.base(&files), (version, &stored.document), mode)
                 .map_err(|error| vec![error.to_string()])?;
 
-        // The manager could not start again with files that are invalid in combination.
+        // Check that the updated files and the unchanged files together are a valid configuration. Otherwise
+        // the next start of the manager would fail.
         if !writes.is_empty() {
             set.load_after(&writes)?;
         }
@@ -314,10 +320,10 @@ impl WorkingCopy {
             if !writes.is_empty() {
                 set.write(&writes, backup_suffix).map_err(|error| vec![error.to_string()])?;
 
-                // The planned base lacks the modification times of the written files, so read the files
-                // again. If that fails, the planned base is good enough: a file without a time counts as
-                // edited, so it is not overwritten automatically, and the next update that finds it matching
-                // records its time.
+                // The `base` from `plan_update` lacks the modification times of the written files, so read
+                // the files again. If the read fails, keep that `base`. A file without a time counts as
+                // edited, so it is not overwritten automatically. The next update records the time if the
+                // file matches the configuration.
                 base = self.base_with_new_modification_times(&base, stored).unwrap_or(base);
             }
 
@@ -343,8 +349,8 @@ impl WorkingCopy {
         Ok(UpdateReport { changes, outdated })
     }
 
-    /// Reads the files again, so that the base has the modification times of those that were just written.
-    /// Returns `None` if they cannot be read or parsed.
+    /// Reads the files again, and returns `base` with the modification times of the files that were just
+    /// written. Returns `None` if the files cannot be read or parsed.
     fn base_with_new_modification_times(&self, base: &Base, stored: &Stored) -> Option<Base> {
         let files = self.read_files().ok()?.parse().ok()?;
         let in_force = (stored.history.number(), &stored.document);

@@ -102,7 +102,7 @@ impl SelfCheck {
         let mut file_check = None;
         let mut previous = Readiness::default();
         loop {
-            // The election's own requests report an etcd that is unavailable.
+            // Ignore errors here. If etcd is unavailable, the election code already reports that.
             let published = self.client.send(&Published::read()).await;
             let published = published.map(|answer| Published::decode(&answer)).unwrap_or_default();
             let Some(checklist) = &published.checklist else {
@@ -225,8 +225,8 @@ async fn handshake(
     Err(HandshakeError::Closed)
 }
 
-/// Describes the unusable fence agents and secret files. `running` keeps a check that hangs, so that a hung
-/// file system blocks only one thread.
+/// Describes the unusable fence agents and secret files. If the check hangs, it stays in `running`, and the
+/// next call waits for the same check. So a hung file system blocks only one thread.
 async fn check_files(checklist: &Checklist, running: &mut Option<JoinHandle<Vec<String>>>) -> Vec<String> {
     let check = running.get_or_insert_with(|| {
         let agents = checklist.fence_agents.clone();

@@ -30,7 +30,7 @@ pub(crate) async fn wait_until_elected(
         standby.set_outranked(*is_outranked.borrow());
         match standby.answered(clock.now().mono, etcd_response) {
             Some(Output::Elected(stored_state)) => return Ok(stored_state),
-            // The other outputs of a standby replace or extend its copy of the state.
+            // Every other output tells the standby to replace or extend its local copy of the state.
             Some(state_change) => state_copy.write(state_change).await?,
             None => {}
         }

@@ -147,20 +147,21 @@ impl Agent {
             took_ms: exit.took_ms,
             advised_interval_ms: exit.advised_interval_ms,
             unique: exit.unique,
-            // The resource was started in this boot and not stopped since, so "not running" is no proof.
+            // If the resource was started in this boot and not stopped since, then a probe result of "not
+            // running" does not prove that the resource is stopped.
             unstopped: is_probe && self.starts_without_stop.contains_key(&Resource::identify(&spec.resource)),
         };
 
-        // The manager can repeat a probe, but not a start, stop or job step. So keep the result of those
-        // until the manager acknowledges it.
+        // The manager can repeat a probe, but not a start, stop or job step. So keep the result of a start,
+        // stop or job step until the manager acknowledges the result.
         if spec.action.changes() {
             self.unacknowledged_results.insert(spec.resource.id.clone(), finished.clone());
         }
         self.send_to_manager(FromAgent::Finished(finished));
     }
 
-    /// Updates the set of resources that were started and not stopped. Returns the earlier start that this
-    /// removes from the set.
+    /// Updates the set of resources that were started and not stopped. If the operation replaces or removes
+    /// an earlier start in the set, returns the id of the earlier start.
     pub(super) fn track_start_without_stop(
         &mut self,
         id: OperationId,
@@ -183,8 +184,8 @@ impl Agent {
         }
     }
 
-    /// Records that a start can be forgotten, unless its processes, its result or its execution are still
-    /// tracked.
+    /// Records that the agent no longer needs to remember a start operation. Does nothing while the start is
+    /// in progress, still owns processes, or has a result that the manager has not acknowledged.
     fn forget_start(&mut self, operation_id: OperationId) {
         let is_tracked = self.start_owns_processes(operation_id)
             || self.unacknowledged_results.values().any(|result| result.order == operation_id)

@@ -105,7 +105,8 @@ impl Agent {
             Completion::Exited(Outcome::Exited(0) | Outcome::Lost) if spec.action == Action::Start => {
                 self.starts_with_processes.entry(owner(&spec.resource)).or_default().push(operation_id);
             }
-            // The leftover processes were due to be killed before the restart, so kill them now.
+            // The operation has ended, but the previous agent process did not finish killing its leftover
+            // processes. Kill them now.
             Completion::Exited(outcome) => {
                 let stage = OperationStage::Lingering(outcome.clone());
                 self.operations.insert(operation_id, Operation::new(spec.clone(), stage));

@@ -155,8 +155,8 @@ impl View<'_> {
             return conflict(format!("Command {command} is still being cancelled."));
         }
 
-        // After the command has ended, every job that has not succeeded can be retried. While it runs, one of
-        // them must have failed.
+        // After the command has ended, every job that has not succeeded can be retried. While the command is
+        // running, a retry requires at least one failed job.
         let remaining: Vec<&Job> = stored_jobs.jobs.iter().filter(|job| !job.is_done()).collect();
         let has_job_to_retry = if stored.is_running() {
             remaining.iter().any(|job| job.end.is_some())

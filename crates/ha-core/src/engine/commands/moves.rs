@@ -132,7 +132,7 @@ impl View<'_> {
         }
         consequences.push(format!("no group or clone will run on {host} until it is activated"));
 
-        // `left` also removes the clones and the groups that have no other host.
+        // The flag `left` also stops the clones on the host, and the groups that have no other host.
         let flags = HostFlags { deactivated: true, left: true, ..self.host_flags(&host) };
         Ok(CommandPlan {
             consequences,

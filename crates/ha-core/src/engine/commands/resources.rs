@@ -69,8 +69,9 @@ impl View<'_> {
             let stopped = if is_root || needed.contains(&member) {
                 false
             } else {
-                // This member was not requested, so it must not start now that the group's flag is cleared. A
-                // flag on the top of each such branch also keeps the resources below it stopped.
+                // The operator did not ask to start this member, so it must stay stopped when the group's
+                // `stopped` flag is cleared. It is enough to mark the topmost member of each such branch as
+                // stopped, because its descendants then stay stopped too.
                 let parent = self.config.resources.get(member).and_then(|member| member.parent.as_ref());
                 let is_top_of_branch = parent.is_some_and(|parent| needed.contains(&parent));
                 was_stopped || (was_group_stopped && is_top_of_branch)

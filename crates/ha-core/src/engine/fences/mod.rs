@@ -140,7 +140,8 @@ impl Engine {
             id,
             host: host.clone(),
             action: action.as_str().to_owned(),
-            // Each fence call later extends this deadline with its own record.
+            // The deadline starts at the current time. A separate record extends it for each later fence call
+            // that can switch the power.
             until: now.wall.0,
             automatic: limit == AttemptLimit::Applies,
             reason,

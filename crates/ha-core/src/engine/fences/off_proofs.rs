@@ -38,7 +38,8 @@ impl Engine {
             return OffReport::Ignored;
         };
 
-        // A further message on the connection would show that the devices are wrong.
+        // The host is still connected, so wait. If it sends another message, the fence devices were wrong to
+        // report it as off.
         if entry.has_connection() {
             let until =
                 self.hosts.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);

@@ -21,7 +21,8 @@ impl Engine {
     /// the group is now waiting for. Without fencing, this may still query the power state, or create an
     /// off-proof if the host's watchdog must have reset it.
     pub(in crate::engine) fn fence_if_allowed(&mut self, now: Now, id: &HostId, group: &Group) -> FenceWait {
-        // A self-protected host resets itself. That is a proof even if its fence devices never respond.
+        // A host with self-protection is reset by its own watchdog. Once the reset must have happened, the
+        // host counts as proven off, even if its fence devices never respond.
         let is_lost =
             self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off_proof.is_none());
         if is_lost && let Some(reset_by) = self.view().watchdog_reset_deadline(id) {

@@ -44,7 +44,8 @@ impl Engine {
         self.record_host_event(now, EventKind::PowerOn, host, comment);
 
         if !success {
-            // The host may still be off, and a group may need that proof.
+            // The host may still be off. Query its power state, because a group may need a proof that the
+            // host is off.
             self.hosts.power_on_failed(host, now.mono);
             self.query_power(now, host);
         }
@@ -132,8 +133,8 @@ impl Engine {
     }
 }
 
-/// Returns true if the attempts since the host's last power-on include an automatic fencing, and the last
-/// fencing among them has succeeded.
+/// Returns true if two conditions hold since the host's last power-on: an automatic fencing was attempted,
+/// and the most recent fencing of any kind has succeeded.
 fn is_off_after_automatic_fencing(attempts: &[FenceAttempt]) -> bool {
     let since_power_on =
         attempts.iter().rev().take_while(|attempt| !attempt.is(FenceAction::On) || attempt.is_open());

@@ -50,8 +50,9 @@ impl Engine {
             return;
         }
 
-        // The first call of a fence agent shows whether it needs unfencing at all. If another host is making
-        // that call, wait for its answer. `unfencing_finished` then calls this function again.
+        // The first call of a fence agent shows whether that agent needs unfencing at all. If the first call
+        // is already running for another host, wait for the answer. `unfencing_finished` then calls this
+        // function again.
         if self.fencing.try_reserve_first_calls(&devices) {
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }

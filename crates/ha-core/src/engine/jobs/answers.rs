@@ -104,7 +104,8 @@ impl Engine {
         self.await_zfs_agent(host)?;
         let fresh = Freshness { since: context.proofs_since, age: MAX_POOL_ANSWER_AGE };
 
-        // A pool that a job must find imported may be in use on a machine outside the cluster.
+        // A job does not create a pool without `vdevs`, but expects it to be imported already. A machine
+        // outside the cluster may be using such a pool, so also query its owner.
         let mut existing_pools = plan::new_pools(&self.config, &self.state);
         existing_pools.retain(|name| {
             self.config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty() && pool.hosts.contains(host))

@@ -115,7 +115,8 @@ impl Engine {
         let group = self.group_for_job(resource)?;
         let flags = self.view().group_flags(&group);
 
-        // The flag of a root is the flag of its group. Any other resource is also stopped by its ancestors.
+        // The `stopped` flag of the group serves as the flag of its root. Any other resource is kept stopped
+        // by its own flag, or by the flag of an ancestor.
         let is_root = is_root_of(resource, &group);
         if flags.stopped || (!is_root && self.view().is_kept_stopped(resource)) {
             return Ok(false);
@@ -232,7 +233,7 @@ impl Engine {
                 Some(host) => Ok(host.clone()),
                 None => Err(JobHalt::Waits(JobWait::NotRunning { resource: resource.clone() })),
             },
-            // On a host that could run the resource, which must be proven stopped.
+            // The change runs on a host that could run the resource. The resource must be proven stopped.
             Place::InPlaceOf(resource) => {
                 self.check_is_kept_stopped(resource)?;
                 self.host_for_offline_change(context, resource, change)
@@ -313,8 +314,8 @@ impl Engine {
 
         let last_request = context.step_results.last().filter(|end| end.outcome != Outcome::Lost);
         match last_request {
-            // `proofs_since` was reset after the shutdown request, so it shows how long the host has had to
-            // shut down.
+            // `proofs_since` was reset after the shutdown request. So the time since `proofs_since` is the
+            // time that the host has had to shut down.
             Some(end) if end.outcome.succeeded() => {
                 if !is_in_progress && context.now.mono.since(context.proofs_since) > POWER_OFF_TIME {
                     return Err(JobHalt::Fails(JobFailure::HostStillRunning));
@@ -332,7 +333,8 @@ impl Engine {
     /// Waits until a fence device or an operator reports that a disconnected host has no power.
     fn await_power_off(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         if self.relies_on_watchdog(id) {
-            // A reset by the watchdog stops the host's resources, but the host boots again.
+            // A reset by the watchdog stops the host's resources, but the host boots again. So only the fence
+            // devices or an operator can show that the host has no power.
             if !self.view().is_distrusted(id) {
                 self.query_power_if_due(context.now, id);
             }

@@ -1,9 +1,9 @@
-//! Groups that jobs hold. A group is held while its target is not yet in service, or while a change to its
-//! device is unfinished. A held group counts as unmanaged, except that it does not prevent the fencing of a
-//! host.
+//! Groups that jobs hold. The manager treats a *held* group as unmanaged, except that the group does not
+//! prevent the fencing of a host. A group is held while its target is not yet in service, or while a change
+//! to its device is unfinished.
 //!
-//! A ZFS pool may hold targets that are in service. A new dataset therefore does not hold its group, but is
-//! only left out when the group starts.
+//! A ZFS pool may already contain targets that are in service. A new dataset therefore does not cause its
+//! group to be held. Instead, the manager starts the group without the new dataset.
 
 use std::collections::BTreeSet;
 
@@ -108,8 +108,8 @@ impl Engine {
             && changes.any(|change| change.host == *host && change.storage == definition.storage)
     }
 
-    /// Returns the groups with a resource that uses the device path of an unfinished change, or replaces a
-    /// resource that used it.
+    /// Returns the groups whose device has an unfinished change. A group counts if one of its resources uses
+    /// the path of the device, or has replaced a resource that used the path.
     fn groups_on_changed_devices(&self) -> BTreeSet<GroupId> {
         if self.operations.changes().is_empty() {
             return BTreeSet::new();

@@ -208,7 +208,7 @@ impl Engine {
             (Ok(()), None) => {}
         }
 
-        // Only a shutdown job can end while its step is open.
+        // Only a shutdown job can end before the result of its step has arrived.
         self.mark_step_as_lost(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
         self.schedule_job_pass(now);

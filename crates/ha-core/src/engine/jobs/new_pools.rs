@@ -62,8 +62,8 @@ impl Engine {
         };
         self.check_pool_is_protected(context, name, &importer, &pool.hosts)?;
 
-        // From now on the manager acts on the pool's group, and finds the pool imported. A pool has no
-        // serial, so its name is stored instead.
+        // Once the pool is in service, the manager acts on the pool's group, and its probes find that the
+        // pool is already imported. A pool has no serial, so its name is stored instead.
         self.record_event(context.now, EventKind::InService, name, Some(&importer), None);
         self.record_job(JobRecord::InService { target: pool_key(name), serial: name.to_owned() });
         self.update_held_groups(context.now);
@@ -266,7 +266,8 @@ impl Engine {
             Some(host) if matches!(phase, Some(Phase::Running | Phase::Partial)) => Ok(host.clone()),
             Some(_) => Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) })),
             None => {
-                // The pool is not running, so this only chooses between a wait and a failure.
+                // The pool is not running. `await_running` decides whether the job waits for the pool or
+                // fails.
                 self.await_running(pool)?;
                 Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) }))
             }

@@ -183,8 +183,8 @@ impl Engine {
         if plan::is_new(target, &self.state) { None } else { self.target_location(target).cloned() }
     }
 
-    /// Checks that each connected failover host also finds a device that it would format under the target's
-    /// path.
+    /// Checks the device at the target's path on each connected failover host. The job fails if one of these
+    /// hosts would refuse to format the device.
     fn check_partners_accept_device(
         &mut self,
         context: &JobContext,
@@ -300,8 +300,8 @@ impl Engine {
     }
 
     /// Checks that the target's index is not registered with the MGS, except by an earlier first mount of
-    /// this same target. After such an attempt, the agent would force the registration. The check passes
-    /// without a query if the MGS is not running or not in service.
+    /// this same target. The check is needed because the agent forces the registration when it repeats a
+    /// first mount. The check passes without a query if the MGS is not running or not in service.
     fn check_index(
         &mut self,
         context: &JobContext,
@@ -360,7 +360,8 @@ pub(super) fn check_failed_steps(context: &JobContext, failures: usize) -> Resul
         return Ok(());
     };
 
-    // A step that was killed did not fail by itself, so it is always worth repeating.
+    // A killed step does not show that the step cannot succeed. So it gets `MAX_STEP_ATTEMPTS`, whatever the
+    // value of `failures`.
     let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
     let failed = context.step_results.iter().filter(|end| has_failed(&end.outcome)).count();
     if failed >= limit {

@@ -133,9 +133,9 @@ impl Engine {
             Freshness { since: context.proofs_since, age: self.config.settings.proof_age },
         )?;
 
-        // The agent reports a disk with partitions as in use, which would block a job that has made these
-        // partitions itself. Such a job checks the partitions instead. They also show any use of the whole
-        // disk.
+        // The agent reports any disk with partitions as in use. That report would block a job that has
+        // created the partitions itself, so such a job checks the partitions instead of the disk. If the
+        // whole disk is in use, its partitions are reported as in use too.
         let mut to_check: Vec<_> =
             survey.devices.iter().filter(|device| device.is_partition_of(serial)).collect();
         if partitions == Partitions::AreForeign || to_check.is_empty() {

@@ -136,8 +136,8 @@ impl Engine {
             .find(|change| change.name == name || change.members.iter().any(|member| member == serial));
         let Some(change) = earlier else { return Ok(()) };
 
-        // That change may still alter the device, so nothing that is known about the device counts as a
-        // proof.
+        // The unfinished change may still alter the device, so nothing that is known about the device counts
+        // as a proof.
         let host = change.host.clone();
         self.jobs.close_proof_window(context.command, context.index);
         Err(JobHalt::Waits(JobWait::EarlierStepRunning { host }))
@@ -262,7 +262,8 @@ impl Engine {
     }
 }
 
-/// Describes which devices the step with this resource writes to.
+/// Describes which devices a job step writes to. `step` is the step in the form in which it is sent to the
+/// agent.
 fn unfinished_change(host: &HostId, step: &ResourceSpec) -> UnfinishedChange {
     let task = step.parameters.get(task::TASK).map_or("", String::as_str);
     let mut unfinished =

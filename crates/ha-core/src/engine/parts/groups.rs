@@ -11,7 +11,7 @@ use coordinatool_ha_model::status::Phase;
 
 use super::resources::Resources;
 
-/// The state of a group that is not stored.
+/// The part of a group's state that exists only in memory.
 #[derive(Debug)]
 pub(crate) struct GroupEntry {
     pub phase: Phase,

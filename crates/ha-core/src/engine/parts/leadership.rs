@@ -40,8 +40,8 @@ pub(crate) struct Leadership {
     started_at: Mono,
     started_at_wall: i64,
     clock: Now,
-    /// Hosts that have not yet reported their resources and their last batch. Cleared after one detection
-    /// time.
+    /// Hosts whose agents have not yet reported their resources, and the number of the last batch of records
+    /// that a leader has told them. The set is cleared after `detection_time`.
     unheard: BTreeSet<HostId>,
     /// Hosts that were up under the previous manager and have not been reached yet, with their boot ids.
     expected: BTreeMap<HostId, BootId>,
@@ -152,7 +152,7 @@ impl Leadership {
         }
     }
 
-    /// Continues from a copy of etcd's state as a different manager.
+    /// Gives this manager a new id, because it continues without etcd from a copy of the state in etcd.
     pub(crate) fn detach(&mut self, identity: ManagerId) {
         self.detached_from = Some(self.manager);
         self.manager = identity;
@@ -212,8 +212,9 @@ impl Leadership {
         self.unheard.remove(host) && self.unheard.is_empty()
     }
 
-    /// Compares the boot id of a registered host with its boot id under the previous manager. Returns the
-    /// hosts that are still expected, unless an earlier host has already shown that the site stayed up.
+    /// Compares the boot id of a registered host with its boot id under the previous manager, and updates
+    /// `site_stayed_up`. Returns the hosts that were up under the previous manager and have not been reached
+    /// yet. Returns no hosts if `site_stayed_up` was already set.
     pub(crate) fn compare_boot(&mut self, host: &HostId, boot: &BootId) -> BTreeMap<HostId, BootId> {
         let before = self.expected.remove(host);
         if self.site_stayed_up {

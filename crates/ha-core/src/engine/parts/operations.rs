@@ -64,8 +64,8 @@ pub(crate) struct UnfinishedChange {
     pub host: HostId,
     /// The name of the operation. It holds the serial of the device, if the change has one.
     pub name: ResourceId,
-    /// The device by its path, which still identifies the target after a reload has dropped or changed its
-    /// serial.
+    /// The path of the device. The path still identifies the target after a reload has dropped or changed the
+    /// target's serial.
     pub storage: Option<StorageName>,
     /// The serials of the disks of a pool that is being created.
     pub members: Vec<String>,

@@ -54,8 +54,8 @@ impl Protections {
         }
     }
 
-    /// Stores a host's hostid. `None` keeps the previous one: ZFS is not loaded, for example just after a
-    /// boot.
+    /// Stores a host's hostid. `value` is `None` if ZFS is not loaded, for example just after a boot. The
+    /// previous hostid is then kept.
     pub(crate) fn hostid_read(&mut self, host: &HostId, value: Option<u32>, now: Wall) {
         let Some(value) = value else { return };
         if self.hostids.get(host).is_none_or(|known| known.value != value) {

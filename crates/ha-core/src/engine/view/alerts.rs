@@ -167,7 +167,8 @@ impl View<'_> {
             alerts.push(host_alert(AlertKind::HostMustBeFenced, id, host, text).with_suggestion(fence));
         }
 
-        // While an attempt is running, the alerts of the host's groups report it.
+        // While a fencing is running, the host needs no alert of its own, because the alerts of its groups
+        // report the fencing.
         if self.is_fenced(id) && !self.fencing.runs().get(id).is_some_and(PowerRun::is_fence) {
             alerts.push(self.fenced_alert(now, id, host));
         }
@@ -216,8 +217,8 @@ impl View<'_> {
     /// Returns the alerts about fence devices that are distrusted or fail their checks. A device is
     /// distrusted after a false report, such as "off" for a running host.
     fn fence_device_alerts(&self, id: &HostId, host: &HostEntry) -> Vec<DetailedAlert> {
-        // A reset makes the manager use the devices again. For a disconnected host, an operator must check
-        // the power instead.
+        // `ctool ha reset` makes the manager use the fence devices again. If the host is disconnected, an
+        // operator must instead check that the host is off, and confirm it.
         let remedy = if host.is_up() {
             SuggestedCommand::Reset { host: id.clone() }
         } else {
@@ -282,8 +283,9 @@ impl View<'_> {
     /// Returns the alert for a group that is frozen, has failed, or has a reason to wait. A group without
     /// such a reason gets none, even if it is stopped.
     fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
-        // A group that has failed on all available hosts is still being retried, so its phase is not
-        // `Failed`. But it is down just like one that has failed on all of its hosts.
+        // A group may have failed on all available hosts, but not on its unavailable ones. Its phase is then
+        // not `Failed`, and the manager keeps retrying it. The group is down all the same, so it gets the
+        // same kind of alert.
         if matches!(group.phase, Phase::Planned | Phase::Starting)
             && let Some((resource, failure)) = self.failure_on_available_hosts(now, id)
         {
@@ -375,8 +377,8 @@ impl View<'_> {
             let text =
                 format!("{which} configured but not in service, and will not be started or failed over");
 
-            // The targets rank in their start order. The first two are the MGS and MDT0000, without which the
-            // file system does not exist.
+            // `rank` gives the start order. Ranks 0 and 1 are the MGS and MDT0000, without which the file
+            // system does not exist.
             let lacks_mgs_or_first_mdt = new.iter().any(|target| target.rank() < 2);
             let file_system = system.name.clone();
             let remedy = if lacks_mgs_or_first_mdt {

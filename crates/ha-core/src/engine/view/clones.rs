@@ -74,8 +74,9 @@ impl View<'_> {
         if now.mono >= settled_at && self.is_spared(group, &host, down_since) { Some(host) } else { None }
     }
 
-    /// Returns true if the preferred clones that run on a host have passed a monitor since a failure began
-    /// elsewhere. An earlier monitor does not show that the host is unaffected.
+    /// Returns true if the preferred clones that run on `host` have passed a monitor since `failure_began`,
+    /// the time at which a clone failed on another host. An earlier monitor does not show that `host` is
+    /// unaffected.
     fn is_spared(&self, group: &Group, host: &HostId, failure_began: Mono) -> bool {
         let members = self.preferred_on(group, host).flat_map(|instance| &instance.members);
         members

@@ -106,7 +106,8 @@ impl View<'_> {
         for member in &group.members {
             let Some(last_failure) = self.counting_failures(now, member).last() else { continue };
 
-            // The failures of a member still count after a retry has succeeded.
+            // The failures of a member still count after a retry has succeeded, so skip a member that is
+            // running.
             let is_running = available.iter().any(|host| self.resources.is_running(member, host));
             if !is_running && self.has_failed_on_all(now, member, available.iter().copied()) {
                 return Some((member, last_failure));

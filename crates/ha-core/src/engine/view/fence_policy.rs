@@ -213,7 +213,8 @@ impl View<'_> {
                 return Err(fence.because("Host has already been fenced."));
             }
 
-            // A partner is another host of one of this host's groups. One must be able to take them over.
+            // The partners are the other hosts of this host's groups. At least one partner must be able to
+            // take over the groups.
             let partners = self.partners(host);
             let active: Vec<&HostId> = partners.iter().filter(|partner| self.is_activated(partner)).collect();
             if !partners.is_empty() && active.is_empty() {
@@ -305,8 +306,8 @@ impl View<'_> {
         self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(FenceAction::Off))
     }
 
-    /// Returns HALO's "fenced" flag: since its last reset, the host was fenced or an automatic fencing was
-    /// attempted.
+    /// Returns HALO's "fenced" flag: since the last `ctool ha reset` of the host, the host was fenced or an
+    /// automatic fencing was attempted.
     pub(crate) fn is_fenced(&self, host: &HostId) -> bool {
         self.attempts_to_power_off(host).any(|attempt| attempt.automatic || attempt.has_succeeded())
     }
@@ -396,13 +397,14 @@ impl View<'_> {
     }
 }
 
-/// Returns true if a host shows that this manager is not cut off: it is connected, or its absence is
-/// explained.
+/// Returns true if a host is evidence that this manager is not cut off from the network. That is so if the
+/// host is connected, is proven off, or has shut down in an orderly way.
 fn is_visible(host: &HostEntry) -> bool {
-    // Watchdog resets do not count, because they also occur when this manager is cut off.
+    // An off-proof from a watchdog does not make a host visible, because watchdogs also reset hosts when this
+    // manager is cut off.
     let was_seen_off = host.off_proof.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);
-    // A shutdown that only an earlier manager process has seen does not count either, because the host may
-    // have booted while no manager was running.
+    // A shutdown makes a host visible only if this manager process has seen it. Otherwise the host may have
+    // booted while no manager was running.
     let was_seen_leaving = host.has_left() && host.was_registered;
 
     host.is_up() || was_seen_off || was_seen_leaving

@@ -91,7 +91,8 @@ impl View<'_> {
             return true;
         }
 
-        // One hold covers all MDTs of a command, also between its stages.
+        // HSM work stays held until the command has stopped or started all its MDTs, even between two stages
+        // of the command.
         let commands = self.jobs.keys().filter_map(|id| self.state.jobs.get(id));
         let mut jobs = commands.filter(|all| all.control == Control::Active).flat_map(|all| &all.jobs);
         jobs.any(|job| job.end.is_none() && self.stops_or_starts_an_mdt(job, system))

@@ -30,8 +30,8 @@ impl View<'_> {
     pub(crate) fn watchdog_reset_deadline(&self, id: &HostId) -> Option<Mono> {
         const MARGIN: Duration = Duration::from_secs(1);
         let host = self.hosts.get(id)?;
-        // With etcd, an acknowledgement may never have been sent. Rely only on a watchdog that the agent has
-        // confirmed as armed.
+        // The first heartbeat acknowledgement arms the watchdog. With etcd, acknowledgements are delayed and
+        // may never be sent. So rely only on a watchdog that the agent has confirmed as armed.
         let Watchdog { lease, timeout: watchdog } =
             if self.uses_etcd() { *self.state.watchdogs.get(id)? } else { self.watchdog(id)? };
 
@@ -46,7 +46,8 @@ impl View<'_> {
         } else {
             host.last_acknowledged?
         };
-        // The factor is 1 + 2 rho, assuming that server clocks drift apart by less than 500 ppm.
+        // The factor 1.001 is `1 + 2 rho`. It assumes that the clock drift `rho` between servers is below 500
+        // ppm.
         let bound = (lease + watchdog * 2).mul_f64(1.001);
         Some(last + bound + MARGIN)
     }

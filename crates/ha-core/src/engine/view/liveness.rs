@@ -33,9 +33,11 @@ impl Assessment {
 /// How long a host may stay unreached before its silence counts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FirstContact {
-    /// This manager process has registered with the host, or must treat it as if it had.
+    /// The host gets no extra time. This manager process has already registered with it, a fencing of it was
+    /// interrupted, `startup_fencing` is set, or the site is known to have kept its power.
     NotAwaited,
-    /// Only an earlier manager process has seen the host.
+    /// Only an earlier manager process has seen the host. It may be booting, so it gets until this time to
+    /// respond.
     AwaitedUntil(Mono),
     /// No manager has ever seen the host, so it is never fenced automatically.
     AwaitedForever,
@@ -161,7 +163,8 @@ impl View<'_> {
     }
 }
 
-/// The state of a disconnected host that only an event can end. The cases are in order of precedence.
+/// Returns the liveness of a disconnected host in the cases where the passage of time alone cannot change it.
+/// The cases are in order of precedence.
 fn lasting_liveness(host: &HostEntry, is_being_fenced: bool) -> Option<Liveness> {
     if let Some(off) = &host.off_proof {
         return Some(Liveness::ProvenOff(off.evidence));

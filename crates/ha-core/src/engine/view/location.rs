@@ -163,7 +163,8 @@ impl View<'_> {
         })
     }
 
-    /// Returns the dependents of a resource that are in its own group. Shared resources are not.
+    /// Returns the dependents of a resource that are in the same group. Shared resources are left out,
+    /// because each of their instances is a group of its own.
     pub(crate) fn children_in_group(
         &self,
         member: &ResourceId,

@@ -106,8 +106,8 @@ impl View<'_> {
             for (host, observed) in
                 definition.candidates.iter().filter(|(_, observed)| observed.reprobe.is_some())
             {
-                // A host that cannot be probed may never answer. The start rule still needs its proof, and
-                // has it fenced if necessary.
+                // Do not wait for a host that cannot be probed, because it may never answer. A start still
+                // needs a proof for that host, and fences the host if necessary.
                 let can_be_probed = self.hosts.is_up(host)
                     && observed.unfinished.is_empty()
                     && !self.has_removed_process_with_same_name(definition, host);

@@ -1,5 +1,5 @@
-//! Reports disks that have refused a start, and shared disks that lack the multi-mount protection to refuse
-//! one.
+//! Reports disks whose multi-mount protection has refused a start, and shared disks that have no such
+//! protection.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -40,8 +40,8 @@ impl<'a> View<'a> {
         alerts
     }
 
-    /// These alerts have no command, because `clear` is safe only after the operator has dealt with the other
-    /// host.
+    /// Returns an alert for each start that a disk has refused. These alerts suggest no command, because
+    /// `clear` is safe only after the operator has dealt with the host that uses the disk.
     fn refusal_alerts(&self) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();
         for name in self.state.failures.keys() {

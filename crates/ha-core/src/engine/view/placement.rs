@@ -47,7 +47,7 @@ impl View<'_> {
         let Some(host) = self.hosts.get(id) else { return Err(Obstacle::UnknownHost { host: id.clone() }) };
 
         if let Some(flags) = self.state.hosts.get(id) {
-            // Clones also run on a deactivated host, unless it has left the cluster (`ctool ha leave`).
+            // Clones also run on a deactivated host, unless the host has left the cluster (`ctool ha leave`).
             if flags.deactivated && (group.clone_of.is_none() || flags.left) {
                 return Err(Obstacle::Deactivated { host: id.clone() });
             }

@@ -43,7 +43,7 @@ pub(crate) enum MissingProof {
     NotRegistered(HostId),
 }
 
-/// The period from which evidence counts as a proof.
+/// The time window in which evidence must have been obtained to count as a proof.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct ProofWindow {
     /// When the need for the proof arose. The evidence must have been requested at this time or later.
@@ -86,8 +86,8 @@ impl View<'_> {
         let mut missing = Vec::new();
         let Some(wanted) = self.resources.get(&definition) else { return missing };
 
-        // Several hosts may mount a remote file system at the same time, so only the target needs a proof for
-        // it.
+        // Several hosts may mount a remote file system at the same time. So for such a mount, only the host
+        // `target` needs a proof.
         let is_remote = storage::is_remote(&wanted.spec);
         for (id, other) in self.resources.same_resource(definition) {
             for (host, observed) in other.candidates.iter().filter(|(host, _)| !is_remote || *host == target)

@@ -29,8 +29,8 @@ impl<'a> View<'a> {
     pub(crate) fn shared_dependents(&self, parent: &ResourceId) -> impl Iterator<Item = &'a Group> + use<'a> {
         let config = self.config;
         let children = config.resources.get(parent).into_iter().flat_map(|parent| &parent.children);
-        // An instance of a shared resource is the root of its own group, so it is the only kind of child
-        // whose name is also the name of a group.
+        // Select the children that have a group of the same name. These are the instances of shared
+        // resources, because no other child is the root of its own group.
         children.filter_map(|child| config.groups.get(child.as_str())).map(AsRef::as_ref)
     }
 

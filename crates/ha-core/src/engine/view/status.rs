@@ -214,7 +214,7 @@ impl View<'_> {
     }
 }
 
-/// The role `viewer` may read the status.
+/// Hides the values of secret parameters, because even the role `viewer` may read the status.
 fn without_secrets(parameters: &BTreeMap<String, String>) -> BTreeMap<String, String> {
     parameters.iter().map(|(name, value)| (name.clone(), displayed_value(name, value).to_owned())).collect()
 }

@@ -291,8 +291,8 @@ impl Fencing {
             }
         };
 
-        // After a reload, answers of the old devices are no evidence about the new plugs. A query starts
-        // again.
+        // A reload may have replaced the fence devices. The answers of the old devices are then no evidence.
+        // An attempt to switch the power fails, and a power query starts again with the new devices.
         if change.levels() != conditions.levels {
             if switches_power {
                 return Some(PowerStep::failure(

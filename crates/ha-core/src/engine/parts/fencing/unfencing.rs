@@ -38,7 +38,8 @@ impl Unfencing {
         if self.failed.is_empty() { None } else { Some(self.failed.join("; ")) }
     }
 
-    /// The boot that was unfenced, unless the host's devices have changed since this unfencing began.
+    /// Returns the boot id of the host that was unfenced. Returns `None` if the host's fence devices have
+    /// changed since this unfencing began.
     pub(crate) fn unfenced_boot(&self, levels: &[FenceLevel]) -> Option<BootId> {
         if self.levels == levels { self.boot.clone() } else { None }
     }

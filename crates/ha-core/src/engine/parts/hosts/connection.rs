@@ -125,20 +125,22 @@ impl Hosts {
         let host = self.entries.get_mut(id)?;
         let same_boot = host.is_in_boot(boot);
         if host.agent.is_some() && !same_boot {
-            // A resource that could not be stopped has ended with the previous boot.
+            // The host has rebooted. The reboot has ended any resource that could not be stopped, so the host
+            // no longer needs fencing.
             host.must_fence = None;
         }
         // A response of the host's kernel may have revoked the off-proof already. Only the agent's boot id
-        // shows whether the host has rebooted, so evaluate that earlier evidence now.
+        // shows whether the host has rebooted, so check now whether the revoked proof was false.
         let revoked = host.counted_as_off.take();
         let evidence = host.off_proof.take().map(|off| off.evidence).or(revoked)?;
         Some(RefutedOffProof { evidence, same_boot })
     }
 
-    /// Sets the lease that the host's watchdog may be using. Must precede [`Self::begin_registration`].
+    /// Sets the longest lease with which the host's agent may be feeding its watchdog. Must precede
+    /// [`Self::begin_registration`].
     ///
-    /// A lease that is no longer configured ends with the epoch registration. If the lease has changed, the
-    /// longer one counts.
+    /// If the configuration no longer has a lease, the old lease ends with the epoch registration. If the
+    /// configured lease has changed, the longer of the old and the new lease counts.
     pub(crate) fn renew_lease(
         &mut self,
         id: &HostId,

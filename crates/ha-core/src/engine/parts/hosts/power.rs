@@ -17,7 +17,8 @@ impl Hosts {
         host.off_proof = Some(OffProof { obtained_at, evidence });
     }
 
-    /// Forgets the conditions that end when a host loses power.
+    /// Records that a host is powered off. The host no longer needs fencing, no longer refuses or rejects
+    /// connections, and is not booting.
     pub(crate) fn powered_off(&mut self, id: &HostId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.must_fence = None;
@@ -136,7 +137,7 @@ impl Hosts {
         true
     }
 
-    /// Lifts the requirement if `definition` caused it, and returns that cause.
+    /// Cancels the required fencing of a host if `definition` caused it, and returns the cause.
     pub(crate) fn lift_required_fencing(
         &mut self,
         id: &HostId,

@@ -108,8 +108,8 @@ impl Resources {
         if definition.is_configured || group_of(&definition.spec).is_none() {
             return false;
         }
-        // A group's root does not count as removed just because its commands for the level `stop` have
-        // changed.
+        // The root of a process group gets a new definition when the commands of the level `stop` change. The
+        // old definition does not count as a removed process while the root is still configured.
         !(definition.is_process_root() && self.current.contains_key(&definition.spec.id))
     }
 

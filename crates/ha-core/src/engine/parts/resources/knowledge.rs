@@ -25,11 +25,11 @@ pub(crate) struct Definition {
     /// Other definitions that are the same resource according to the resource agent's `unique` parameters.
     pub aliases: BTreeSet<DefinitionId>,
     pub storage: Option<StorageName>,
-    /// Definitions that may use the same storage, one of the two being removed
-    /// ([`crate::engine::same_storage`]).
+    /// Other definitions that may use the same storage as this one ([`crate::engine::same_storage`]). In each
+    /// such pair, one definition is no longer configured.
     pub same_storage: BTreeSet<DefinitionId>,
-    /// The storage name means different devices on different hosts, so an equal identity alone does not link
-    /// this definition to another.
+    /// True if the storage name means different devices on different hosts. Another definition with the same
+    /// identity may then use a different device.
     pub has_scoped_storage: bool,
     /// The active configuration contains this definition.
     pub is_configured: bool,
@@ -61,8 +61,8 @@ pub(crate) struct StateOnHost {
     /// The resource was seen stopped during the host's shutdown. It cannot start there before the host
     /// responds again.
     pub stopped_in_shutdown: bool,
-    /// An earlier manager process saw the resource stopped during the host's shutdown. This sets
-    /// `stopped_in_shutdown` once the resource is seen running on another host
+    /// An earlier manager process saw the resource stopped during the host's shutdown. If this flag is set,
+    /// `stopped_in_shutdown` is set too as soon as the resource is seen running on another host
     /// ([`crate::engine::absent_hosts`]).
     pub stopped_in_stored_shutdown: bool,
     /// The resource was active according to the latest information. This is kept when the host is lost.
@@ -90,7 +90,8 @@ pub(crate) struct StateOnHost {
 /// The progress of the probe that shows whether an operator has started or stopped a resource manually.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Reprobe {
-    /// A probe or monitor that is pending now is older, and may have run before the manual change.
+    /// The probe has not been sent yet. Any probe or monitor that is pending now was sent earlier, and may
+    /// have run before the manual change.
     NotSent,
     Sent,
 }

@@ -106,13 +106,13 @@ impl Resources {
         let wanted = self.definitions.get(&definition);
         let same_name = wanted.and_then(|wanted| self.by_name.get(&wanted.spec.id));
 
-        // First the definitions with the same identity, which include this one. A storage name such as `tank`
-        // can mean another device on each server pair. In that case, only the definition itself counts.
+        // First, list the definitions with the same identity, which include `definition`. If its storage
+        // name, such as `tank`, means a different device on each server pair, list only `definition` itself.
         let with_global_identity = wanted.filter(|wanted| !wanted.has_scoped_storage);
         let same_identity = with_global_identity.and_then(|wanted| self.by_identity.get(&wanted.identity));
         let itself = if same_identity.is_none() { self.definitions.get_key_value(&definition) } else { None };
 
-        // Then the removed definitions with the same name, unless they are listed already.
+        // Then list the removed definitions with the same name, unless they are listed already.
         let removed_with_same_name = same_name.into_iter().flatten().filter(move |id| {
             let is_listed =
                 same_identity.map_or(**id == definition, |same_identity| same_identity.contains(id));

@@ -139,7 +139,8 @@ impl Resources {
         observed.since = now;
     }
 
-    /// The agent has reported that the resource was started on its host, and not stopped since.
+    /// Records that the resource needs a stop on a host. The agent has reported that the resource was started
+    /// there, and not stopped since.
     pub(crate) fn require_stop(&mut self, sent: &PendingOperation) {
         let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
         observed.needs_stop = true;
@@ -269,7 +270,7 @@ impl Resources {
         definition.proofs_since.get_or_insert(now);
     }
 
-    /// Discards the proofs gathered so far. The next request starts again.
+    /// Discards the proofs gathered so far. The next start must gather new proofs.
     pub(crate) fn close_proof_window(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         definition.proofs_since = None;
@@ -357,7 +358,8 @@ impl Resources {
         }
     }
 
-    /// The definition is running on a connected host, so it is not active on the hosts that have shut down.
+    /// Makes the stored shutdowns of hosts count as proofs for a definition. The definition is running on a
+    /// connected host, so it is not active on the hosts that have shut down.
     fn confirm_earlier_shutdowns(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
         for observed in definition.candidates.values_mut() {
@@ -365,9 +367,9 @@ impl Resources {
         }
     }
 
-    /// Another manager may have started resources on the hosts that had shut down. So for the definitions
-    /// that `affects` selects, the stored shutdowns count as proofs only after the definition is seen running
-    /// again.
+    /// Stops counting stored shutdowns as proofs for the definitions that `affects` selects. Another manager
+    /// may have started these resources on the hosts that had shut down. The shutdowns count again once the
+    /// definition is seen running.
     pub(crate) fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
         for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
             for observed in
