@@ -169,7 +169,7 @@ fn servers_to_try(options: &Options, settings: &Settings) -> Result<Vec<Target>>
         }
     }
 
-    // An empty list still gets a target, so that its name lookup reports the error.
+    // If `host` lists no name, use its whole value as the name. The name lookup then reports the error.
     let mut hosts = settings::hosts(&settings.host);
     if hosts.is_empty() {
         hosts.push(&settings.host);
@@ -260,7 +260,7 @@ fn queue_standard_input(
             return Err(format!("{error}{}{advice}", progress_before_failure(summary)).into());
         }
         Err(unexpected_reply @ QueueError::Answer(_)) => return Err(unexpected_reply.into()),
-        // All requests that were sent have their replies, which are printed before this error.
+        // The server has replied to all requests that were sent. Print the replies first, and then the error.
         Err(error @ (QueueError::Input(_) | QueueError::Stopped(_))) => Some(error),
         Ok(()) => None,
     };
@@ -268,7 +268,8 @@ fn queue_standard_input(
     if summary.sent > 0 {
         mover::show("queue", &summary.reply(), output)?;
 
-        // The server must account for each request. The message is that of the C client.
+        // The server must count each request as enqueued or as skipped. The error text is the same as in the
+        // C client.
         let Summary { sent, enqueued, skipped, .. } = *summary;
         if summary.failure.is_none() && sent != enqueued + skipped {
             output

@@ -24,8 +24,9 @@ const FIRST_RETRY_DELAY: Duration = Duration::from_millis(250);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 /// Timeout for connecting to one address.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(5);
-/// With several hosts, the timeout for each step of connecting to one. It grows by this much in each round,
-/// so that a silent host is skipped quickly and a slow one is still reached.
+/// The first timeout for each step of connecting to a host, if there are several hosts. Each round of
+/// attempts adds this much to the timeout. A silent host is thus skipped quickly, and a slow host is still
+/// reached.
 const FIRST_HOST_TIMEOUT: Duration = Duration::from_secs(1);
 /// Minimum timeout for the TLS handshake and the reply to `ehlo`.
 const HANDSHAKE_TIMEOUT: Duration = Duration::from_secs(10);
@@ -137,8 +138,8 @@ struct StepTimeouts {
 }
 
 impl StepTimeouts {
-    /// `option` is the value of `--timeout`. `host_timeout` limits each step up to the reply to `ehlo`, so
-    /// that a silent host does not delay the other ones.
+    /// Computes the timeouts. `option` is the value of `--timeout`. `host_timeout` limits each step up to the
+    /// reply to `ehlo`, so that a silent host does not delay the attempts on other hosts.
     fn new(option: Option<Duration>, host_timeout: Option<Duration>) -> Self {
         // `--timeout 0` means a single attempt. It cannot be the timeout of a socket.
         let reply = option.filter(|timeout| !timeout.is_zero()).unwrap_or(REPLY_TIMEOUT);

@@ -55,7 +55,8 @@ fn choose(
         LocalSocket::At(path) => Ok(Some(path.clone()).filter(|path| is_accessible(path))),
         LocalSocket::Unset => match only() {
             Only::One(path) => Ok(Some(path).filter(|path| is_accessible(path))),
-            // Only one of the daemons can listen on the default port, so TCP is unambiguous.
+            // Use TCP instead of a socket. That is not ambiguous, because only one daemon can listen on the
+            // default port.
             Only::Several(_) if host == HostKind::Local => Ok(None),
             Only::Several(which) => Err(SeveralDaemons(which)),
             Only::Nobody => Ok(None),

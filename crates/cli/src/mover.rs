@@ -114,7 +114,7 @@ fn send_done(connection: &mut Connection, request_ids: &[(u64, Fid)]) -> Result<
     Ok(())
 }
 
-/// A member that a `recv` reply lacks. The messages are those of the C client.
+/// A JSON field that is missing from a `recv` reply. The error texts are the same as in the C client.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 enum MissingMember {
     #[error("no hal")]

@@ -27,8 +27,8 @@ const BAD_FSNAME: &str = "Bad fsname";
 /// The refresh interval of the progress line.
 const PROGRESS_INTERVAL: Duration = Duration::from_millis(200);
 
-/// The JSON member that marks a request whose data may be truncated. This daemon never hashes such data and
-/// never lets it replace longer data. The C server stores the member and echoes it.
+/// The JSON member that marks a request whose data may be truncated. The Rust daemon never hashes such data,
+/// and never replaces longer data with it. The C server stores the member and echoes it.
 pub const TRUNCATED: &str = "\"hai_data_truncated\":true";
 
 /// The counts for one run of `-Q`.
@@ -288,8 +288,9 @@ impl<'a> Queuer<'a> {
         Ok(())
     }
 
-    /// Returns whether the server does not serve the file system `listed_fsname`. Submitting its requests
-    /// would apply them to unrelated files that have the same FIDs.
+    /// Returns true if `listed_fsname` differs from `--fsname` or, without that option, if the server has
+    /// rejected that file system. Its requests must not be submitted, because they would apply to unrelated
+    /// files that have the same FIDs.
     fn is_other_file_system(&self, listed_fsname: &str) -> bool {
         self.fsname.map_or_else(
             || self.unserved_file_systems.contains(listed_fsname),

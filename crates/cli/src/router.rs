@@ -81,7 +81,7 @@ pub(crate) fn run(program: Program, args: Vec<OsString>) -> ExitCode {
         usage(&error);
         return nagios::report_unknown("invalid arguments");
     }
-    // `psk` was released with exit code 1 for usage errors.
+    // `psk` exits with 1 after a usage error, as it did in earlier releases.
     if first_word(&args) == "psk" {
         usage(&error);
         return ExitCode::FAILURE;
@@ -106,8 +106,8 @@ fn execute(Parsed { command, is_confirmed }: Parsed, args: &[OsString]) -> ExitC
     dispatch::run(command, args)
 }
 
-/// Handles a command line that does not parse. Runs the command that it means, prints the commands that it
-/// may mean, or else prints `error`.
+/// Handles a command line that does not parse. If the intended command is clear, this runs it. Otherwise it
+/// prints advice, such as the commands that the user may have meant, or prints `error`.
 fn run_what_was_meant(args: &[OsString], error: &clap::Error) -> ExitCode {
     let words: Vec<OsString> = guesses::leading_words(args).into_iter().map(Into::into).collect();
     let has_only_wrong_options = parse(Program::Ctool, &words).is_ok();
@@ -115,7 +115,8 @@ fn run_what_was_meant(args: &[OsString], error: &clap::Error) -> ExitCode {
     match guesses::interpret(args) {
         Some(Guess::Synonym { name, args }) => {
             let result = tree::parse(Program::Ctool, &args);
-            // If the typed command exists, the error in its own arguments is the one to fix.
+            // If the guessed command does not parse either, and the typed command exists, report the original
+            // error. The user has to fix the arguments of the typed command.
             if result.as_ref().is_err_and(clap::Error::use_stderr)
                 && error.kind() != ErrorKind::InvalidSubcommand
             {

@@ -152,7 +152,7 @@ fn trees(resources: &[Resource]) -> Vec<(usize, &Resource)> {
     let mut shown = BTreeSet::new();
     let mut list = Vec::new();
     let roots = resources.iter().filter(|resource| !children.contains(resource.id.as_str()));
-    // Resources in a dependency cycle have no root. Chain all resources so that these are shown too.
+    // Resources in a dependency cycle have no root. To show them too, visit all resources after the roots.
     for resource in roots.chain(resources) {
         let mut stack = vec![(0, resource)];
         while let Some((depth, resource)) = stack.pop() {

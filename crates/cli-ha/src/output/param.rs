@@ -62,8 +62,8 @@ pub(crate) fn details(parameter: &ParameterStatus, columns: usize) -> String {
         lines.extend(description_lines(description));
     }
 
-    // The values that are stored on the MGS. A setting made with `lctl conf_param` has its own form of the
-    // name.
+    // List the values that are stored on the MGS. `lctl conf_param` uses a different syntax for parameter
+    // names, so a setting that it has made is shown in that syntax.
     for setting in &parameter.settings {
         let name = setting.conf_param.as_ref().unwrap_or(&setting.name);
         lines.push(labeled("MGS", &format!("{name}={}", setting.value)));

@@ -159,7 +159,7 @@ fn groups(status: &Status, now: i64, options: &StatusOptions) -> Table {
             continue;
         }
 
-        // The group's row also stands for its root, which is the first resource.
+        // The first resource is the group's root. It has no row of its own, because the group's row shows it.
         table.row(group_row(group, now));
         add_wait_reasons(group, &mut table);
         let Some((root, dependents)) = group.resources.split_first() else { continue };

@@ -1,4 +1,4 @@
-//! The kinds of names that are completed, and what the lookups of all kinds share.
+//! The kinds of names that the shell can complete, and the timeout and types that all name lookups use.
 
 use std::collections::BTreeMap;
 use std::time::Duration;

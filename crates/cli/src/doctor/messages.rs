@@ -87,7 +87,7 @@ pub(super) enum Leftover {
 #[derive(Debug, Serialize, Deserialize)]
 pub(super) enum Event {
     Started(Step),
-    /// The steps are over. On success this has the id of the archive that stored the copy.
+    /// The steps have ended. On success, the value is the id of the archive that stored the copy.
     Finished(Result<u32, StepError>),
     CleanedUp(Vec<Leftover>),
 }

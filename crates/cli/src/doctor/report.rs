@@ -41,7 +41,7 @@ impl Status {
 pub(super) enum Check {
     LustreVersion,
     Mount,
-    /// Stands for all HSM checks on a host that shows no sign of HSM.
+    /// Replaces all HSM checks in the report if this host shows no sign of HSM.
     Hsm,
     HsmControl,
     HsmControlPersistent,
@@ -56,7 +56,7 @@ pub(super) enum Check {
     S3Destinations,
     PolicyEngine,
     PolicyAlerts,
-    /// Stands for all HA checks on a host that shows no sign of HA.
+    /// Replaces all HA checks in the report if this host shows no sign of HA.
     Ha,
     Manager,
     Agents,

@@ -64,7 +64,8 @@ async fn follow_child(options: &DoctorOptions, outcome: &mut Outcome) -> io::Res
     supervisor.show_progress("clean up");
     supervisor.worker.request_stop();
     let mut deadline = pin!(sleep((2 * COMPLETION_GRACE).saturating_add(options.probe_timeout)));
-    // A child that was stopped reports the end of its steps first.
+    // A child that is stopped during a step first reports that its steps have ended. Keep waiting after that
+    // report, because the cleanup follows.
     while supervisor.record_events(deadline.as_mut(), outcome).await == Milestone::StepsFinished {}
     Ok(())
 }

@@ -105,7 +105,7 @@ struct ScratchFile<'a> {
 
 impl<'a> ScratchFile<'a> {
     fn create(path: &'a Path) -> Result<(File, Self), StepError> {
-        // Nothing is created outside Lustre.
+        // This fails unless the directory is in Lustre, so that no file is created in another file system.
         Mount::open(path.parent().unwrap_or(path), None).map_err(StepError::other)?;
         let file = File::options().write(true).create_new(true).mode(0o600).open(path);
         let file = file.map_err(StepError::other)?;
@@ -125,8 +125,8 @@ impl<'a> ScratchFile<'a> {
     fn state(&self) -> Result<HsmFile, StepError> {
         self.check_identity().map_err(StepError::other)?;
         let state = file::read_hsm_file(self.path);
-        // If the file was replaced during the call, the result describes another file, or hides the real
-        // cause.
+        // Check the identity again. If the file was replaced during the call, `state` describes another file,
+        // or is an error that does not mention the replacement.
         self.check_identity().map_err(StepError::other)?;
         state.map_err(|error| StepError::Other(format!("cannot read its HSM state: {error}")))
     }
@@ -163,7 +163,8 @@ struct RoundTrip<'a> {
     mount: usize,
     /// The most recent state that could be read.
     state: HsmFile,
-    /// The action (`HUA_*`) of a request that the MDT has accepted and that was not seen to succeed.
+    /// The action (`HUA_*`) of a request that the MDT has accepted. It stays set until the round trip sees
+    /// that the request has succeeded.
     unfinished_action: Option<u32>,
 }
 
@@ -237,14 +238,14 @@ impl<'a> RoundTrip<'a> {
         }
     }
 
-    /// Cancels the request of the scratch file, has its archive copy removed and deletes the file, as far as
-    /// each is needed. Returns what may be left behind.
+    /// Cancels the request of the scratch file, requests the removal of its archive copy, and deletes the
+    /// file. Steps that are not needed are skipped. Returns what may be left behind.
     fn clean_up(mut self) -> Vec<Leftover> {
         // This waits briefly for the request of an unfinished step, and then cancels it, unless it is a
         // removal.
         let was_already_removing = self.end_unfinished_request() == PendingRequest::Remove;
 
-        // If the state cannot be read any more, the last known one must do.
+        // If the state cannot be read any more, use the last known state.
         self.state = self.scratch.state().unwrap_or(self.state);
         let HsmFile { flags, archive_id, .. } = self.state;
 
@@ -272,8 +273,8 @@ impl<'a> RoundTrip<'a> {
         if is_removal_pending {
             leftovers.push(Leftover::RemovalPending { fid, archive_id });
         } else if flags & HS_EXISTS != 0 {
-            // The MDT sets this flag when it sends the archive request to the daemon (`mdt_hsm_add_hsr`,
-            // mdt/mdt_coordinator.c), so no mover need have started.
+            // A copy is possible, but not certain. The MDT sets `HS_EXISTS` when it sends the archive request
+            // to the daemon (`mdt_hsm_add_hsr`, mdt/mdt_coordinator.c), which is before any mover starts.
             leftovers.push(Leftover::PossibleCopy { fid, archive_id });
         }
         leftovers

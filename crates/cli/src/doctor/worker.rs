@@ -71,8 +71,8 @@ pub(super) fn main(job: &str) -> ExitCode {
 /// Returns the name of the file system that contains `path`, if its MDT responds.
 fn probe_mount(path: &Path) -> Result<String> {
     let mount = Mount::open(path, None)?;
-    // The client can open a directory from its cache. Looking up a name that it has never seen needs a reply
-    // from the MDT.
+    // Opening the directory does not prove that the MDT responds, because the client may use its cache. So
+    // look up a new name, which needs a reply from the MDT.
     match path.join(unique_name()).symlink_metadata() {
         Err(error) if !matches!(error.kind(), io::ErrorKind::NotFound | io::ErrorKind::PermissionDenied) => {
             Err(error).context(format!("cannot look up a name in {}", path.display()))

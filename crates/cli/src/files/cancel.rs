@@ -23,7 +23,7 @@ const MAX_LISTED_REQUESTS: usize = 1000;
 
 /// The exit code is 1 if a file has failed, and otherwise 3 if nothing was cancelled.
 pub(super) fn run(options: &CancelRestoreOptions, daemon: &DaemonOptions) -> CommandResult {
-    // Only a released file can have a restore.
+    // Select only the released files, because no other file can have a restore request.
     let mut report = Report::default();
     let job = FileJob::new(FileAction::Restore, &daemon.place);
     let released = job.select(&options.selection, &mut Mounts::default(), &mut report)?;

@@ -18,7 +18,7 @@ pub(super) struct FileJob<'a> {
     pub action: FileAction,
     pub archive_id: u32,
     pub data: &'a [u8],
-    /// Archive files that have an up-to-date copy, too.
+    /// Whether to archive a file even if it has an up-to-date copy.
     pub force: bool,
     /// Whether to submit requests. False for `wait`, which waits for requests from someone else.
     pub submits_requests: bool,
@@ -51,7 +51,8 @@ pub(super) struct PendingFile {
     /// The archive that has the file's copy, or 0.
     pub archive_id: u32,
     pub mount: usize,
-    /// Lustre considers its copy up to date, and ignores an archive request until the file is marked dirty.
+    /// Lustre considers the file's copy up to date, and ignores an archive request until the file is marked
+    /// dirty.
     pub needs_dirty_flag: bool,
     /// Lustre has accepted the request.
     pub submitted: bool,
@@ -75,13 +76,14 @@ pub(super) struct Report {
     pub already_done: u64,
     /// Files that reached the target state during this run.
     pub done: Amount,
-    /// List entries that are not regular files, such as directories and comments.
+    /// The number of skipped entries that are not regular files, such as directories and comments in a list.
     pub skipped: u64,
     pub failures: Vec<Failure>,
 }
 
 impl Report {
-    /// Returns the parts of a summary line for the files on which `action` has not been carried out.
+    /// Returns the summary's counts of the files that were already done, have failed, are still in progress
+    /// or were skipped. Counts of zero are left out.
     pub(super) fn other_counts(&self, action: FileAction, unfinished: u64) -> Vec<String> {
         let already = if action == FileAction::Restore { "already online" } else { "already done" };
         let counts = [

@@ -92,9 +92,9 @@ fn submit(mut job: FileJob<'_>, options: &SubmitOptions) -> CommandResult {
 }
 
 impl FileJob<'_> {
-    /// Selects the files, submits their requests and waits for them, as far as the job asks for each, and
-    /// prints a summary. A file that fails does not stop the others, and takes precedence over a timeout in
-    /// the outcome.
+    /// Selects the files, submits their requests, waits for them and prints a summary. The job's settings can
+    /// turn off the submitting or the waiting. A file that fails does not stop the others. If a file fails
+    /// and the wait also times out, the outcome is a failure.
     fn run(&self, selection: &FileSelection, json: bool) -> CommandResult {
         // The files and `--data` share one request of limited size, so longer data leaves room for fewer
         // files.

@@ -115,7 +115,7 @@ impl FileAction {
                      release it"
             }
 
-            // `mdt_hsm_request` (mdt/mdt_hsm.c).
+            // The MDT returns this error from `mdt_hsm_request` (mdt/mdt_hsm.c).
             (libc::EACCES, _) => {
                 "the file is not writable, or the nodemap of this host does not allow hsm_ops"
             }

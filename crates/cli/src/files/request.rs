@@ -60,7 +60,7 @@ impl FileJob<'_> {
     ) {
         let mut results = self.submit_in_batches(mounts, batch_size, pending).into_iter();
         pending.retain_mut(|file| {
-            // A file that already had a request has no result.
+            // The result is `None` for a file whose request was submitted earlier.
             if let Some(result) = results.next().flatten() {
                 return self.record_submission(file, result, report) == FileState::Pending;
             }
@@ -68,7 +68,8 @@ impl FileJob<'_> {
         });
     }
 
-    /// Records the result of a file's submission, in the file if it stays pending, and otherwise in `report`.
+    /// Records the result of submitting a file's request. The result goes into `file` if the file stays
+    /// pending, and into `report` otherwise.
     fn record_submission(
         &self,
         file: &mut PendingFile,
@@ -86,7 +87,7 @@ impl FileJob<'_> {
                 FileState::Pending
             }
 
-            // The wait submits the request again.
+            // `wait_for_files` submits the request again.
             Err(error) if error.is_coordinator_stopped() && self.wait.is_some() => FileState::Pending,
             Err(error) => {
                 report.fail(&file.path, error.explain(self.action));
@@ -121,7 +122,8 @@ impl FileJob<'_> {
             self.submit_batch(mounts, &files)
         });
 
-        // The batches cover `unsubmitted` in order, so the results can be put back by its indexes.
+        // The results of the batches are in the order of `unsubmitted`. Move each result to the index of its
+        // file in `pending`.
         let mut results: Vec<Option<RequestResult>> = pending.iter().map(|_| None).collect();
         for (index, result) in unsubmitted.iter().zip(by_batch.into_iter().flatten()) {
             results[*index] = Some(result);
@@ -139,9 +141,9 @@ impl FileJob<'_> {
             Err(_) => files.iter().map(|file| self.send(mounts, &[file])).collect(),
         };
 
-        // Files that need the dirty flag get it only now. For a file that is not dirty, the first request has
-        // only made the MDT check the user's permission (`mdt_hsm_register_hal`). In this order, a file stays
-        // unchanged if the user may not archive it.
+        // Set the dirty flag only after the MDT has accepted a first request, and then submit the request
+        // again. If the file is not dirty, the first request only makes the MDT check the user's permission
+        // (`mdt_hsm_register_hal`). A file therefore stays unchanged if the user may not archive it.
         for (file, result) in files.iter().zip(&mut results) {
             if result.is_ok() && file.needs_dirty_flag {
                 *result = mark_dirty(&file.path)
@@ -152,7 +154,8 @@ impl FileJob<'_> {
         results
     }
 
-    /// Sends one request for the whole content of `files`, which are on the same mount.
+    /// Sends one request for all `files`, which must be on the same mount. The extent of each file is the
+    /// whole file.
     fn send(&self, mounts: &Mounts, files: &[&PendingFile]) -> RequestResult {
         let extents: Vec<_> = files.iter().map(|file| (file.fid, 0, EXTENT_EOF)).collect();
         let request = UserRequest {

@@ -59,7 +59,8 @@ impl FileSelection {
         fsname: Option<&str>,
         report: &mut Report,
     ) -> Result<Vec<NamedPath>, CommandError> {
-        // Resolving FIDs needs a mount, so it must not fail a command that has only paths.
+        // Look for the mount only when a FID needs it. A command that has only paths must work without that
+        // mount.
         let fid_directory = LazyCell::new(|| by_fid_directory(fsname));
         let mut paths = Vec::new();
         self.for_each_entry(|entry, list| match entry {
@@ -150,8 +151,8 @@ impl Selection<'_> {
             }
         }
 
-        // A copy in another archive does not satisfy `--archive`. `obstacle`, which returns why Lustre would
-        // reject the action, then explains the conflict.
+        // If the copy is in another archive than `--archive` names, the file does not count as done.
+        // `obstacle` below then reports the conflict.
         let wants_other_archive = archive_id != 0 && archive_id != state.archive_id;
         let is_in_target_state = action.is_reached(state.flags);
         if is_in_target_state && !force && !wants_other_archive {

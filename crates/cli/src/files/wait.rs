@@ -22,7 +22,8 @@ const MIN_PAUSE: Duration = Duration::from_millis(250);
 const MAX_PAUSE: Duration = Duration::from_secs(60);
 /// A pause lasts up to this many times as long as the previous round, to limit the load on the servers.
 const PAUSE_PER_ROUND: u32 = 10;
-/// A pause lasts at most the time waited so far divided by this, so that completion is noticed soon.
+/// A pause lasts at most `waited / WAITED_PER_PAUSE`, where `waited` is the time waited so far. A short wait
+/// thus notices completion soon.
 const WAITED_PER_PAUSE: u32 = 10;
 /// The time that each round may spend on querying the MDT for requests.
 const REQUEST_QUERY_BUDGET: Duration = Duration::from_millis(200);
@@ -186,7 +187,7 @@ impl FileJob<'_> {
             }
         }
 
-        // `retain` visits the files in order, so the flags stay in step with them.
+        // `retain` visits the files in order, so each file gets its own element of `has_failed`.
         let mut has_failed = has_failed.into_iter();
         pending.retain(|file| {
             if has_failed.next() != Some(true) {

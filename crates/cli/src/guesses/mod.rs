@@ -17,9 +17,11 @@ const LEADING_VERBS: [&str; 4] = ["list", "ls", "show", "get"];
 /// The interpretation of a command line.
 #[derive(Debug, PartialEq, Eq)]
 pub(crate) enum Guess {
-    /// It means the command `name`. `args` is the whole command line in that form.
+    /// The command line means the command `name`. `args` is the whole command line, rewritten for that
+    /// command.
     Synonym { name: String, args: Vec<OsString> },
-    /// It is ambiguous, dangerous, or a job for another program.
+    /// The command line is ambiguous or dangerous, or the task needs another program. The text is advice for
+    /// the user.
     Advice(String),
 }
 
@@ -32,7 +34,8 @@ pub(crate) fn interpret(args: &[OsString]) -> Option<Guess> {
         .or_else(|| commands_with_this_verb(&words).map(Guess::Advice))
 }
 
-/// Moves the options that a shell alias may preset, which follow the first word, to the end.
+/// Moves `--server` and `--certificate` to the end if they directly follow the first word. A shell alias may
+/// preset these options.
 fn with_preset_options_last(args: &[OsString]) -> Vec<OsString> {
     let mut args = args.to_vec();
     let mut end = 1;
@@ -105,7 +108,7 @@ fn match_pattern<'a>(pattern: &str, args: &'a [OsString]) -> Option<Vec<&'a OsSt
     Some(captured)
 }
 
-/// Reads `show NOUN` as `NOUN list`.
+/// Interprets `show NOUN`, and the same form with the other `LEADING_VERBS`, as `NOUN list`.
 fn with_noun_first(args: &[OsString]) -> Option<Guess> {
     let [verb, noun, ..] = leading_words(args)[..] else { return None };
     if !LEADING_VERBS.contains(&verb) {
@@ -123,7 +126,8 @@ fn with_noun_first(args: &[OsString]) -> Option<Guess> {
 fn commands_with_this_verb(words: &[&str]) -> Option<String> {
     let root = tree::command(Program::Ctool);
     let (typed, verb) = match (words, root.find_subcommand(words.first()?)) {
-        // An older verb is a command, whose arguments clap explains better.
+        // Skip the older HSM verbs. They are valid commands, so clap's error about their arguments helps
+        // more.
         ([verb, ..], None) if !crate::aliases::is_hsm_verb(verb.as_ref()) => (&words[..1], verb),
         ([_, verb, ..], Some(noun)) if noun.has_subcommands() && noun.find_subcommand(verb).is_none() => {
             (&words[..2], verb)

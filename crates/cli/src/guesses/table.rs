@@ -3,8 +3,9 @@
 //! A pattern matches the start of a command line. `|` separates alternatives, and `_` matches any word that
 //! is not an option. The longest pattern wins, and among equally long ones the first.
 
-/// Each pattern with the command that replaces it, in which `_` stands for the matched words. No command here
-/// destroys data or stops a target for longer than a move.
+/// Pairs of a pattern and the command that replaces it. In the command, `_` stands for the matched words. No
+/// command here destroys data, and none stops a target for longer than it takes to move the target to another
+/// host.
 pub(super) const SYNONYMS: &[(&str, &str)] = &[
     // The site.
     ("health|alerts|alert|info|overview|summary|stat|state|mon|ping|ps|services|service|-s", "status"),
@@ -169,7 +170,7 @@ const MOVER_UNIT: &str = "a mover connects by itself when its unit coordinatool-
 const PURGE: &str = "a purge is a rule in the policy file; see `ctool policy status`, `ctool policy preview` \
     and `ctool find --purge`";
 
-/// Each pattern with the text that follows "is not a command".
+/// Pairs of a pattern and its advice. The advice is printed after "is not a command".
 pub(super) const ADVICE: &[(&str, &str)] = &[
     ("config|conf|configure", SHOW_CONFIGURATION),
     ("hsm|policy config", SHOW_CONFIGURATION),

@@ -426,13 +426,13 @@ pub async fn retry(api: &Api, options: RetryOptions) -> CommandResult {
         ));
     }
 
-    // `--wait` finds the result of each retry by comparing with the state before the retry, so save that
-    // state first.
+    // Save the state of the failed requests first. `--wait` compares their later state with it to find the
+    // result of each retry.
     let before = if wait { Some(BeforeRetry::query(api, &select).await?) } else { None };
     let (mut response, selected) = command_failed_requests(api, "retry", &select).await?;
 
     if output.json {
-        // After a wait, the only JSON object is printed at the end.
+        // The command prints only one JSON object. If it waits, it prints that object after the wait.
         if selected == 0 || !wait {
             print_json(&response)?;
         }

@@ -37,8 +37,8 @@ impl Capacity {
         let archive_id = options.archive;
         let outstanding = load.waiting + load.running;
 
-        // `--most` limits the outstanding requests. `--within` limits them to those that complete in that
-        // time, which is known only if a rate has been measured.
+        // `--most` limits the outstanding requests. `--within` also limits them to the number that can
+        // complete in that time. This number is known only if a rate has been measured.
         let mut limit = options.most;
         let mut backlog_seconds = None;
         if load.rate > 0.0 {

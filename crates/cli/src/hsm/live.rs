@@ -55,7 +55,7 @@ pub async fn top(api: &Api, options: &TopOptions) -> CommandResult {
         return Ok(Outcome::Done);
     }
 
-    // An error takes the place of the tables, so that the display survives a restart of the daemon.
+    // If a query fails, show the error instead of the tables and continue. The daemon may be restarting.
     loop {
         let text = match api.get::<Top>(&path).await {
             Ok(top) => loads(&top, columns()),

@@ -62,7 +62,8 @@ fn daemon_for_filters(daemon: &DaemonOptions, filters: &RequestFilters) -> Resul
     selected_api(daemon, &filters.files)
 }
 
-/// Runs `ctool request history`: on the daemon's memory, unless an option needs the record files on its disk.
+/// Runs `ctool request history`. It queries the daemon's in-memory history, unless an option needs the record
+/// files.
 fn history(daemon: &DaemonOptions, options: &HistoryOptions) -> CommandResult {
     if !options.wants_record() {
         return block_on(queries::history(&selected_api(daemon, options.file.as_slice())?, options));

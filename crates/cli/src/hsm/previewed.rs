@@ -27,8 +27,8 @@ impl PreviewedRequests {
         list_ids(api, select).await.map(Self)
     }
 
-    /// Returns selections that together match the previewed requests that `select` still matches. Prints a
-    /// notice if it matches other requests too.
+    /// Returns selections for the requests that were in the preview and that `select` still matches. Prints a
+    /// notice if `select` now also matches other requests.
     pub(super) async fn narrow_selection(
         self,
         api: &Api,
@@ -44,8 +44,8 @@ impl PreviewedRequests {
             ));
         }
 
-        // `new` are the requests that matched only after the preview. A file that also has such a request
-        // needs a selection by cookie. The other files share selections.
+        // `new` has the requests that matched only after the preview. If a file has one of them, select each
+        // of its confirmed requests by cookie. Select the other files by FID, several at a time.
         let files_with_new: BTreeSet<FidText> = new.into_iter().map(|(fid, _)| fid).collect();
         let filter = Select { all: false, ..select.clone() };
         let mut selections = Vec::new();

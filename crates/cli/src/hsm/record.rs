@@ -155,7 +155,8 @@ pub fn history(local_daemon: &LocalDaemon, options: &HistoryOptions) -> CommandR
         user: options.user.as_deref().map(resolve_uid).transpose()?,
     };
 
-    // `select` keeps the record files of the file system, or of all, oldest first.
+    // `select` sorts the record files, oldest first. With `--fs`, it keeps only the files of that file
+    // system.
     let files = coordinatool_system::files::entries(&directory)
         .map(|paths| select(paths, local_daemon.fs.as_deref()))
         .map_err(|error| {
@@ -198,8 +199,8 @@ pub fn history(local_daemon: &LocalDaemon, options: &HistoryOptions) -> CommandR
     })
 }
 
-/// Returns whether a file can have requests between `--since` and `--until`. It covers the time until the
-/// next file of the same file system starts.
+/// Returns whether a record file can have requests between `--since` and `--until`. A record file covers the
+/// time from its start until the start of the next file of the same file system.
 fn is_in_time_range(record_file: &RecordFile, later_files: &[RecordFile], options: &HistoryOptions) -> bool {
     // File names have the start time rounded down to whole seconds.
     const ROUNDING_NANOS: i64 = 1_000_000_000;
@@ -246,7 +247,8 @@ impl SearchResult {
         }
     }
 
-    /// Warns of the gaps in the record, which may have held matches.
+    /// Warns if requests were not recorded or lines were unreadable, because the search may then have missed
+    /// matches.
     fn print_warnings(&self) {
         let Self { unrecorded_count, unreadable_lines, .. } = *self;
         if unrecorded_count > 0 {

@@ -20,7 +20,7 @@ const STATUS_PATH: &str = "/api/v1/hsm/status";
 /// The most entries of its history that the daemon returns for one query.
 const MAX_HISTORY_LIMIT: u64 = 10_000;
 
-/// The failed requests that a retry selects, as they were before it.
+/// The failed requests that a retry selects, in their state before the retry.
 pub(super) struct BeforeRetry {
     select: Select,
     requests: Vec<DeadLetter>,
@@ -42,7 +42,8 @@ enum RetryState {
 
 #[derive(Debug, Default)]
 pub(super) struct RetryResults {
-    /// This count includes `unverified`. Otherwise, every retry would fail on a daemon that keeps no history.
+    /// This count includes `unverified`. If it did not, every retry would count as failed on a daemon that
+    /// keeps no history.
     pub succeeded: u64,
     unverified: u64,
     pub failed: Vec<DeadLetter>,
@@ -118,7 +119,8 @@ impl BeforeRetry {
             return Ok(Some(RetryState::Succeeded));
         }
 
-        // A success enters the history only when the MDT has acknowledged it.
+        // Check whether the daemon still has the request. A successful request enters the history only after
+        // the MDT has acknowledged the result.
         let select = Select {
             fids: vec![request.fid],
             action: Some(request.action.clone()),
@@ -171,7 +173,8 @@ fn is_same_request(one: &DeadLetter, other: &DeadLetter) -> bool {
 /// Compares a failed request before and after the retry command.
 fn state_of_listed(before: &DeadLetter, current: &DeadLetter) -> RetryState {
     let is_active = current.trying || current.asking || current.retry.is_some();
-    // If the request was forgotten in between, its count of failures has started again.
+    // Also compare the times of the last failure. If the request was forgotten between the two queries, its
+    // count of failures has restarted.
     let has_new_failure = current.failures > before.failures || current.failed > before.failed;
     if !is_active && (has_new_failure || current.refused.is_some()) {
         RetryState::Failed(Box::new(current.clone()))

@@ -17,8 +17,8 @@ use crate::options::common::{DaemonOptions, LocalDaemon};
 use crate::outcome::CommandError;
 use crate::settings::{HostEnvironment, Settings, SettingsSource, config_file, daemon_value, hosts, values};
 
-/// Returns a client for the daemon that the options select. If none does, the file system of `files` selects
-/// it.
+/// Returns a client for the daemon that the options select. If the options select no daemon, it is the daemon
+/// of the file system that contains `files`.
 pub(crate) fn selected_api(daemon: &DaemonOptions, files: &[String]) -> Result<Api, CommandError> {
     match daemon.remote.open(HSM_PORT).map_err(CommandError::Usage)? {
         Some(_) if daemon.place.fs.is_some() => Err(CommandError::Usage(
@@ -76,7 +76,7 @@ fn api_of_listed_daemons(
     Ok(Some(Api::hsm(None, remote, None)))
 }
 
-/// Returns a client for the daemon at `socket` and its peers.
+/// Returns a client for the daemon at `socket` and for the other daemons of its failover group.
 pub(crate) fn api_of_socket_and_peers(
     socket: PathBuf,
     local_daemon: &LocalDaemon,
@@ -93,9 +93,9 @@ pub(crate) fn api_of_configured_hosts(local_daemon: &LocalDaemon, certificate: O
     Some(Api::hsm(None, Some(configured_hosts(local_daemon, certificate, |_| true)?), None))
 }
 
-/// Returns the APIs of the hosts in the setting `host`, if it lists at least two, `accepts_host_list` allows
-/// that list, and there is a client certificate. Returns `None` with `--socket` or `--fs`, and after any
-/// error.
+/// Returns the APIs of the hosts in the setting `host`. This needs a list of at least two hosts that
+/// `accepts_host_list` accepts, and a client certificate. Returns `None` otherwise, with `--socket` or
+/// `--fs`, and after any error.
 fn configured_hosts(
     local_daemon: &LocalDaemon,
     certificate: Option<&Path>,
@@ -156,7 +156,7 @@ pub fn socket(local_daemon: &LocalDaemon, files: &[String]) -> Result<PathBuf, C
     if let Some(socket) = configured(local_daemon, &HostEnvironment)? {
         return Ok(socket);
     }
-    // FIDs do not identify a file system, so only paths can match.
+    // Only the paths among `files` can select a daemon, because a FID does not identify its file system.
     if let Some(name) = files.iter().find_map(|file| mounted_name(Path::new(file))) {
         return socket_of(Path::new(DIRECTORY), &name);
     }

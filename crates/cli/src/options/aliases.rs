@@ -119,7 +119,8 @@ impl From<Options> for tree::Command {
             Command::Forget(options) => request(RequestCommand::Forget(options)),
 
             Command::Movers(options) => mover(MoverCommand::List(options)),
-            // The older forms have always succeeded for a mover that is not connected.
+            // The older `drain` and `undrain` must still succeed if the mover is not connected, as in earlier
+            // releases.
             Command::Drain(options) => {
                 mover(MoverCommand::Drain(DrainOptions { allow_absent: true, ..options }))
             }

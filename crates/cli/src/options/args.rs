@@ -193,7 +193,7 @@ const OPTIONS: &[OptionSpec] = &[
     c_option(Opt::Archive, Some('A'), "archive", true),
     c_option(Opt::Iters, Some('i'), "iters", true),
     c_option(Opt::ClientId, Some('I'), "client-id", true),
-    // The C client has only the short form.
+    // The C client has `-c`, but not `--config`.
     OptionSpec { opt: Opt::Config, short: Some('c'), long: "config", takes_value: true, in_c: false },
     OptionSpec { opt: Opt::Timeout, short: None, long: "timeout", takes_value: true, in_c: false },
 ];
@@ -248,7 +248,8 @@ pub fn parse(args: impl IntoIterator<Item = OsString>) -> Result<Command, UsageE
         }
     }
 
-    // The C client takes no words, so any word but `help` is a misplaced or mistyped subcommand.
+    // The C client takes no positional arguments. So any such argument except `help` is a misplaced or
+    // mistyped subcommand.
     let mut words = words.into_iter();
     match (words.next(), words.next()) {
         (None, _) => Ok(Command::Run(parser.options)),
@@ -340,7 +341,8 @@ impl Options {
             Opt::Unlock => self.mode = Mode::Lock(Lock::Unlocked),
             Opt::LockQuit => self.mode = Mode::Lock(Lock::LockedQuit),
             Opt::Queue => self.mode = Mode::Queue,
-            // As in the C client, these two remove the limit on replies, even one from an earlier `-i`.
+            // As in the C client, `--recv` and `--drain` remove the limit on replies, even if an earlier `-i`
+            // has set it.
             Opt::Recv => (self.mode, self.iterations) = (Mode::Recv, None),
             Opt::Drain => (self.mode, self.iterations) = (Mode::Drain, None),
 

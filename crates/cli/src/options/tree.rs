@@ -266,7 +266,7 @@ pub fn client_help() -> String {
     help::of_client(&command(Program::Client))
 }
 
-/// A command, and the options of its command line that do not belong to it.
+/// A parsed command line: the command, and the options that are not specific to that command.
 #[derive(Debug)]
 pub(crate) struct Parsed {
     pub command: Command,

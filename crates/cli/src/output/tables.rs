@@ -73,7 +73,7 @@ pub fn history(history: &[Ended], columns: usize) -> String {
 }
 
 fn history_row(ended: &Ended) -> [String; 12] {
-    // A request that no mover received has waited until its end.
+    // If no mover received the request, its whole lifetime counts as waiting time.
     let sent = ended.sent.unwrap_or(ended.ended);
     [
         moment(ended.ended),
@@ -152,7 +152,8 @@ fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
         }
     }
 
-    // What restricts the mover. The column STATE shows only one state, which can hide a drain.
+    // Note the restrictions on the mover. The column STATE shows only one state, so it may not show that the
+    // mover is drained.
     if let Some(until) = mover.quarantined {
         notes.push(format!("quarantine ends in {}", time_until(until, now)));
     }
@@ -163,7 +164,7 @@ fn mover_notes(mover: &Mover, now: i64) -> Vec<String> {
         notes.push(format!("limited to {}", count(u64::from(limit), "request")));
     }
 
-    // Its cancelled and failed requests.
+    // Note the cancels that have not been sent to the mover yet, and the mover's most frequent error.
     if mover.cancels > 0 {
         notes.push(format!("{} to be sent", count(mover.cancels, "cancel")));
     }

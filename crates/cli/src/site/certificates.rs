@@ -13,11 +13,12 @@ use serde::{Deserialize, Deserializer};
 use crate::local::this_host;
 
 pub(crate) const SECONDS_PER_DAY: u64 = 86_400;
-/// The daemon, the manager and the agents start to warn at the same time.
+/// How long before a certificate expires the warnings start. The daemon, the manager and the agents use the
+/// same period.
 pub(crate) const WARNING_PERIOD: Duration = Duration::from_secs(30 * SECONDS_PER_DAY);
 
-/// The file next to `services.conf` in which `ctool setup` lists the certificates that it has issued. They
-/// include those that no port shows, such as a mover's.
+/// The file next to `services.conf` in which `ctool setup` lists the certificates that it has issued. The
+/// list includes certificates that cannot be read by connecting to a service, such as a mover's.
 const ISSUED_FILE: &str = "certificates.json";
 const MAX_FILE_BYTES: u64 = 16 << 20;
 
@@ -58,7 +59,7 @@ impl Issuer {
 pub(crate) struct Certificates {
     pub issuer: Issuer,
     pub known: Vec<KnownCertificate>,
-    /// The reason why the list of `ctool setup` exists but cannot be used.
+    /// The reason why [`ISSUED_FILE`] cannot be used, although it exists.
     pub list_error: Option<String>,
 }
 
@@ -92,8 +93,8 @@ impl Certificates {
         certificates
     }
 
-    /// Adds this host's client certificate and its authority. A site that needs them has already loaded them,
-    /// so a file that cannot be read is not in use.
+    /// Adds this host's client certificate and the certificate of its authority. An unreadable file is
+    /// skipped as unused: if a listed service needed the file, loading it would have failed earlier.
     pub(crate) fn add_client(&mut self, certificate: Option<&Path>) {
         let files = client_files(certificate);
         let host = this_host();

@@ -34,10 +34,10 @@ enum Security {
     Plain,
     /// The service has a server certificate for its address.
     Api,
-    /// An observer has the certificate of its server's agent.
+    /// The service is an observer, which presents the certificate of the agent on the same server.
     Agent,
-    /// The certificate is not verified, and this client presents none. The web UI's is often self-issued, and
-    /// nothing but its login page is requested.
+    /// For the web UI. This client does not verify the server's certificate, and presents no certificate
+    /// itself. The web UI's certificate is often self-issued, and only the login page is requested.
     Anonymous,
 }
 
@@ -63,7 +63,7 @@ pub(crate) enum FetchError {
     Connect { port: u16, source: io::Error },
     #[error("the TLS handshake failed: {0}")]
     Tls(#[source] io::Error),
-    /// With TLS 1.3, this includes the rejection of the client certificate.
+    /// With TLS 1.3, this error also occurs if the server rejects the client certificate.
     #[error("the connection failed: {}", cause_of(.0))]
     Lost(#[from] http::Error),
     #[error("no response within {}", span(*.0))]

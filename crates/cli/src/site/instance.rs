@@ -52,7 +52,8 @@ impl Kind {
         }
     }
 
-    /// Returns the path that shows the service's state. Movers and agents are part of another status.
+    /// Returns the URL path that reports the service's state. Movers are listed in the status of the HSM
+    /// daemon, and agents in the status of the HA manager.
     pub(crate) fn path(self) -> &'static str {
         match self {
             Self::HsmDaemon | Self::Mover => "/api/v1/hsm/status",
@@ -66,7 +67,7 @@ impl Kind {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum State {
-    /// The instance serves its group. It need not have standbys.
+    /// This is the active instance of its group. The group may have no standbys.
     Active,
     Standby,
     /// The service has no standbys by design.

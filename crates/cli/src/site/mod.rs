@@ -51,7 +51,8 @@ pub(crate) struct Group {
     pub status: Result<Value, String>,
 }
 
-/// Returns whether the options of `status` or `doctor` select a service, in place of the whole site.
+/// Returns whether the options of `status` or `doctor` select specific services. The command then does not
+/// query the whole site.
 pub(crate) fn is_bypassed(
     daemon: &DaemonOptions,
     policy: &PolicyEngineOptions,
@@ -145,7 +146,8 @@ async fn status_of_group(
         return Ok(status);
     }
 
-    // A standby names an active instance that is not listed, or that has just taken over.
+    // No listed instance has returned a status, so ask the standbys for the active instance. That instance
+    // may be missing from the list, or may have just taken over.
     let standbys = instances.iter().filter(|instance| instance.state == State::Standby);
     let standbys: Vec<HostPort> = standbys.map(|instance| instance.endpoint.address.clone()).collect();
     let service = kind.label();
@@ -162,7 +164,7 @@ async fn status_of_group(
 }
 
 async fn status_through_standbys(kind: Kind, options: &RemoteOptions) -> Result<Value, String> {
-    // Each address has its own port.
+    // No default port is needed, because each address includes its port.
     let no_default_port = 0;
     let remote = options.open(no_default_port)?.ok_or("no standby responds")?;
     if kind == Kind::HsmDaemon {
@@ -172,8 +174,8 @@ async fn status_through_standbys(kind: Kind, options: &RemoteOptions) -> Result<
     Api::remote(remote).get(kind.path()).await.map_err(|error| error.to_string())
 }
 
-/// Returns the active engine of a group. Otherwise it returns a standby or the first engine, whose error then
-/// explains the problem.
+/// Returns the active engine of a group. If no engine is active, this returns a standby or the first engine.
+/// The error from that engine then explains the problem.
 pub(crate) async fn active_engine(group: &[HostPort], certificate: Option<&Path>) -> Option<HostPort> {
     if group.len() > 1
         && let Ok(identity) = load_identity(certificate)

@@ -43,8 +43,9 @@ impl Site {
     }
 }
 
-/// Hosts with the same cause share a problem. It is only a warning, because the site works without a standby,
-/// an observer or the web UI.
+/// Returns the problems of unreachable and degraded instances. Hosts with the same cause are reported
+/// together. Each problem is only a warning, because the site works without a standby, an observer or the web
+/// UI.
 fn of_instances<'a>(instances: impl Iterator<Item = &'a Instance>) -> Vec<Problem> {
     let mut hosts_by_cause: BTreeMap<(Kind, String), Vec<String>> = BTreeMap::new();
     for instance in instances {
@@ -67,7 +68,8 @@ fn of_instances<'a>(instances: impl Iterator<Item = &'a Instance>) -> Vec<Proble
     problems.collect()
 }
 
-/// A standby engine returns a status without alerts, even if no other engine is active.
+/// Returns a problem if no engine of the group is active. A standby engine does not report this itself: its
+/// status has no alerts.
 fn no_active_engine(group: &Group) -> Option<Problem> {
     if group.status.is_err() || group.instances.iter().any(|engine| engine.state == State::Active) {
         return None;

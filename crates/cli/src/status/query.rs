@@ -85,7 +85,7 @@ async fn add_hsm_daemons(options: &DaemonOptions, report: &mut Report) -> Result
         Err(usage) => return Err(usage),
     };
 
-    // A host without a daemon shows the daemons that its configuration lists.
+    // If this host has no daemon, query the daemons that its configuration lists.
     let mut is_remote = options.remote.server.is_some();
     if daemons.is_empty()
         && let Some(configured_hosts) =
@@ -150,7 +150,7 @@ fn no_service_found(server: Option<&str>) -> String {
     }
 }
 
-/// Returns whether this user may not query the service, which says nothing about its state.
+/// Returns whether this user is denied access to the service. The state of the service is then unknown.
 fn is_denied(error: &ApiError) -> bool {
     matches!(error, ApiError::Forbidden { .. } | ApiError::Refused { status: StatusCode::FORBIDDEN, .. })
 }

@@ -32,8 +32,8 @@ pub(super) struct Report {
     pub policy: Vec<Value>,
     #[serde(skip_serializing_if = "Option::is_none")]
     ha: Option<Value>,
-    /// The statuses of all clusters except the first. `ha` cannot become a list, because earlier releases
-    /// print it as a single object.
+    /// The statuses of all clusters except the first, which is in the field `ha`. That field cannot become a
+    /// list, because earlier releases print it as a single object.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     other_ha: Vec<Value>,
     pub errors: Vec<Error>,
@@ -63,7 +63,8 @@ impl Error {
     }
 }
 
-/// An alert in one format for all services. Their own statuses differ in field names and units of time.
+/// An alert in a format that is common to all services. The services themselves report alerts with different
+/// field names and units of time.
 #[derive(Debug, Serialize)]
 struct Alert {
     /// `None` for a certificate.
@@ -74,7 +75,7 @@ struct Alert {
     started_ms: Option<i64>,
 }
 
-/// The alerts in the status of any service and any release.
+/// The alerts in a service's status. This type can parse the status of every service, from every release.
 #[derive(Deserialize)]
 struct ReceivedAlerts {
     #[serde(default)]
@@ -85,7 +86,7 @@ struct ReceivedAlerts {
 struct ReceivedAlert {
     severity: ReceivedSeverity,
     text: Option<String>,
-    /// The text of a policy engine of an earlier release.
+    /// Policy engines of earlier releases send the alert's text in this field.
     message: Option<String>,
     /// The host or group of an HA alert, which its text does not repeat.
     object: Option<String>,

@@ -21,7 +21,7 @@ use super::secrets::Secrets;
 use crate::external;
 use crate::site::client::{Client, Endpoint, FetchError};
 
-/// It covers a query of a site in which hosts do not respond.
+/// The timeout for a command. It is long enough for a query of a site in which some hosts do not respond.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(120);
 const MAX_OUTPUT_BYTES: usize = 64 << 20;
 const MAX_FILE_BYTES: u64 = 16 << 20;
@@ -40,8 +40,8 @@ const PROGRAMS: [&str; 6] = [
     "coordinatool-web",
 ];
 
-/// Each is a file in the bundle, the field that `ctool status --json` has if the command applies, and the
-/// arguments of `ctool`.
+/// The commands whose output goes into the bundle. Each entry has a file name in the bundle, a JSON field,
+/// and the arguments of `ctool`. A command runs only if the output of `ctool status --json` has its field.
 const COMMANDS: [(&str, &str, &str); 6] = [
     ("status.txt", "errors", "status"),
     ("doctor.txt", "errors", "doctor"),
@@ -61,9 +61,9 @@ pub(super) enum Content {
 
 #[derive(Debug, Default)]
 pub(super) struct Bundle {
-    /// By path in the archive.
+    /// The path in the tar file, and the content, of each file.
     pub files: Vec<(String, Content)>,
-    /// Each names something that should be in the bundle, and the reason why it is not.
+    /// The items that are missing from the bundle, each with the reason.
     pub omissions: Vec<String>,
     pub secrets: Secrets,
 }
@@ -75,7 +75,8 @@ enum Format {
     Environment,
 }
 
-/// What a program has printed. A failure is no reason to drop that, because it is what the reader looks for.
+/// The output of a program. It is kept even if the program has failed, because the reader of the bundle needs
+/// the errors.
 struct Printed {
     output: String,
     errors: String,
@@ -93,8 +94,8 @@ pub(super) async fn all(since: Duration) -> Bundle {
         bundle.omit("the logs of the observers", error);
     }
 
-    // These files are read only to find their content in the logs. One that cannot be read is not an
-    // omission.
+    // Read the files that hold secrets, only so that their content can be hidden in the logs. They never go
+    // into the bundle, so an unreadable one is not reported as missing.
     for path in std::mem::take(&mut bundle.secrets.files) {
         if let Ok(content) = read_whole(Path::new(&path), MAX_SECRET_FILE_BYTES) {
             bundle.secrets.note_file_content(&String::from_utf8_lossy(&content));
@@ -277,7 +278,8 @@ impl Bundle {
     }
 }
 
-/// Returns the file's name with that of its directory, which keeps the names unique and relative.
+/// Returns `DIRECTORY/FILE`, the last two components of `path`. This keeps the names in the bundle unique and
+/// relative.
 fn name_in_archive(path: &Path) -> String {
     let directory = path.parent().and_then(Path::file_name).unwrap_or(OsStr::new("_"));
     format!("{}/{}", directory.to_string_lossy(), path.file_name().unwrap_or_default().to_string_lossy())
@@ -309,7 +311,7 @@ async fn observer_log(client: &Client, endpoint: &Endpoint, since: Duration) -> 
             text += &format!("{time} {}: {}\n", line.source, line.text);
         }
 
-        // A query at the end of the log would wait for the next line.
+        // Stop after a page that is not full. Another query would block until the observer has a new line.
         if page.lines.len() < LOG_PAGE_LINES {
             break;
         }

@@ -12,7 +12,8 @@ use serde_json::Value;
 
 use super::secrets::{HIDDEN, Secrets};
 
-/// The keys of all files whose values are names, addresses, paths or conditions.
+/// The keys whose values are names, addresses, paths or conditions. This list applies to all configuration
+/// files.
 const HARMLESS_KEYS: &str = "\
     about action address after agent apart_from api_group api_listen api_read_group api_socket \
     archive_format archive_on_hosts archive_on_hosts_ch barred bulk_hint certificate changelog_user class \
@@ -37,13 +38,13 @@ const HARMLESS_URL_OPTIONS: [&str; 5] =
 const SWITCHES: [&str; 9] = ["on", "off", "yes", "no", "true", "false", "none", "never", "null"];
 const UNITS: &str = "% b k m g t p kb mb gb tb kib mib gib tib pib ms s sec min h d w y days weeks";
 
-/// Where a value stands.
+/// The part of a configuration that contains a value.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Place {
     Own,
-    /// In one of the [`FOREIGN_MAPS`].
+    /// The value is in one of the [`FOREIGN_MAPS`].
     Foreign,
-    /// In `secrets`, whose values are the paths of files.
+    /// The value is in the map `secrets`, and is therefore the path of a file.
     SecretFiles,
 }
 
@@ -97,7 +98,7 @@ pub(super) fn key_value_file(content: &[u8], secrets: &mut Secrets) -> String {
             LineKind::NotText => (HIDDEN, ""),
         };
 
-        // An unknown key may be a password that has slipped onto its own line.
+        // Hide an unknown key. It may be a password that was put on a line of its own by mistake.
         let name = key.to_ascii_lowercase();
         if keys::find(&name).is_none() && !is_listed(HARMLESS_KEYS, &name) && !WEB_UI_KEYS.contains(&&*name) {
             secrets.note_withheld("", key);
@@ -134,7 +135,7 @@ pub(super) fn environment_file(content: &[u8], secrets: &mut Secrets) -> String 
     let mut text = String::new();
     for line in String::from_utf8_lossy(content).lines().map(str::trim) {
         let Some((variable, value)) = line.split_once('=') else { continue };
-        // This also drops the comments.
+        // Skip lines that do not start with a variable name. That includes comments.
         if !variable.bytes().all(|byte| byte.is_ascii_uppercase() || byte.is_ascii_digit() || byte == b'_') {
             continue;
         }
@@ -167,7 +168,7 @@ pub(super) fn environment_file(content: &[u8], secrets: &mut Secrets) -> String 
 pub(super) fn yaml_file(content: &[u8], secrets: &mut Secrets) -> Option<String> {
     let content = String::from_utf8_lossy(content);
     let Ok(root) = coordinatool_yaml::parse(&content, 0) else {
-        // The error messages in the logs may quote the file.
+        // Error messages in the logs may quote this file, so record its possible secrets.
         for line in content.lines().filter(|line| may_be_secret(line, line)) {
             let (key, value) = line.rsplit_once(':').unwrap_or(("", line));
             secrets.note_withheld(key, value.trim());
@@ -199,7 +200,8 @@ fn write_yaml(node: &Node, key: &str, place: Place, indent: usize, secrets: &mut
             out.push('\n');
             let place = place_below(key, place);
             for (name, value) in entries {
-                // A value that lacks the space after its colon becomes part of the key.
+                // A key can contain a secret: if the space after the colon is missing, YAML reads the value
+                // as part of the key.
                 let is_name =
                     name.text.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-.".contains(&byte));
                 let shown =

@@ -1,8 +1,9 @@
 //! `ctool support-bundle`: packs versions, configuration, status and logs for a bug report.
 //!
-//! Three lists decide what gets into a bundle: the files and commands in `collect`, and the values that
-//! `configuration` knows to be harmless. Free text cannot be listed, so `secrets` searches it for all values
-//! that were withheld, and for the usual forms of credentials.
+//! A bundle contains only what is listed: `collect` lists the files and the commands, and `configuration`
+//! lists the keys whose values are harmless. Such a list is not possible for free text, such as logs.
+//! `secrets` therefore searches free text for the values that were hidden in the configuration, and for the
+//! usual forms of credentials.
 
 mod collect;
 mod configuration;

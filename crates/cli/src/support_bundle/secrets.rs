@@ -8,10 +8,12 @@ use serde_json::Value;
 
 pub(super) const HIDDEN: &str = "(hidden)";
 
-/// A shorter word is searched for only if its name shows that it is a secret. It would match too often.
+/// The minimum length of a hidden word that is also searched for in free text. A shorter word would match too
+/// often. It is searched for only if it is the whole value of a key whose name suggests a secret.
 const MIN_WORD_BYTES: usize = 8;
 const MIN_SECRET_BYTES: usize = 3;
-/// A longer word of base64 or hexadecimal digits is taken for a key. A line of a PEM file has 64.
+/// A word of base64 or hexadecimal digits counts as a cryptographic key if it has at least this length. A
+/// line of a PEM file has 64 characters.
 const MIN_KEY_BYTES: usize = 40;
 
 /// A line is cut off at the first word that contains one of these.
@@ -30,11 +32,12 @@ const MARKERS: [&str; 12] = [
     "community",
 ];
 
-/// The values that the configuration has withheld and shown.
+/// The configuration values that the bundle hides, and the values that it shows.
 #[derive(Debug, Default)]
 pub(super) struct Secrets {
     withheld: BTreeSet<String>,
-    /// A value that is shown in another place, such as a host name, need not be hidden.
+    /// The values that the filtered configuration shows, such as host names. They are not hidden in free
+    /// text, even if they are also in `withheld`.
     shown: BTreeSet<String>,
     /// The files that the configuration names as holding a secret.
     pub files: BTreeSet<String>,
@@ -95,13 +98,15 @@ impl Secrets {
 fn scrub_line(line: &str) -> String {
     let lower = line.to_ascii_lowercase();
     let markers = MARKERS.iter().flat_map(|marker| lower.match_indices(marker));
-    // The name of a password file is often the most useful part of an error.
+    // Ignore a marker that is followed by `_file`, as in `password_file`. The name of that file is often the
+    // most useful part of an error.
     let first_marker = markers
         .filter(|(at, marker)| !lower[at + marker.len()..].starts_with("_file"))
         .map(|(at, _)| at)
         .min();
 
-    // The whole word goes, because the marker can be part of the secret.
+    // Also remove the start of the word that contains the marker, because the marker can be part of the
+    // secret.
     let kept = match first_marker {
         Some(at) => line[..at].trim_end_matches(|letter: char| !letter.is_whitespace()),
         None => line,
@@ -113,8 +118,8 @@ fn scrub_line(line: &str) -> String {
     scrubbed
 }
 
-/// Hides a key, or the parts of a URL after its scheme that can authenticate: its user, path and query.
-/// `word` may end with white space.
+/// Hides `word` if it looks like a cryptographic key. In a URL, hides the user, the path and the query,
+/// because they can hold credentials. `word` may end with white space.
 fn scrub_word(word: &str) -> String {
     let (text, space) = word.split_at(word.trim_end().len());
     if let Some((scheme, rest)) = text.split_once("://") {

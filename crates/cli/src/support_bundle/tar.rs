@@ -29,8 +29,9 @@ fn header(path: &str, size: usize, time: i64) -> io::Result<[u8; BLOCK_BYTES]> {
         return Err(io::Error::other(format!("the name {path} is too long for a tar file")));
     }
 
-    // The offset and the content of the name, mode, user, group, size, time, checksum, type, magic number,
-    // version and prefix. The checksum counts its own field as spaces.
+    // Each entry is the offset and the content of a header field. The fields are name, mode, user, group,
+    // size, time, checksum, type, magic number, version and prefix. The checksum is computed with spaces in
+    // its own field.
     let mut header = [0; BLOCK_BYTES];
     for (offset, field) in [
         (0, name),

@@ -18,10 +18,13 @@ use crate::options::files::ExplainFileOptions;
 use crate::outcome::{CommandError, CommandResult, Outcome, print_json, runtime};
 use crate::output::tables;
 
-/// A byte of a path takes up to four bytes of a request, which must fit in one frame.
+/// Limits the paths in one request, which must fit in one frame. Each byte of a path takes up to four bytes
+/// when it is encoded.
 const MAX_PATH_BYTES_PER_REQUEST: usize = MAX_FRAME_BYTES / 5;
 
-/// Returns the daemons' ports for users, unless the caller has selected a daemon's API, or has access to one.
+/// Returns the services through which an ordinary user reaches the daemons. Returns `None` if the command
+/// should use a daemon's API instead: for root, if an option selects a daemon, or if the API accepts this
+/// user.
 pub(crate) fn services(daemon: &DaemonOptions, files: &[PathBuf]) -> Result<Option<Services>, CommandError> {
     let DaemonOptions { place, remote } = daemon;
     if is_root() || place.socket.is_some() || place.fs.is_some() || remote.server.is_some() {
@@ -88,7 +91,7 @@ pub(crate) fn explain(services: &Services, options: &ExplainFileOptions) -> Comm
     })
 }
 
-/// Returns one result per path. An error completes a sentence that starts with the path.
+/// Returns one result per path. Each error text is meant to be printed directly after its path.
 pub(crate) fn run<T: DeserializeOwned>(
     services: &Services,
     verb: FileVerb,
@@ -97,7 +100,8 @@ pub(crate) fn run<T: DeserializeOwned>(
     let mut results = Vec::new();
     let mut batch: Option<Batch<'_>> = None;
     for path in paths {
-        // The results must keep the order of the paths, so an error also ends a batch.
+        // If a path cannot be located, send the current batch before adding the error. This keeps the results
+        // in the order of the paths.
         let located = locate(services, path);
         if let Some(full) =
             batch.take_if(|batch| !located.as_ref().is_ok_and(|file| batch.has_room_for(file)))

@@ -62,11 +62,13 @@ impl Services {
 
     /// Returns the service for `path`, which need not exist, and the path relative to its mount point.
     fn of_path(&self, path: &Path) -> Option<(&MountedService, Vec<u8>)> {
-        // A file system that is not mounted must not fail the commands for the others.
+        // Ignore errors, so that a file system that is not mounted does not break commands on other file
+        // systems.
         self.0.iter().find_map(|service| Some((service, relative_to(&service.mount, path).ok()??)))
     }
 
-    /// Completes a sentence that starts with a path for which [`Self::of_path`] has failed.
+    /// Returns the error text for a path for which [`Self::of_path`] has failed. The caller puts the path
+    /// before this text.
     fn not_served(&self) -> String {
         let mounts: Vec<String> = self.0.iter().map(|service| shown(&service.mount)).collect();
         format!("is not below {}; ordinary users can run this command only there", mounts.join(" or "))

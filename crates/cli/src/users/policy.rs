@@ -21,8 +21,9 @@ use crate::external::{self, POLICY_ENGINE};
 use crate::options::common::LocalDaemon;
 use crate::outcome::{CommandError, exit_code, runtime};
 
-/// Sends the command to the policy engine if that applies, and otherwise runs `coordinatool-policy` on this
-/// host.
+/// Runs the command. An ordinary user's `find`, `du` or `undelete` goes to the policy engine if
+/// `user_service` lists one and the user has not selected a policy file. Otherwise `coordinatool-policy` runs
+/// on this host.
 pub(crate) fn run(command: DataCommand) -> ExitCode {
     let (has_policy_option, verb) = match command {
         DataCommand::Find(options) => (options.search.common.policy.is_some(), UserVerb::Find(options)),
@@ -51,8 +52,8 @@ pub(crate) fn run(command: DataCommand) -> ExitCode {
 fn send(services: &Services, mut verb: UserVerb) -> Result<ExitCode, CommandError> {
     let service = match &mut verb {
         UserVerb::Find(options) => {
-            // A terminal must not receive unescaped names. The policy engine cannot see whether the output is
-            // a terminal, so `--null` is dropped here.
+            // With `--null`, names are not escaped, which is unsafe on a terminal. The policy engine cannot
+            // see whether the output is a terminal, so this client drops the option for a terminal.
             options.null &= !io::stdout().is_terminal();
             resolve_search(services, &mut options.search)?
         }
@@ -90,7 +91,8 @@ fn resolve_search<'a>(
 }
 
 /// Makes the paths absolute and resolves their links, with the user's own permissions. Returns the service of
-/// their file system. Without paths, that is the one of the working directory, or the only one.
+/// their file system. Without paths, returns the only service or, if there are several, the service for the
+/// working directory.
 fn resolve_paths<'a, 'p>(
     services: &'a Services,
     paths: impl Iterator<Item = &'p mut PathBuf>,

@@ -18,7 +18,8 @@ const START_MOVER: &str = "start a mover that serves this archive id, for exampl
                            coordinatool-native-mover@mnt-lustre` if Lustre is mounted on /mnt/lustre (for \
                            another copytool: coordinatool-mover@mnt-lustre)";
 const RUN_ELSEWHERE: &str = "run `ctool doctor` as root on the daemon's host, or add `--server HOST`";
-/// The kinds of alerts about the store start with this prefix, also those of a later version.
+/// If the kind of an alert starts with this prefix, the alert is about the store. The prefix also matches
+/// kinds that a later version may add.
 const STORE_ALERT_PREFIX: &str = "store_";
 /// The kinds of alerts that the check of the movers already covers.
 const MOVER_ALERTS: [AlertKind; 3] = [AlertKind::NoMover, AlertKind::Drained, AlertKind::Quarantined];
@@ -116,8 +117,8 @@ fn store_fix(alert: &Alert) -> &'static str {
     }
 }
 
-/// Checks each archive id that a mover names, that has requests, or that is an MDT's default. `default_ids`
-/// are the MDTs' defaults. If there is no such id, checks all movers together.
+/// Checks the movers of each archive id that a mover lists, that has requests, or that is in `default_ids`
+/// (the MDTs' default archive ids). If there is no archive id to check, this checks all movers together.
 fn mover_findings(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Finding> {
     // The daemon also lists clients that are connected only to query its status.
     let movers: Vec<&Mover> = status.movers.iter().filter(|mover| mover.is_mover).collect();
@@ -134,8 +135,8 @@ fn mover_findings(status: &DaemonStatus, default_ids: &BTreeSet<u32>) -> Vec<Fin
         // A mover without a list of archive ids serves all.
         let serves = |mover: &&Mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(id);
         let mut finding = judge_movers(&format!("archive id {id}"), movers.iter().copied().filter(serves));
-        // An unserved default is only a warning if other ids are in use, because a site may name another
-        // archive id in every request.
+        // If no mover serves an MDT's default archive id, but other ids are in use, only warn. The site may
+        // give another archive id in every request.
         if finding.status == Status::Failed && !used_ids.contains(id) && !used_ids.is_empty() {
             finding = Check::Movers.warning(
                 format!("archive id {id} is the MDT's default, but no mover serves it"),

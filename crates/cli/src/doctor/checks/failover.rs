@@ -16,8 +16,8 @@ pub(super) fn findings(failover: &Failover) -> Vec<Finding> {
         return alerts.into_iter().map(from_alert).collect();
     }
 
-    // There is no alert at this point. If the active daemon or a healthy standby is missing nevertheless, the
-    // queried daemon has just started.
+    // The daemon has no failover alert. If it nevertheless reports no active daemon or no healthy standby, it
+    // has only just started.
     let standbys: Vec<&str> =
         failover.standbys().filter(|standby| standby.healthy).map(|standby| standby.name.as_str()).collect();
     vec![match &failover.active {

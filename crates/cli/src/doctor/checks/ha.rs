@@ -141,7 +141,7 @@ fn agent(host: &HostStatus) -> Finding {
                 None => "connected".to_owned(),
             });
         }
-        // The manager has not declared the host lost yet, so it may recover.
+        // The manager has not declared the host lost yet, and the host may still recover.
         HostState::Suspect => {
             return check.warning("heartbeats are late or the connection was lost", start_agent);
         }
@@ -158,7 +158,7 @@ fn agent(host: &HostStatus) -> Finding {
         ),
     };
 
-    // An operator has taken such a host out of service, so it may be down on purpose.
+    // If an operator has taken the host out of service, the host may be down on purpose.
     if !host.active || host.maintenance_until.is_some() {
         return check.warning(format!("{problem} (deactivated or in maintenance)"), fix);
     }

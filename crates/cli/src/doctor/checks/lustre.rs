@@ -96,8 +96,8 @@ pub(super) fn mdt_findings(facts: &HsmFacts, version: &Result<String, Unreadable
         |value| value == "enabled",
     ));
 
-    // An MDS applies stored parameters through a udev rule. The simulated Lustre of the demos, which has no
-    // version, needs none.
+    // An MDS needs a udev rule to apply stored parameters. Skip this check if there is no Lustre version: the
+    // demos simulate Lustre, and need no udev rule.
     if version.is_some() {
         findings.extend(missing_udev_rule(facts));
     }
@@ -293,7 +293,7 @@ impl MdtChecks<'_> {
                      {STOP_COPYTOOLS}"
                 ),
             ),
-            // They share no archive id, so they do not compete.
+            // These copytools share no archive id, so they do not compete for requests.
             _ if copytools.len() > 1 => {
                 check.ok(format!("{} copytools are registered, for separate archive ids", copytools.len()))
             }
@@ -304,8 +304,8 @@ impl MdtChecks<'_> {
     }
 
     fn competing_copytools(&self, registered: usize, clients: &str) -> Finding {
-        // A standby does not register, but Lustre keeps a failed daemon's registration until it evicts the
-        // client.
+        // A standby does not register as a copytool. But a daemon that has failed stays registered until
+        // Lustre evicts its client.
         let failed_daemons =
             self.facts.failover().map_or(0, |group| group.standbys().filter(|peer| !peer.healthy).count());
         if registered <= 1 + failed_daemons {

@@ -61,7 +61,7 @@ fn finding_of_steps(outcome: &Outcome) -> Finding {
 /// Returns the cause and the fix for a failed step.
 fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str) {
     match error {
-        // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c).
+        // The MDT returns this error from `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c).
         StepError::Rejected(libc::EAGAIN) => (
             "the MDT's HSM coordinator is stopped or still starting".to_owned(),
             "run `lctl set_param -P mdt.*.hsm_control=enabled` on the MGS",
@@ -71,7 +71,8 @@ fn cause_and_fix(error: &StepError, outcome: &Outcome) -> (String, &'static str)
             "read the kernel log on this host and on the MDS",
         ),
 
-        // The caller has handled a stop by a signal, so only the timeout is left.
+        // A signal or the timeout can stop a round trip. The caller handles signals, so the cause here is the
+        // timeout.
         StepError::Stopped => (
             format!("the round trip timed out after {}", span(outcome.elapsed)),
             "fix the other findings first; if the archive is slow or busy, raise --timeout",

@@ -194,7 +194,7 @@ impl Lctl {
             return Err(Unreadable::OtherMgs { fsname: fsname.to_owned() });
         }
 
-        // The list never includes the log `params`.
+        // The MGS never lists the log `params`, so read that log by its name.
         let mut logs = MgsLogs { params: self.print_log(PARAMS_LOG).await?, ..MgsLogs::default() };
         for mdt in mdts {
             logs.by_mdt.insert(mdt.to_owned(), self.print_log(mdt).await?);
@@ -204,7 +204,8 @@ impl Lctl {
 
     /// Returns the state of imperative recovery for each file system whose MGS runs on this host.
     pub(super) async fn imperative_recovery(&self) -> BTreeMap<String, RecoveryState> {
-        // The check of Lustre's version reports an `lctl` that is missing or hangs.
+        // Ignore the error if `lctl` is missing or hangs. The check of the Lustre version already reports
+        // that.
         let output = self.run(&["get_param", "mgs.MGS.live.*"]).await;
         output.map(|output| imperative_recovery::parse(&output.stdout)).unwrap_or_default()
     }

@@ -1,5 +1,5 @@
-//! Gathers the facts about a site. All queries have a timeout, and only the test of `buckets` writes
-//! anything.
+//! Gathers the facts about a site. All queries have a timeout. Only the test of the S3 destinations (module
+//! `buckets`) writes anything.
 
 pub(super) mod buckets;
 pub(super) mod imperative_recovery;
@@ -48,7 +48,8 @@ pub(super) struct Facts {
     pub policy_engines: Vec<Service<PolicyStatus>>,
     /// One entry for each cluster. Empty with `--only hsm`.
     pub managers: Vec<Service<ManagerStatus>>,
-    /// By file system. Empty with `--only hsm`, and on every host but the MGS.
+    /// The state of imperative recovery for each file system. Empty with `--only hsm`, and if this host is
+    /// not the MGS.
     pub imperative_recovery: BTreeMap<String, RecoveryState>,
     pub certificates: Vec<Certificate>,
     /// The services in `services.conf`, or the reason why they cannot be queried.
@@ -115,7 +116,7 @@ pub(super) async fn gather(options: &DoctorOptions) -> Result<Facts> {
     let lctl = Lctl { timeout: options.probe_timeout };
     let mounts = client_mount_points();
 
-    // The file system is that of `--fs` or of a given path. Otherwise the HSM facts may reveal it.
+    // `--fs` or a given path selects the file system. Without them, the HSM facts may reveal it later.
     let mut mount = None;
     let local_daemon = &options.daemon.place;
     let mut fsname = local_daemon.fs.clone();
@@ -246,7 +247,7 @@ fn file_system_of(
     given: Option<String>,
     mounts: &BTreeMap<String, PathBuf>,
 ) -> Result<Option<String>> {
-    // The mount table also has the name of a file system that does not respond.
+    // If the file system does not respond, take its name from the mount table.
     let found = match &probed.state {
         MountState::Responds { fsname } => Some(fsname),
         _ => mounts.iter().find(|(_, point)| probed.path.starts_with(point)).map(|(fsname, _)| fsname),
@@ -335,8 +336,8 @@ fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certif
         }),
     }
 
-    // The argument of `credentials` only selects a pre-shared key, and has no effect on a configuration with
-    // certificates.
+    // Any `PskChoice` works here. It only selects a pre-shared key, and has no effect if certificates are
+    // configured.
     if options.includes(Part::Hsm)
         && let Ok(Some(Credentials::Certificate { authority, certificate, .. })) =
             settings.security.credentials(PskChoice::Anybody)

@@ -60,7 +60,8 @@ impl<T: DeserializeOwned> From<&Group> for Service<T> {
     }
 }
 
-/// The state of a file system's daemon, and a standby's status if the active daemon is out of reach.
+/// The state of a file system's daemon. The second element is a standby's status, which is set if only a
+/// standby could be queried.
 pub(super) type DaemonFacts = (Service<DaemonStatus>, Option<StandbyStatus>);
 
 pub(super) fn listed_daemon(group: &Group) -> DaemonFacts {
@@ -105,8 +106,8 @@ pub(super) async fn daemon(
             )
             .await
         }
-        // The configured hosts need not offer their API. If they do not, report the result of the search for
-        // a local socket.
+        // The API may be disabled on the configured hosts. In that case, report why no local socket could be
+        // used.
         (Err(local_result @ Service::CannotQuery(_)), Some(api)) => {
             query_daemon(&api, Some(local_result), options).await
         }
@@ -174,8 +175,8 @@ fn find_local_socket(settings: &Settings, fsname: Option<&str>) -> Result<PathBu
 /// daemons of other file systems on this host.
 fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Service<DaemonStatus> {
     let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
-    // Each daemon of another file system accounts for one unit. If more units are enabled, one of them lacks
-    // its socket.
+    // Each daemon of another file system has one systemd unit. If more units than that are enabled, the
+    // daemon of one unit has no socket.
     if units.len() > other_daemon_count {
         return Service::Down(format!(
             "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",
@@ -187,8 +188,8 @@ fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Serv
     if is_configured_elsewhere(settings) {
         return Service::CannotQuery(format!("the daemon is configured to run on {host}"));
     }
-    // The configuration names this host. If another daemon runs here, the configuration may belong to that
-    // daemon.
+    // Report a missing daemon if the configuration names this host. Do not report it if another daemon runs
+    // here, because the configuration may belong to that other daemon.
     if settings.server_set && other_daemon_count == 0 {
         return Service::Down(format!(
             "the daemon is configured to run on this host ({host}), but its socket is not in {DIRECTORY}"
@@ -273,7 +274,8 @@ async fn query<T>(
     }
 }
 
-/// Tells a service that this user may not query from one that does not work.
+/// Converts an API error to the state of the service: `CannotQuery` if this user is denied access, and
+/// otherwise `Down`.
 fn unavailable<T>(error: ApiError) -> Service<T> {
     match error {
         ApiError::Forbidden { socket, .. } => {

@@ -56,7 +56,7 @@ pub(super) async fn add_mdts_from_observers(site: &Site, facts: &mut HsmFacts) {
         return;
     }
 
-    // A client also knows the MDTs that no observer has reported.
+    // Add the MDTs that this host connects to as a client, and that no observer has reported.
     let known = facts.mdts.iter().flat_map(|mdts| &mdts.remote);
     found.remote.extend(known.filter(|name| !found.local.contains_key(*name)).cloned());
     facts.mdts = Ok(found);
@@ -64,7 +64,8 @@ pub(super) async fn add_mdts_from_observers(site: &Site, facts: &mut HsmFacts) {
     facts.has_udev_rule = true;
 }
 
-/// Returns an observer's listing, or else the name of its server.
+/// Fetches the listing at `path` from an observer. On failure, the error is the name of the observer's
+/// server.
 async fn listing(client: Client, endpoint: Endpoint, path: String) -> Result<String, String> {
     match client.get(&endpoint, &path).await {
         Ok(response) if response.status.is_success() => {

@@ -97,8 +97,8 @@ fn nul_separated(content: &[u8]) -> impl Iterator<Item = &[u8]> {
     content.split(|byte| *byte == 0).filter(|name| !name.is_empty())
 }
 
-/// Detects UTF-16 and UTF-32. Read as NUL-separated names, they would yield the "names" `/` and `.`, and `-r`
-/// would search those.
+/// Detects UTF-16 and UTF-32. Such text contains NUL bytes. If it were split at them, `/` and `.` would
+/// appear as names, and `-r` would search these directories.
 fn has_wide_characters(content: &[u8]) -> bool {
     let names = nul_separated(content).count();
     let single_bytes = nul_separated(content).filter(|name| name.len() == 1).count();
@@ -169,7 +169,8 @@ impl Line<'_> {
         // output.
         let unmarked = without_windows_marks(self.text);
         let trimmed_line = trimmed(unmarked);
-        // A spreadsheet's errors, such as `#N/A`, also start with `#`, but stand for a missing name.
+        // A spreadsheet error such as `#N/A` also starts with `#`. It is not a comment: it marks a missing
+        // file name.
         let is_comment = (trimmed_line.starts_with(b"#") && !starts_with_cell_error(trimmed_line))
             || is_robinhood_remark(trimmed_line);
         let name_part = match current_table {
@@ -177,7 +178,8 @@ impl Line<'_> {
             _ => lfs_path(unmarked).or_else(|| robinhood_path(unmarked)),
         };
 
-        // An existing file wins, even if its name looks like a comment, a blank line or a FID.
+        // If the line names an existing file, use that file, even if the name looks like a comment, a blank
+        // line or a FID.
         let spellings = self.spellings(name_part);
         if let Some(name) = spellings.iter().find(|name| exists(as_path(name))) {
             return Some(path_entry(name));
@@ -213,7 +215,8 @@ impl Line<'_> {
     fn spellings(&self, name_part: Option<&[u8]>) -> Vec<Vec<u8>> {
         let mut spellings = vec![self.text.to_vec()];
         for name in std::iter::once(without_windows_marks(self.text)).chain(name_part) {
-            // Tables pad a cell on the left, so blanks on the right are more likely to belong to the name.
+            // Remove only the leading blanks first. Tables pad a cell on the left, so trailing blanks are
+            // more likely to be part of the name.
             spellings.extend([name, name.trim_ascii_start(), trimmed(name)].map(<[u8]>::to_vec));
             spellings.extend(unquoted(trimmed(name)));
         }

@@ -1,5 +1,5 @@
-//! Ways in which editors and other programs decorate a file name on a line. All functions work on bytes, as
-//! file names do.
+//! Handles the quotes, blanks and marks that editors and other programs add around a file name. All functions
+//! work on bytes, because a file name need not be UTF-8.
 
 use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;

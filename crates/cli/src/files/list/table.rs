@@ -25,7 +25,7 @@ pub(super) struct Table {
     end: PathEnd,
 }
 
-/// How to find the last field of a path that contains the separator.
+/// How to find the end of the path in a row. A path that contains the separator spans several fields.
 #[derive(Debug, Clone, Copy)]
 enum PathEnd {
     /// This many columns follow the path.
