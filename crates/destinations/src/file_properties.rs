@@ -26,8 +26,8 @@ pub fn current_attributes(file: &File) -> Result<Attributes> {
     // After a restore, `stat` can return an outdated size. A seek always queries the OSTs (`ll_file_seek`).
     let size = seek(file, SeekFrom::End(0)).or_cannot("read the file's size")?;
 
-    // The open and the seek have fetched the rest. A fresh `stat` would cost two RPCs: one for its lock, and
-    // one to cancel that lock when the reference is stored.
+    // The open and the seek have already fetched the other attributes. A fresh `stat` would cost two RPCs:
+    // one to get its lock, and one to cancel that lock when the xattr that refers to the copy is stored.
     Ok(Attributes { size, ..cached_attributes(file)? })
 }
 
@@ -47,7 +47,8 @@ pub fn cached_attributes(file: &File) -> Result<Attributes> {
 /// Returns the properties that a current copy of a file with this size must have.
 pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
     Ok(Expected {
-        // As in a restore, an empty file can be a placeholder for `--rebind`.
+        // As in a restore, accept a copy of any size for an empty file. The file may have been created only
+        // to receive another file's copy through `--rebind`.
         size: Some(size).filter(|size| *size > 0),
         mtime: Some(cached_attributes(file)?.mtime),
         stamp: stamp(file, fid)?,
@@ -56,8 +57,8 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
     })
 }
 
-/// Returns the length that the copy of a released file must have, if that is known. `has_reference` is
-/// whether the file has a reference or a stamp.
+/// Returns the length that the copy of a released file must have, if that is known. `has_reference` is true
+/// if the file has an xattr that names its archived version: a reference, or the older stamp.
 pub fn size_of_copy(released: &File, has_reference: bool) -> Result<Option<u64>> {
     if let Some(size) = attributes::size_at_release(released).or_cannot("read the size at release")? {
         return Ok(Some(size));
@@ -67,11 +68,13 @@ pub fn size_of_copy(released: &File, has_reference: bool) -> Result<Option<u64>>
     let Some(size) = import::size_at_import(released).or_cannot("read the size at import")? else {
         return Ok(None);
     };
-    // An import leaves no reference, so a file that has one was archived since.
+    // An import writes no reference xattr. A file that has one was archived after the import, so its size at
+    // the import may be outdated.
     if has_reference || cached_attributes(released)?.size != size { Ok(None) } else { Ok(Some(size)) }
 }
 
-/// Returns the extended attributes, except for our own and the layout, which has its own place in a copy.
+/// Returns the file's extended attributes. It leaves out the attributes of coordinatool, and the Lustre
+/// layout, which is stored separately in a copy.
 pub fn xattrs(file: &File) -> Result<Vec<(OsString, Vec<u8>)>> {
     let mut xattrs = Vec::new();
     for name in file.names().or_cannot("list the extended attributes")? {

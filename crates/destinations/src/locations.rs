@@ -82,7 +82,7 @@ impl Locations {
         self.archives.iter().find(|archive| archive.serves(archive_id))
     }
 
-    /// Opens an archive of the file system at `mount`. It need not be available.
+    /// Opens an archive of the file system at `mount`. The archive's storage need not be available.
     pub fn open(&self, archive: &ArchiveLocation, mount: &Mount) -> Result<Archive, OpenError> {
         let files = LustreFiles::open(mount.path())?;
         let first = self.open_destination(&archive.first, mount.fsname())?;
@@ -94,7 +94,7 @@ impl Locations {
         let mut old: Vec<Box<dyn Destination>> = Vec::new();
         for OldLocation { location, .. } in self.old.iter().filter(|old| archive.serves(old.id)) {
             let destination = self.open_of_any_file_system(location, mount.fsname())?;
-            // Several archive ids can share one old destination.
+            // Several archive ids can have the same `old_destination`. Add it only once.
             if old.iter().all(|earlier| earlier.name() != destination.name()) {
                 old.push(destination);
             }
@@ -102,8 +102,8 @@ impl Locations {
         Ok(Archive::new(first, second, files).with_old_destinations(OldDestinations::new(old)))
     }
 
-    /// Opens a destination whatever file system it belongs to. `fsname` only completes the prefix of a
-    /// bucket.
+    /// Opens a destination without checking which file system it belongs to. `fsname` is used only for the
+    /// key prefix in an S3 bucket.
     pub fn open_of_any_file_system(
         &self,
         location: &str,

@@ -1,4 +1,4 @@
-//! Answers an archive's questions about the Lustre file system.
+//! Gives the archive code access to the files and the id of the Lustre file system.
 
 use std::fs::File;
 use std::io;
@@ -28,7 +28,7 @@ pub struct LustreFiles {
 impl LustreFiles {
     /// `directory` is any directory of the file system.
     pub fn open(directory: &Path) -> std::result::Result<Arc<Self>, MountError> {
-        // The id is stored on the root, which is the only directory with this entry.
+        // Find the root directory, which stores the file system's id. Only the root contains `.lustre/fid`.
         let root = directory.ancestors().find(|ancestor| ancestor.join(".lustre/fid").exists());
         Ok(Arc::new(Self { mount: Mount::open(root.unwrap_or(directory), None)?, id: OnceLock::new() }))
     }
@@ -47,7 +47,8 @@ impl LustreFiles {
         if let Some(value) = root.get(FileSystemId::XATTR)? {
             return Ok(Some(value));
         }
-        // A subdirectory mount hides the root.
+        // The id belongs on the root of the file system. If only a subdirectory is mounted, the root is not
+        // accessible.
         if !self.mount.path().join(".lustre/fid").exists() {
             return Ok(None);
         }
@@ -55,7 +56,8 @@ impl LustreFiles {
         let [high, low] = [coordinatool_system::random()?, coordinatool_system::random()?];
         let id = FileSystemId(u128::from(high) << 64 | u128::from(low));
         match root.create(FileSystemId::XATTR, id.to_string().as_bytes()) {
-            // An archive must not record an id that a crash of the MDT could still lose.
+            // Sync the new file system id before an archive records it. Otherwise a crash of the MDT could
+            // lose the id.
             Ok(()) => root.sync_all()?,
             Err(error) => match error.kind() {
                 io::ErrorKind::AlreadyExists => {}
@@ -105,8 +107,8 @@ impl FileSystem for LustreFiles {
             CopyState::None
         };
 
-        // The reference and its predecessor, the stamp, are xattrs that name the archived version. The size
-        // depends on them, and is filled in below.
+        // Two xattrs can name the archived version: the reference, and the stamp that earlier releases wrote.
+        // The expected size depends on them, and is filled in below.
         let expected = file_properties::expected_copy(&file, fid, UNKNOWN_SIZE)?;
         let has_reference = expected.reference.is_some() || expected.stamp.is_some();
 
@@ -116,7 +118,8 @@ impl FileSystem for LustreFiles {
             // A changed file's size need not match its copy.
             CopyState::Outdated | CopyState::None => None,
         };
-        // An empty file can be a placeholder for `--rebind`, so its copy may have any size.
+        // Accept a copy of any size for an empty file. The file may have been created only to receive another
+        // file's copy through `--rebind`.
         let expected = Expected { size: size.filter(|size| *size > 0), ..expected };
         Ok(Some(LivingFile { copy_state, expected }))
     }
