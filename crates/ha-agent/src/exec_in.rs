@@ -59,13 +59,14 @@ fn exec_program(mut arguments: impl Iterator<Item = OsString>) -> Result<Infalli
 /// Makes sure that the agent, even a restarted one, can find this process. `file` is the argument FILE.
 fn ensure_tracked(file: &OsStr) -> Result {
     let Some(agent_pid) = file.to_str().and_then(|file| file.strip_prefix('-')) else {
-        // Writing 0 moves the calling process. This fails if a restarted agent found the cgroup empty and
-        // removed it.
+        // Writing 0 to `cgroup.procs` moves this process into the cgroup. The write fails if a restarted
+        // agent found the cgroup empty and removed it.
         return std::fs::write(file, "0")
             .with_context(|| format!("cannot join the cgroup {}", Path::new(file).display()));
     };
 
-    // If the agent was restarted, its scan for leftover processes may have missed this one.
+    // Fail if the agent is no longer the parent. A restarted agent scans for leftover processes, and may have
+    // missed this process.
     let parent_pid = rustix::process::getppid().map(|parent| parent.as_raw_nonzero().to_string());
     if parent_pid.as_deref() != Some(agent_pid) {
         return Err("the agent exited before the operation started".into());

@@ -72,8 +72,9 @@ impl Intents {
             _lock: lock,
         };
 
-        // Only log a write error. If the agent exited, its healthy host would be fenced. An agent that runs
-        // but cannot store records only refuses new epochs, and the operations that change something.
+        // After a write error, log it and keep running. An exit of the agent would get its healthy host
+        // fenced. An agent that cannot store records only refuses new epochs and the operations that change
+        // something.
         if let Err(error) = intents.rewrite_once_and_get_file() {
             tracing::error!(
                 "cannot write {}: {error}; no start, stop or job step can run until the file can be written",
@@ -96,7 +97,8 @@ impl Intents {
         Ok(self.file.insert(file))
     }
 
-    /// Appends the records and syncs them. On error, the file keeps its records.
+    /// Appends the records and syncs them. After an error, nothing has been appended, and the earlier records
+    /// are intact.
     fn append(&mut self, batch: &[IntentRecord]) -> io::Result<()> {
         self.rewrite_once_and_get_file()?.append(&lines(batch)?)?;
         self.relevant_records.extend_from_slice(batch);
@@ -197,7 +199,8 @@ fn compact(all: Vec<IntentRecord>, boot: &BootId) -> Vec<IntentRecord> {
                 arrival_order.push(intent.order);
                 operations.insert(intent.order, vec![record]);
             }
-            // The result of a finished operation stays with its intent, until the operation is forgotten.
+            // Keep the result of a finished operation together with its intent, until a `Forgotten` record
+            // removes both.
             IntentRecord::Over { order: operation_id, .. } => {
                 if let Some(records) = operations.get_mut(operation_id) {
                     records.push(record);

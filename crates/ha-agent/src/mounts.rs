@@ -63,7 +63,8 @@ fn nodes(mut text: &str) -> Vec<String> {
     let mut nodes = Vec::new();
     let mut nids = Vec::new();
     while let Some(at_sign) = text.find('@') {
-        // This `@` belongs to a later option.
+        // If a `,` or `=` comes before this `@`, the NID lists have ended, and the `@` is part of a later
+        // mount option.
         if text[..at_sign].contains([',', '=']) {
             break;
         }

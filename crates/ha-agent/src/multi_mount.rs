@@ -18,7 +18,7 @@ use crate::runner::environment;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The disk of a start, with its state from before the start.
+/// The disk that a start operation uses, and the disk's state before the start.
 #[derive(Debug)]
 pub(crate) struct DiskBeforeStart {
     disk: Disk,
@@ -54,7 +54,7 @@ impl DiskBeforeStart {
     }
 }
 
-/// Reads the hostid, and the protection of disks that are in use on this host.
+/// Reads the hostid, and the state of the multi-mount protection of `disks`, which are in use on this host.
 pub(crate) async fn report(root: &Root, disks: Vec<Disk>) -> ProtectionReport {
     // Read the disks concurrently, so that those that hang do not use up the time of the others.
     let mut readings = Vec::new();

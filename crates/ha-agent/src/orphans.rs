@@ -16,7 +16,8 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 /// How to handle the remaining processes of an operation.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OrphanAction {
-    /// Leave them running, and report when all of them or the main process have exited.
+    /// Leave the processes running. Report when all of them have exited, or earlier when the main process
+    /// exits.
     Watch,
     /// Kill them, and report when all have exited.
     Kill,
@@ -90,9 +91,9 @@ impl Orphans {
             return;
         }
 
-        // Only the operations of an earlier agent process are watched. The current agent process is not the
-        // parent of the operation's main process, so it cannot get the exit status. Check the processes
-        // again, because the main process may have been the last one.
+        // Only the operations of an earlier agent process are watched. The current agent process is not their
+        // parent and cannot get the exit status, so it reports the outcome as lost. Call `has_processes`
+        // again: if the main process was the last process, the next poll sends `Event::Emptied` instead.
         if self.main_processes.has_exited(operation_id) && self.isolation.has_processes(operation_id).await {
             self.tracked.remove(&operation_id);
             let _ = self.events.send(Event::Exited {

@@ -23,7 +23,7 @@ const PROGRESS_INTERVAL: Duration = Duration::from_millis(250);
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) enum PoolState {
     NotImported,
-    /// All I/O waits, because the disks have failed or `multihost` could not write to them in time.
+    /// The pool blocks all I/O, because its disks have failed or `multihost` could not write to them in time.
     Suspended,
     /// Any other state, with the word that `zpool list` shows for it.
     Imported(String),
@@ -37,7 +37,8 @@ pub(crate) fn state(root: &Root, pool: &str) -> Option<PoolState> {
     match fs::read_to_string(statistics.join(pool).join("state")) {
         Ok(word) if word.trim() == "SUSPENDED" => Some(PoolState::Suspended),
         Ok(word) => Some(PoolState::Imported(word.trim().to_owned())),
-        // Before ZFS 0.7.10, an imported pool has its directory, but no such file.
+        // Before ZFS 0.7.10, the directory of an imported pool has no file `state`. So only a missing
+        // directory shows that the pool is not imported.
         Err(error) if error.kind() == io::ErrorKind::NotFound => {
             let is_absent = statistics.is_dir() && matches!(statistics.join(pool).try_exists(), Ok(false));
             if is_absent { Some(PoolState::NotImported) } else { None }

@@ -161,8 +161,8 @@ impl OperationRunner {
             }
         };
 
-        // Removing the cgroup fails if a process has just joined it. The pid file stays while processes do,
-        // because a restarted agent needs it to tell them from the main process.
+        // Removing the cgroup fails if a process has just joined it. Keep the pid file while any process
+        // remains: a restarted agent needs the file to distinguish the main process from the others.
         let left_behind = self.has_processes_after_exit(operation_id, operation.action, &outcome).await
             || !self.isolation.try_remove_cgroup(operation_id);
         if !left_behind {
@@ -272,7 +272,7 @@ impl OperationRunner {
             return (Outcome::DISK_IN_USE, other_user);
         }
 
-        // A query returns its result in place of the reason.
+        // For a successful query, return the query's result instead of the text that explains the outcome.
         if outcome.succeeded()
             && let Some(file) = spawned.query_result
         {
@@ -534,7 +534,7 @@ fn log_result(
         tracing::warn!("{action:?} of {} failed: {outcome}: {reason}", resource.id);
     }
 
-    // The reason of a successful query is its whole result.
+    // Do not log `reason` for a successful query, because it then holds the query's whole result.
     let reason = if *action == Action::Query && outcome.succeeded() { "" } else { reason };
     tracing::info!(order = %operation_id, resource = %resource.id, ?action, %outcome, took_ms, reason);
 }

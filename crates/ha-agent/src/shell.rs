@@ -103,7 +103,8 @@ impl Shell {
                          run here"
                     );
                     is_machine_shutting_down = true;
-                    // The state machine tells the manager, and requests the exit when it may.
+                    // The state machine announces the shutdown to the manager, and decides when the agent
+                    // exits.
                     self.handle(Event::Leave);
                 }
                 () = deadline => self.handle(Event::Tick),

@@ -20,8 +20,8 @@ const MAX_DEPTH: usize = 16;
 pub(crate) struct Cgroups {
     /// New operations get their cgroups here.
     base: Base,
-    /// Directories that an earlier run of this agent used in other hierarchies. Its operations may still be
-    /// running.
+    /// Directories that an earlier agent process used in other hierarchies. Operations may still be running
+    /// in them.
     earlier: Vec<Base>,
 }
 

@@ -57,7 +57,7 @@ impl Scan {
 
     /// Returns all operations that have processes.
     pub(crate) fn populated(&self) -> Vec<OperationId> {
-        // Scan twice, for the same reason as in `has_processes`.
+        // Scan twice, because a process has no environment for a moment during `exec`.
         let orders: BTreeSet<OperationId> = all_processes()
             .into_iter()
             .chain(all_processes())

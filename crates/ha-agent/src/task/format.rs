@@ -95,8 +95,8 @@ async fn inspect_block_device(
         None => signature::inspect_bypassing_cache(root, path).await?,
     };
 
-    // `mkfs.lustre` writes the file CONFIGS/mountdata last, so it shows whether a format that this agent
-    // began has finished.
+    // `mkfs.lustre` writes the file CONFIGS/mountdata last. If this agent began a format, that file shows
+    // whether the format has finished.
     let may_be_own_format = signature.is_some() && intent.is_some() && in_use.is_none();
     let has_mountdata = may_be_own_format && has_mountdata(root, path).await?;
 
@@ -138,7 +138,7 @@ pub(super) async fn format(step: &Step<'_>, wanted: &Format) -> Result {
         Condition::Refused(why) => return Err(why.into()),
     };
 
-    // The intent records how far this agent has come with the device.
+    // The intent records which stage of the format this agent has reached on the device.
     let [intent_before_mkfs, intent_after_mkfs] =
         FormatIntent::around_mkfs(wanted, &content, intent.as_ref());
 
@@ -177,14 +177,15 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
         Condition::Refused(why) => return Err(why.into()),
     };
 
-    // Store the attempt first, because the MGS may register the target even if this host dies in the mount.
+    // Store the stage before the mount. The MGS may register the target even if this host crashes during the
+    // mount.
     step.paths.root.make_mountpoint(&wanted.mountpoint)?;
     store_stage(step, wanted, Stage::Mounting).await?;
     let mut mounted = mount(step, wanted, &[]).await;
 
-    // The MGS accepts an index that it already has only with `writeconf`, and then rewrites the target's
-    // log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
-    // `lustre/mgs/mgs_handler.c`), which is safe because no other target exists yet.
+    // If the MGS already has this index, it accepts the target only with `writeconf`, and then rewrites the
+    // target's log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
+    // `lustre/mgs/mgs_handler.c`). That is safe, because no other target exists yet.
     if was_tried_before && is_index_in_use(&mounted) {
         step.note(
             "an earlier attempt has registered this target's index with the MGS; retrying the mount with \
@@ -193,7 +194,8 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
         mounted = mount(step, wanted, &["writeconf"]).await;
     }
 
-    // The stage decides whether a later attempt may format the device again, or use `writeconf`.
+    // The stored stage decides whether a later attempt may format the device again, and whether it may use
+    // `writeconf`.
     let stage = if mounted.is_ok() {
         Stage::Mounted
     } else {

@@ -80,7 +80,8 @@ pub(super) fn store(state: &Path, intent: FormatIntent) -> Result<(), FormatInte
 }
 
 fn write(state: &Path, path: &Path, intent: FormatIntent) -> io::Result<()> {
-    // The file survives a crash only if the entry of its directory does.
+    // Sync the state directory after creating the subdirectory. Otherwise a crash could lose the
+    // subdirectory, and the file with it.
     DirBuilder::new().recursive(true).mode(0o700).create(state.join(DIRECTORY))?;
     File::open(state)?.sync_all()?;
 

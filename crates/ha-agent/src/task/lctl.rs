@@ -22,7 +22,8 @@ const READ_ONLY_SUBCOMMANDS: [&str; 9] = [
     "llog_info",
     "llog_print",
 ];
-/// Shorter than the timeout of a query, so that the error names `lctl` as the cause.
+/// The timeout for `lctl`. It is shorter than the timeout of the whole query, so that the error names `lctl`
+/// as the cause.
 const LCTL_TIMEOUT: Duration = Duration::from_secs(25);
 /// A log has at most 64,767 records, and a raw record takes about 120 bytes.
 const MAX_RAW_LOG_BYTES: usize = 16 << 20;
@@ -78,8 +79,8 @@ pub(super) async fn read(root: &Root, arguments: &[String]) -> Result<Printed> {
     Ok(capture(root, "lctl", arguments, LCTL_TIMEOUT).await?)
 }
 
-/// In Lustre 2.15.0 to 2.15.3, `llog_print` stops without an error at the first 64 records that are all
-/// cancelled (LU-16167).
+/// Returns whether `llog_print` can miss records. In Lustre 2.15.0 to 2.15.3, it reads 64 records at a time,
+/// and stops without an error if all 64 are cancelled (LU-16167).
 fn has_incomplete_llog_print(root: &Root) -> bool {
     let version = std::fs::read_to_string(root.path("/sys/fs/lustre/version")).unwrap_or_default();
     let numbers =
@@ -107,7 +108,8 @@ async fn print_raw_log(root: &Root, log: &str) -> Result<Printed, CaptureError> 
         raw.push_str(&printed.output);
 
         match (printed.code, has_overflowed) {
-            // The short range has been read, so try the rest of the log in one call again.
+            // After an overflow, this call has read only a few records. Try again to read the rest of the log
+            // in one call.
             (0, true) if !printed.output.is_empty() => has_overflowed = false,
             (1.., false) if printed.errors.contains(EOVERFLOW_TEXT) => has_overflowed = true,
             _ => return Ok(Printed { output: llog::active_records(&raw), ..printed }),

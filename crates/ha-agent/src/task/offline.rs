@@ -110,8 +110,9 @@ async fn replace_nids(step: &Step<'_>, mgt: &DeviceName, targets: &[(String, Str
         }
     }
 
-    // `lctl replace_nids` needs the MGS to run without any target. A stop unmounts a temporary mount that a
-    // killed step has left behind, unless the lock shows that the step is still running.
+    // `lctl replace_nids` needs the MGS to run without any target, so mount the MGT on a temporary mount
+    // point. If this step is killed, a later stop operation unmounts it. The lock prevents that unmount while
+    // this step is running.
     let mountpoint = step.paths.state.join(MOUNTS).join(format_intents::file_name(&mgt.serial));
     let mountpoint = &*mountpoint.to_string_lossy();
     step.paths.root.make_mountpoint(mountpoint)?;

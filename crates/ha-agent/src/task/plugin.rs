@@ -65,8 +65,8 @@ async fn request_plan(command: &mut Command, action: &PluginAction) -> Result<Ve
 
 /// Runs the plugin to apply the change.
 pub(super) async fn apply(step: &Step<'_>, action: &PluginAction) -> Result {
-    // Require a plan first. A list-only plugin may ignore the request and exit successfully without changing
-    // anything.
+    // Require a plan first. A plugin that can only list components may ignore `apply`, and exit successfully
+    // without changing anything.
     plan(&step.paths.plugins, action).await?.iter().for_each(|sentence| step.note(sentence));
 
     let mut request = request("apply", action);

@@ -21,7 +21,7 @@ const AMBIVALENT: i32 = 8;
 const SIGNATURE_AREA_BYTES: u64 = 1 << 20;
 const STALE_PARTITION: &str = "a stale partition that is not in its disk's partition table";
 
-/// What reading a device has shown.
+/// The result of reading a device.
 #[derive(Debug)]
 pub(super) struct Inspection {
     pub signature: Option<Signature>,
@@ -29,7 +29,7 @@ pub(super) struct Inspection {
     pub is_empty: bool,
 }
 
-/// A device whose content is unknown.
+/// The error for a device that cannot be read, and whose content is therefore unknown.
 #[derive(Debug, thiserror::Error)]
 #[error("cannot read {path}: {}", source.to_string().trim())]
 pub(super) struct Unreadable {
@@ -83,15 +83,16 @@ async fn read_content(root: &Root, path: &str) -> Result<Inspection, ReadError> 
     // dropped. The cache is not dropped earlier, because a target that runs on this host needs it.
     let Probed { mut signature, is_in_partition_table } = blkid(root, path).await?;
 
-    // Linux keeps stale partition devices after another server has overwritten the whole disk.
+    // A partition device that is not in the partition table is stale, and must not count as blank. Linux
+    // keeps such devices after another server has overwritten the whole disk.
     if signature.is_none() && !is_in_partition_table && is_partition(root, path) {
         signature = Some(unlabelled(STALE_PARTITION));
     }
     Ok(Inspection { signature, is_empty })
 }
 
-/// Like [`inspect`], before a change to a device that is not in use on this host. It drops the page cache
-/// first, so that neither this check nor the next program reads data that another server has since
+/// Like [`inspect`], but drops the page cache first. Use this before changing a device that is not in use on
+/// this host. Then neither this check nor the next program reads cached data that another server has since
 /// overwritten.
 pub(super) async fn inspect_bypassing_cache(root: &Root, path: &str) -> Result<Inspection, Unreadable> {
     File::open(root.path(path))

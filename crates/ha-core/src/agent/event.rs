@@ -65,7 +65,8 @@ pub enum Event {
     Stored {
         /// How many [`Effect::Store`] effects have completed since this agent process started.
         count: u64,
-        /// The error, if storing the last of these records failed. That record then counts as never written.
+        /// Set if the last of the `count` records could not be stored. That record then counts as never
+        /// written.
         error: Option<String>,
     },
     /// The host is shutting down.

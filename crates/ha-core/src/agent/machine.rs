@@ -71,8 +71,8 @@ pub(super) enum AfterStore {
     Other,
 }
 
-/// The heartbeats sent so far. They give the age of the heartbeat whose number a manager includes in a
-/// request.
+/// The heartbeats sent so far. A manager's request includes the number of a heartbeat, and the agent looks up
+/// the age of that heartbeat here.
 #[derive(Debug, Default)]
 pub(super) struct Heartbeats {
     pub(super) last: u64,
@@ -182,7 +182,7 @@ impl Agent {
             let Some(follow_up) = self.pending_stores.pop_front() else { return };
             self.stored_count += 1;
 
-            // The error applies only to the last record that the event covers.
+            // One `Stored` event can report several records. Its error applies only to the last one.
             let error = if self.stored_count == count { error } else { None };
             match follow_up {
                 AfterStore::Registration(link, registration) => {

@@ -79,7 +79,8 @@ impl Agent {
             return;
         }
 
-        // Only the request has the secrets. It stays in memory until the intent is stored.
+        // The intent is stored without the secrets. Keep the request, which has the secrets, in memory until
+        // the intent is stored.
         let intent = Intent { order: id, boot: self.identity.boot.clone(), operation: spec.clone() };
         self.operations.insert(id, Operation::new(spec, OperationStage::Intended(link, Box::new(request))));
         self.store(IntentRecord::Intent(intent), AfterStore::Intent(id));
@@ -272,8 +273,8 @@ impl Agent {
             let had_result = self.unacknowledged_results.values().any(|result| result.order == operation_id);
             self.unacknowledged_results.retain(|_, result| result.order != operation_id);
 
-            // Keep the record of a start while its processes are the resource or the resource has not been
-            // stopped.
+            // Keep the record of a start in two cases: its processes count as the running resource, or the
+            // resource has not been stopped since.
             let is_active_start = self.start_owns_processes(operation_id)
                 || self.starts_without_stop.values().any(|(start, _)| *start == operation_id);
             if had_result && !is_active_start && !self.operations.contains_key(&operation_id) {

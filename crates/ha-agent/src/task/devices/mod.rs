@@ -37,7 +37,7 @@ pub(super) enum WrongDevice {
     NoSerial { path: String, expected: String },
     #[error("there is no block device {path}")]
     Missing { path: String },
-    /// One of the other errors, on a host that has the expected device under another path.
+    /// The error `source`, with the added fact that this host has the expected device under another path.
     #[error("{source}; on this host, the device with the serial {expected} is {actual_path}")]
     Elsewhere { source: Box<WrongDevice>, expected: String, actual_path: String },
 }
@@ -402,7 +402,7 @@ struct MappedPartition {
 }
 
 impl MappedPartition {
-    /// Returns `None` if the device with this sysfs `directory` is not such a partition.
+    /// Returns `None` unless the device with this sysfs `directory` is a partition that kpartx has created.
     fn read(directory: &Path) -> Option<Self> {
         // The UUID is that of the partitioned device, with a prefix such as `part1-`.
         let uuid = text(directory, "dm/uuid")?;

@@ -11,8 +11,9 @@ use coordinatool_system::block::{entries, text};
 pub(super) fn of(directory: &Path, links: &[String]) -> Option<String> {
     if let Some(uuid) = text(directory, "dm/uuid") {
         let Some(id) = uuid.strip_prefix("mpath-") else { return Some(clean_serial(&uuid)) };
-        // Prefer the serial of the paths. Multipath may choose another of the disk's ids than the kernel
-        // does, and a server without multipath sees only the kernel's id.
+        // For a multipath device, prefer the serial of its underlying devices. A disk has several ids, and
+        // multipath may choose a different one than the kernel. A server without multipath sees only the
+        // kernel's choice.
         let paths = entries(&directory.join("slaves"));
         let of_paths = paths.iter().find_map(|path| of_disk(&directory.with_file_name(path)));
         return of_paths.or_else(|| Some(clean_serial(id)));
@@ -40,8 +41,8 @@ fn of_disk(directory: &Path) -> Option<String> {
             .filter(|serial| !serial.is_empty());
     };
 
-    // `plain_wwid` rejects a numeric id only if it is all zeros. Non-numeric ids consist of vendor, model and
-    // serial number.
+    // If `plain_wwid` rejects a numeric id, such as one that is all zeros, the disk has no serial. A
+    // non-numeric id consists of vendor, model and serial number, and is used as the serial.
     let is_numeric = wwid.starts_with("naa.") || wwid.starts_with("eui.");
     match plain_wwid(&wwid) {
         None if !is_numeric => Some(clean_serial(&wwid)),

@@ -28,12 +28,13 @@ const ZFS_PARTITION_TYPES: [&str; 2] =
 /// or unreadable is reported as `Unusable`, and does not fail the call.
 pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>> {
     let root = &paths.root;
-    // This waits only while the server has just booted, so it ends even if a disk is missing.
+    // `Duration::MAX` is safe even if a disk is missing, because the call waits only shortly after the server
+    // has booted.
     for disk in &pool.disks {
         root.wait_for_device_after_boot(&disk.path, Duration::MAX);
     }
 
-    // The disks of this pool are in use by the pool itself if an earlier attempt has created it.
+    // An earlier attempt may have created this pool already. Do not count its own disks as in use.
     let mut disks_of_other_pools = disks_of_imported_pools(root).await?;
     disks_of_other_pools.retain(|disk| disk.pool != pool.name);
     let devices = Devices::read(root)?.with_pools(&disks_of_other_pools);
@@ -83,7 +84,8 @@ fn partitions_if_unused(devices: &Devices<'_>, disk: &DeviceName) -> Result<Vec<
         return Err(format!("{path} is read-only").into());
     }
 
-    // A disk with partitions always counts as in use. Its partitions also report any other use of the disk.
+    // `in_use` reports every disk with partitions as in use, so check the partitions instead. The check of a
+    // partition also finds any other use of its disk.
     let partitions = devices.partitions_of(block);
     let parts = if partitions.is_empty() { vec![block] } else { partitions.clone() };
     if let Some(how) = parts.into_iter().find_map(|part| devices.in_use(part)) {

@@ -43,8 +43,8 @@ pub(super) async fn imports(root: &Root) -> Result<Imports, ZfsError> {
     Ok(Imports { hostid, pools, owners: BTreeMap::new() })
 }
 
-/// Like [`imports()`], with the owners of those `pools` that are not imported here. An owner only improves a
-/// message, so it is omitted if the pool's disks cannot be read in time.
+/// Like [`imports()`], but also finds which machine has imported each of the `pools` that is not imported
+/// here. This owner only improves a message, so it is omitted if the pool's disks cannot be read in time.
 pub(super) async fn imports_and_owners(root: &Root, mut pools: Vec<String>) -> Result<Imports, ZfsError> {
     let mut imports = imports(root).await?;
     pools.retain(|pool| !imports.pools.contains_key(pool));

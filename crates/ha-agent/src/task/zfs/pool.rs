@@ -22,7 +22,7 @@ pub(in crate::task) async fn create(step: &Step<'_>, pool: &NewPool) -> Result {
         return Err(why.into());
     }
 
-    // Partitions can only be examined once the kernel knows them.
+    // A partition can be examined only after the kernel has read the disk's partition table.
     if members.iter().any(has_unread_partitions) {
         members = reread(step, pool, &members).await?;
     }
@@ -45,7 +45,8 @@ fn has_unread_partitions(member: &Member) -> bool {
     member.content == MemberContent::UnreadPartitions
 }
 
-/// Reads the unread partition tables of `members`, and examines the disks again.
+/// Makes the kernel read the partition tables of `members` that it has not read yet. Then examines the disks
+/// again.
 async fn reread(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result<Vec<Member>> {
     for member in members.iter().filter(|member| has_unread_partitions(member)) {
         step.run("blockdev", &["--rereadpt", &member.path]).await?;
