@@ -1,5 +1,5 @@
-//! Released names that Rust requires in the crate that defines their type. Each method is the released form
-//! of the one that it calls.
+//! Old method names that earlier releases have published. They are in this crate because Rust requires an
+//! inherent method to be in the crate of its type. Each method only forwards to its replacement.
 
 use crate::config::Resource;
 use crate::file_system::device::Survey;

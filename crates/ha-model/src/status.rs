@@ -249,8 +249,8 @@ pub struct Failure {
     /// Whether to retry on this host, on another host, or not at all.
     #[serde(default = "soft")]
     pub recovery: Recovery,
-    /// Nanoseconds since `at` that do not count toward the failure's age, because no manager was running or
-    /// the clock was set.
+    /// Nanoseconds to subtract when the failure's age is computed from `at`. They account for the time in
+    /// which no manager was running, and for changes to the clock.
     #[serde(default)]
     pub shift: i64,
 }

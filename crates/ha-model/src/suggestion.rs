@@ -137,7 +137,8 @@ impl fmt::Display for SuggestedCommand {
             Self::ChangeNids { file_system } => write!(f, "ctool fs nids {file_system}"),
             Self::SkipDrain { file_system } => write!(f, "ctool fs skip-drain {file_system}"),
 
-            // The status shows the command line that the manager has sent.
+            // This version cannot write the command. `ctool ha status` shows it, because the manager also
+            // sends it as text.
             Self::Unknown => f.write_str("ctool ha status"),
         }
     }

@@ -20,12 +20,12 @@ pub enum WaitReason {
     ActiveOnSeveralHosts {
         members: BTreeMap<HostId, Vec<ResourceId>>,
     },
-    /// A start lacks its proof, because the resource is running on this host.
+    /// The resource cannot be started elsewhere yet, because it is running on `host`.
     Active {
         resource: ResourceId,
         host: HostId,
     },
-    /// A start lacks its proof, because the probe on this host has failed.
+    /// The resource cannot be started yet. Its probe on `host` has failed, so it may be active there.
     ProbeFailed {
         resource: ResourceId,
         host: HostId,
@@ -35,7 +35,7 @@ pub enum WaitReason {
     HostNotRegistered {
         host: HostId,
     },
-    /// The group needs the proof that this host is off.
+    /// The group waits until `host` is proven to be powered off.
     Fencing {
         host: HostId,
         wait: FenceWait,
@@ -46,7 +46,8 @@ pub enum WaitReason {
         resource: ResourceId,
         host: HostId,
     },
-    /// An operation has left processes behind, or another manager has requested it.
+    /// The group waits for an unfinished operation on the resource. Either processes of the operation are
+    /// still running, or the operation was requested by another manager.
     UnfinishedOperation {
         resource: ResourceId,
         host: HostId,
@@ -85,12 +86,14 @@ pub enum WaitReason {
     Unfencing {
         host: HostId,
     },
-    /// The group's last host has shut down, and may return within `shutdown_wait`.
+    /// The host on which the group last ran has shut down. The group waits up to `shutdown_wait` for that
+    /// host to return.
     HostMayReturn {
         host: HostId,
         seconds_left: u64,
     },
-    /// The start waits for an instance of a clone that the group prefers.
+    /// `group` prefers to run together with a clone, and waits a limited time for `instance` of that clone to
+    /// start.
     PreferredClone {
         group: GroupId,
         instance: GroupId,

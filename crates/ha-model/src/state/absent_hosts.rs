@@ -1,4 +1,5 @@
-//! Facts about hosts that are not connected, which a later manager process cannot obtain from their agents.
+//! Stored facts about hosts that are not connected. A later manager process needs these facts, and cannot ask
+//! the agents of such hosts.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -13,8 +14,8 @@ pub struct AbsentHost {
     /// Set if the host has shut down cleanly. Holds the resources that were seen stopped during the shutdown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<BTreeSet<Identity>>,
-    /// The managers that the agent may last have accepted, and that a takeover has replaced while the host
-    /// was absent.
+    /// The managers that a takeover has replaced while the host was absent. The host's agent may still be
+    /// registered with one of them.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_managers: Vec<ReplacedManager>,
 }
@@ -23,13 +24,15 @@ pub struct AbsentHost {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedManager {
     pub manager: ManagerId,
-    /// The new manager's epoch at the takeover. If the replaced manager has registered this epoch or a higher
-    /// one, it has continued after the takeover, and the operator's confirmation no longer applies.
+    /// The new manager's epoch at the takeover. If an agent has registered this epoch or a higher one from
+    /// the replaced manager, that manager has kept running after the takeover. The operator's confirmation of
+    /// the takeover then no longer applies.
     pub takeover_epoch: Epoch,
 }
 
 impl AbsentHost {
-    /// Returns true if a confirmed takeover covers an agent that has registered `epoch` from `manager`.
+    /// Returns true if a confirmed takeover has replaced `manager`, and `epoch` is from before that takeover.
+    /// `epoch` is the epoch that the agent has registered from `manager`.
     pub fn has_replaced(&self, manager: ManagerId, epoch: Epoch) -> bool {
         self.replaced_managers.iter().any(|old| old.manager == manager && epoch < old.takeover_epoch)
     }

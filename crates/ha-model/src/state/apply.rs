@@ -12,8 +12,8 @@ use crate::ocf::Recovery;
 use crate::status::Failure;
 
 impl State {
-    /// Changes the state as one record describes. A restarted manager rebuilds its state by applying all
-    /// stored records, so this must depend on nothing else.
+    /// Applies one record to the state. A restarted manager rebuilds its state by applying all stored
+    /// records, so the result must depend only on the record and the previous state.
     pub fn apply(&mut self, record: &Record) {
         // Each decision of an operator has a version, so that diverged states can be merged. A change is
         // found by comparing with the old value, so this must come first.
@@ -31,7 +31,8 @@ impl State {
             Record::Batch { position, detached } => {
                 self.lineage.add(*position);
                 self.detached = *detached;
-                // A manager that was detached from etcd may lack the last records of the leader.
+                // A detached manager runs from its local copy of the state. That copy may lack the last
+                // records that the leader wrote to etcd.
                 if *detached {
                     self.drop_assumptions_about_hosts();
                 }
@@ -186,8 +187,9 @@ impl State {
         }
     }
 
-    /// Discards the stored facts that substitute for checking a host. They are unreliable when records may be
-    /// missing.
+    /// Discards the stored facts on which a manager relies instead of checking a host: armed watchdogs, hosts
+    /// known to be running, and operators' confirmations that a host is off. These facts are unreliable when
+    /// records may be missing.
     fn drop_assumptions_about_hosts(&mut self) {
         self.watchdogs.clear();
         self.joined.clear();

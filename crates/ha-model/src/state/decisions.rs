@@ -55,8 +55,8 @@ impl DecisionVersions {
 }
 
 impl State {
-    /// Advances the versions of the decisions that `record` changes. Must be called before the record is
-    /// applied.
+    /// Gives a new version to each operator decision that `record` changes. Must be called before the record
+    /// is applied.
     pub(super) fn advance_decision_versions(&mut self, record: &Record) {
         match record {
             Record::GroupFlags { group, flags } => self.advance_group_versions(group.as_str(), flags),
@@ -129,7 +129,7 @@ impl State {
 
         let record = match decision {
             Decision::GroupStopped => {
-                // Whether the next site start starts the group is part of this decision.
+                // This decision also includes whether the group starts with the site (`stopped_with_site`).
                 self.stopped_with_site.remove(object);
                 self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
                 let flags = GroupFlags { stopped: their_group.stopped, ..our_group };

@@ -1,6 +1,6 @@
-//! The structured details of the events in the history. The released [`Event`] and [`super::State`] cannot
-//! gain a field for them, so they are kept beside the state, and [`super::log`] stores them in lines of their
-//! own.
+//! The structured details of the events in the history. [`Event`] and [`super::State`] belong to the
+//! published interface, so no field can be added to them. The details are therefore kept beside the state,
+//! and [`super::log`] stores them in separate lines.
 
 use std::collections::BTreeMap;
 

@@ -4,7 +4,8 @@ use super::State;
 use super::record::{ATTEMPTS, FenceAttempt};
 use crate::ids::{FenceId, HostId};
 
-/// What a [`FenceAttempt`] does to its host. The released records store it by name.
+/// What a [`FenceAttempt`] does to its host. Records store the action as a string, because their format is
+/// published and cannot change.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceAction {
     Off,
@@ -74,8 +75,8 @@ impl State {
             // A finished unfence attempt has no further effect, so drop it.
             attempts.retain(|attempt| !attempt.is(FenceAction::Unfence) || attempt.is_open());
 
-            // The next manager must wait for an open attempt, and restores an off-proof from a confirmation.
-            // Only the other attempts may be dropped.
+            // Keep attempts without a result, because the next manager must wait for them. Also keep
+            // operators' confirmations, which the next manager uses as proof that the host is off.
             if attempts.len() > ATTEMPTS
                 && let Some(oldest) = attempts
                     .iter()
@@ -91,7 +92,8 @@ impl State {
         self.distrusted.remove(host);
         self.distrusted_devices.remove(host);
 
-        // Keep open attempts: the manager must wait for their deadline even after a reset.
+        // Keep the attempts that have no result yet: the manager must wait for their deadlines even after a
+        // reset.
         self.change_fence_attempts(host, |attempts| {
             attempts.retain(FenceAttempt::is_open);
             for attempt in attempts {

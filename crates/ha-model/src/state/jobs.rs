@@ -36,7 +36,7 @@ pub enum JobRecord {
     Control { command: CommandId, control: Control },
     /// The failed jobs of a command are retried.
     Retry { command: CommandId },
-    /// A new target or pool is now managed: it is started and fails over.
+    /// A new target or pool is now managed: the manager starts it, and moves it if its host fails.
     InService {
         target: String,
         /// The serial of the target's device, or the name of the dataset or pool.

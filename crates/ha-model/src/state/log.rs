@@ -1,5 +1,5 @@
-//! The format of the state file: a header, a snapshot of the state, and the records since the snapshot.
-//! The details of events follow the snapshot or the records that have those events.
+//! The format of the state file: a header, a snapshot of the state, and the records since the snapshot. The
+//! detail of an event is a separate line, which comes after the snapshot or record that contains the event.
 
 use std::borrow::Cow;
 
@@ -28,8 +28,9 @@ enum Line<'a> {
     /// A change after the snapshot.
     Record {
         change: Cow<'a, Record>,
-        /// If set, this record replaces `change`, which then has no effect. Earlier versions would report a
-        /// record type that they lack as damage, but they ignore this field.
+        /// If set, this record is applied instead of `change`. It holds record types that earlier versions do
+        /// not have. Those versions ignore this field, but would report an unknown type in `change` as
+        /// damage.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         newer: Option<Box<Record>>,
     },
@@ -46,8 +47,8 @@ impl<'a> Line<'a> {
     }
 }
 
-/// A line with the detail of one event. As a [`Line`], it is a record without effect. So every version
-/// accepts it, and a detail that cannot be read is no damage.
+/// A line with the detail of one event. When it is parsed as a [`Line`], the result is a record that changes
+/// nothing. Every version therefore accepts the line, and an unreadable detail does not count as damage.
 #[derive(Debug, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 enum DetailLine<'a> {
@@ -151,7 +152,7 @@ pub fn read_details(bytes: &[u8]) -> EventDetails {
     details
 }
 
-/// The released form of [`read`].
+/// Like [`read`], but with the name and the error type that earlier releases have published.
 ///
 /// # Errors
 /// Returns the text of [`UnsupportedFormat`].

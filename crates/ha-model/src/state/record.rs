@@ -27,7 +27,8 @@ pub const ATTEMPTS: usize = 50;
 /// The number of commands above which the oldest finished ones are dropped.
 pub const COMMANDS: usize = 200;
 
-/// For each candidate host of a storage name, the hosts that may see the same device under that name.
+/// Where one storage name means the same device. The keys are the hosts on which the storage may be in use.
+/// Each value lists the hosts on which the name may mean the same device as on the key's host.
 pub type StorageScopes = BTreeMap<HostId, BTreeSet<HostId>>;
 
 /// One change of the durable state.
@@ -68,8 +69,9 @@ pub enum Record {
         host: HostId,
         /// The name of a [`super::FenceAction`].
         action: String,
-        /// The initial deadline. Each device call is preceded by a [`Record::FenceCall`] that extends it, so
-        /// a new leader need not wait if no such record follows.
+        /// The initial deadline of the attempt. Before each call to a fence device, a [`Record::FenceCall`]
+        /// extends the deadline. If no such record follows, no device was called, and a new leader need not
+        /// wait.
         until: i64,
         /// The attempt counts toward the limit on automatic fencing.
         automatic: bool,
@@ -153,8 +155,9 @@ pub enum Record {
     Clock {
         /// Nanoseconds since the Unix epoch.
         at: i64,
-        /// Nanoseconds by which the clock advanced without a manager running, or because it was set or
-        /// belongs to another machine. All deadlines move by this amount.
+        /// The part of the clock's change that does not count as elapsed time, in nanoseconds: no manager was
+        /// running, the clock was set, or the previous reading is from another machine. All deadlines move by
+        /// this amount.
         shift: i64,
     },
     /// Marks the end of a batch of records in etcd.
@@ -186,10 +189,10 @@ pub enum Record {
     WentBack {
         /// The evidence for the loss.
         why: String,
-        /// The lost batch, if an agent has reported it.
+        /// The batch of records that etcd has lost, if an agent has reported its position.
         missing: Option<Position>,
     },
-    /// An operator allows the manager to continue with the remaining state.
+    /// After etcd has lost records, an operator allows the manager to act again with the state that is left.
     Resumed,
     /// A change to jobs or their results.
     Job(JobRecord),
@@ -224,7 +227,8 @@ pub struct GroupFlags {
 pub struct HostFlags {
     /// The host may not run groups.
     pub deactivated: bool,
-    /// The host may not run clones either, and its groups are stopped even if they have no other host.
+    /// Stricter than `deactivated`: the host may run neither groups nor clones. Its groups are stopped even
+    /// if they have no other host.
     pub left: bool,
     /// The manager does not act on the host's groups until this wall-clock time.
     pub maintenance_until: Option<i64>,
@@ -247,7 +251,8 @@ pub struct Event {
     pub comment: Option<String>,
 }
 
-/// A fence attempt that has no recorded result yet, or has not been cleared by a reset.
+/// An attempt to change a host's power. A reset of the host deletes the attempt, unless the attempt has no
+/// result yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceAttempt {
     pub id: FenceId,
@@ -281,7 +286,7 @@ pub struct CandidateHost {
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct State {
-    /// The manager's identity. `None` if it has never been the leader, or if its state was lost.
+    /// The manager's identity. `None` if the manager has never been the leader, or has lost its state.
     pub manager: Option<ManagerId>,
     /// The last epoch.
     pub epoch: Epoch,
@@ -312,12 +317,13 @@ pub struct State {
     pub stopped: BTreeSet<ResourceId>,
     /// The end of cluster-wide maintenance.
     pub maintenance_until: Option<i64>,
-    /// Hosts that were seen alive by this manager, in any of its runs.
+    /// Hosts that this manager has seen alive, including before its restarts.
     pub seen: BTreeSet<HostId>,
-    /// Clean shutdowns, and takeovers that have not reached a host yet.
+    /// For each host that is not connected: whether it has shut down cleanly, and which managers were
+    /// replaced during its absence.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
     pub absent_hosts: BTreeMap<HostId, AbsentHost>,
-    /// The order of the operators' decisions.
+    /// The version of each operator decision. When two diverged states are merged, the later version wins.
     #[serde(skip_serializing_if = "DecisionVersions::is_empty")]
     pub decisions: DecisionVersions,
     /// Commands, oldest first.
@@ -336,15 +342,15 @@ pub struct State {
     pub detached: bool,
     /// The evidence that etcd has lost records. It is cleared when an operator resumes the manager.
     pub went_back: Option<String>,
-    /// Batches that are known to be lost.
+    /// The batches of records that etcd is known to have lost.
     pub missing: Lineage,
-    /// With etcd, the active configuration.
+    /// The active configuration. Stored only with etcd.
     pub configuration: Option<Arc<str>>,
-    /// With etcd, the goals of running commands.
+    /// The goals of running commands. Stored only with etcd.
     pub goals: BTreeMap<CommandId, Goal>,
-    /// With etcd, the hosts that were last known to be running, and their boots.
+    /// The hosts that were last known to be running, each with its boot id. Stored only with etcd.
     pub joined: BTreeMap<HostId, BootId>,
-    /// With etcd, the armed watchdogs.
+    /// The armed watchdog of each host. Stored only with etcd.
     pub watchdogs: BTreeMap<HostId, Watchdog>,
     /// The jobs of each command that has any.
     #[serde(skip_serializing_if = "BTreeMap::is_empty")]
