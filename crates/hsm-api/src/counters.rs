@@ -52,7 +52,7 @@ pub struct Counters {
     /// Restores that were failed and resubmitted because the mover that began them is gone, and the MDT lets
     /// no other mover finish them.
     pub unbound: u64,
-    /// Duplicate deliveries of completed requests that were dropped.
+    /// Deliveries that were dropped, because they repeated a request that had already completed.
     pub late_deliveries: u64,
     /// Keepalives sent.
     pub keepalives: u64,

@@ -29,7 +29,7 @@ pub struct Drain {
     /// The number of running requests, including recovered ones that a mover may still claim. The drain is
     /// complete when it is 0.
     pub running: u64,
-    /// The operator's lock, which holds never change.
+    /// The operator's lock. Setting or ending a hold never changes it.
     pub lock: Lock,
     /// All holds that are in effect.
     pub holds: Vec<Hold>,

@@ -51,8 +51,8 @@ pub struct Failover {
     pub daemons: Vec<Daemon>,
     /// Whether the daemon that responded is active but does not dispatch remove requests at present.
     pub removes_held: bool,
-    /// Whether the daemon that responded can see the epochs of the other daemons, which each active daemon
-    /// locks in a file in Lustre.
+    /// Whether the daemon that responded can see the epochs of the other daemons. Each active daemon
+    /// publishes its epoch by holding a lock in a file in Lustre.
     pub witness: bool,
     /// The error of the responding daemon's last attempt to reach redis.
     pub redis_error: Option<String>,

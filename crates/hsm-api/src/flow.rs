@@ -146,7 +146,7 @@ pub struct DeadLetter {
     pub retry: Option<i64>,
     /// A resubmission is waiting for the MDT's reply.
     pub asking: bool,
-    /// A new request for the same action exists or is about to arrive.
+    /// A new request for this file and action exists or is about to arrive.
     pub trying: bool,
     /// The positive errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
@@ -270,7 +270,7 @@ pub struct MdtLoad {
 }
 
 impl Top {
-    /// Marks the ARCHIVE lines of the archives that are paused for all movers.
+    /// Sets `paused` in the ARCHIVE entries of `classes` whose archive is paused for all movers.
     #[must_use]
     pub fn with_paused(mut self, paused: &[views::PausedArchive]) -> Self {
         for class in self.classes.iter_mut().filter(|class| class.action == "ARCHIVE") {

@@ -7,8 +7,8 @@ use serde::{Deserialize, Serialize};
 use super::text::{Cookie, Data, FidText};
 use crate::views;
 
-/// The request data that marks a restore which was requested explicitly. Restore ahead does not count such a
-/// restore as a read of the file.
+/// The request data that marks an explicitly requested restore. The restore-ahead feature does not count such
+/// a restore as a read of the file.
 pub const EXPLICIT_HINT: &str = "ahead=0";
 
 /// The states of requests, in the order in which they are shown.

@@ -158,7 +158,8 @@ fn no_mover(class: &ClassLoad, movers: &[Mover]) -> Option<HsmAlert> {
 
 /// Returns the alert for requests that are restricted to movers which are not connected.
 fn no_eligible_mover(stranded: &Stranded, now: Wall) -> Option<HsmAlert> {
-    // If any mover of the archive may run the requests, `no_mover` raises the alert instead.
+    // An empty list means that the requests are not restricted to particular movers. `no_mover` raises the
+    // alert in that case.
     if stranded.movers.is_empty() {
         return None;
     }

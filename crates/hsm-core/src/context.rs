@@ -34,8 +34,8 @@ pub(super) struct Context {
     pub leadership: Option<Leadership>,
     /// Remove requests must stay queued, because another active daemon may have dispatched them.
     pub removes_held: bool,
-    /// When `removes_held` last changed. While removes are held, a mover of another active daemon can
-    /// complete a remove.
+    /// When `removes_held` last changed. A check of a REMOVE that was sent to the MDT before this time is
+    /// outdated: while removes were held, a mover of another active daemon may have completed the REMOVE.
     pub hold_changed_at: Mono,
     pub table: Table,
     pub counts: Counters,
@@ -118,8 +118,8 @@ impl Context {
 
     /// Ensures that new timestamps are later than one recovered from the store.
     pub(crate) fn recovered_timestamp(&mut self, timestamp: i64) {
-        // Accept a timestamp that is at most one day in the future. New timestamps must exceed this one, so
-        // after a value from a wrong clock they would no longer follow the real time.
+        // Cap the recovered timestamp at one day in the future. New timestamps must exceed it, so without the
+        // cap one timestamp from a wrong clock could keep them far ahead of the real time.
         const DAY: i64 = 86_400_000_000_000;
         let latest = self.now.wall.0.saturating_add(DAY);
         self.last_timestamp = self.last_timestamp.max(timestamp.min(latest));

@@ -62,8 +62,8 @@ impl StartTimes {
     }
 }
 
-/// An alert as the API sends it. One JSON object has both the fields that all programs' alerts share, and the
-/// fields of the alert format of earlier releases.
+/// An alert as the API sends it. The JSON object combines two sets of fields: those that the alerts of all
+/// programs share, and those of the alert format of earlier releases.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
 #[schemars(rename = "HsmAlert", !from)]

@@ -65,7 +65,7 @@ pub struct CancelReport {
     pub cancelling: u64,
     /// The scanned fraction of all requests in thousandths; 1000 when the command has finished.
     pub progress: u32,
-    /// The first selected requests.
+    /// A sample of the selected requests: the first ones that the command found.
     pub examples: Vec<RequestView>,
 }
 

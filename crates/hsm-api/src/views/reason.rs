@@ -153,7 +153,7 @@ pub enum Reason {
         /// The mover's id.
         mover: String,
     },
-    /// The request's batch needs a slot, and another batch holds this one.
+    /// The request's batch needs a slot, but another batch holds the slot on `mover`.
     SlotHeld {
         /// The mover.
         mover: String,

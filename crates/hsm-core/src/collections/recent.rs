@@ -42,7 +42,7 @@ impl<K: Near + Eq, V: Copy> Recent<K, V> {
             return None;
         }
         let (key, value) = self.ring.pop_front()?;
-        // This does nothing if the key was added again or removed in the meantime.
+        // The index is left unchanged if the evicted key has since been removed or added again.
         self.index.remove(key.near(), self.first);
         self.first = self.first.wrapping_add(1);
         Some(value)

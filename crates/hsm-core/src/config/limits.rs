@@ -19,8 +19,8 @@ pub struct Limit {
 pub struct Limits {
     /// `limit_mover ID`. The id `*` applies separately to each mover without its own line.
     pub movers: Vec<(String, Limit)>,
-    /// `limit_hint NAME=VALUE` as (name including `=`, value, limit). `None` (`*`) applies separately to each
-    /// other value.
+    /// `limit_hint NAME=VALUE` as (name including `=`, value, limit). With the value `None` (`*`), the limit
+    /// applies separately to each value that has no line of its own.
     pub hints: Vec<(String, Option<String>, Limit)>,
     /// `limit_user UID`. `None` (`*`) applies separately to each user without a line of their own.
     pub users: Vec<(Option<u32>, Limit)>,

@@ -124,9 +124,10 @@ pub enum HostChoice {
     /// `archive_on_hosts`: any of the hosts, preferring connected ones.
     Any,
     /// `archive_on_hosts_ch`: a fixed host, chosen by the djb2 hash of the tag's value. With a modulus, the
-    /// value is first replaced by hash % modulus, and movers receive the replaced value.
+    /// tag's value is first replaced by its hash % modulus. Movers then receive that number instead of the
+    /// original value.
     Hash {
-        /// `None` (0 in the configuration file) leaves the value unchanged.
+        /// With `None` (0 in the configuration file), the tag's value is not replaced.
         modulus: Option<u64>,
     },
 }

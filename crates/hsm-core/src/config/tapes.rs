@@ -36,7 +36,8 @@ impl Default for Locating {
 pub enum HostRule {
     /// The host is ignored.
     Ignore,
-    /// The request goes to that mover if it is connected.
+    /// The request goes to the mover that the locator has named, if that mover is connected and serves the
+    /// archive.
     Soft,
     /// Only that mover may run the request. The locator is queried again once the mover has been disconnected
     /// for `client_grace_ms`.

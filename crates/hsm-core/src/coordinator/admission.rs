@@ -143,7 +143,8 @@ impl Coordinator {
             return;
         }
 
-        // After a takeover, a request from an MDT's listing may be one whose record and assignment were lost.
+        // After a takeover, a mover may already be running a request that came from an MDT's listing, because
+        // the store may have lost both the request and its assignment. Wait for the movers' claims.
         if self.cx.leadership.is_some() && self.cx.config.ask_lustre && self.must_hold_for_claims(handle) {
             return self.cx.table.hold_for_claims(handle);
         }
@@ -202,8 +203,8 @@ impl Coordinator {
         // there is space.
         if self.cx.store_full {
             self.cx.table.persist_later(handle);
-            // Only `info`: the shell has already logged that the store is full, and the status counts these
-            // requests.
+            // The level is only `info`, because the daemon's I/O code has already logged that the store is
+            // full, and the status counts these requests.
             tracing::info!(%key, "store is full; this request would be lost in a crash");
         } else {
             self.store(handle, item, effects);

@@ -54,13 +54,13 @@ impl Coordinator {
         self.cx.counts.unknown_cancels += 1;
 
         // The unknown request may be an ARCHIVE whose file has since been archived and released. Any error
-        // except EALREADY would mark that file dirty, and it could never be restored.
+        // except EALREADY would mark that file dirty, and the file could then never be restored.
         let errno = if self.cx.config.ask_lustre { EALREADY } else { ECANCELED };
         self.mdt.fail_at_mdt(&self.cx, cancel, errno, effects);
     }
 
-    /// Logs that a cancel comes too late if the request is a waiting REMOVE whose copy is already gone.
-    /// Returns whether the cancel is too late.
+    /// Returns whether a cancel comes too late, and logs it if so. A cancel is too late for a waiting REMOVE
+    /// whose copy is already gone.
     ///
     /// The MDT must still learn of that removal. Otherwise the file could be released without a copy.
     pub(super) fn ignore_cancel_if_copy_gone(&self, handle: Handle) -> bool {
@@ -96,8 +96,9 @@ impl Coordinator {
         self.remove_request(handle, effects);
     }
 
-    /// Completes a request that was being cancelled when its mover stopped running it. It is not dispatched
-    /// again.
+    /// Handles a request that has a pending cancel, after its mover has stopped running it. The request is
+    /// completed as cancelled. It is requeued instead if the coordinator itself sent the cancel because an
+    /// MDT had reused the request's cookie.
     pub(super) fn complete_cancelled_running(&mut self, handle: Handle, effects: &mut Effects) {
         let cancel = self.dispatch.movers.drop_cancel(&mut self.cx, handle);
         if self.is_interrupted(handle) {

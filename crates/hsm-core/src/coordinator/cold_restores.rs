@@ -28,8 +28,9 @@ impl Coordinator {
         effects.reply(peer.conn, Reply::Report(self.archive_usage.used()));
     }
 
-    /// Frees the mover's slot, and lets the restore wait for its copy. It fails instead if it needs a
-    /// recall that it can never get. Does nothing unless `mover` is running this restore.
+    /// Takes a deferred restore from its mover, and lets the restore wait for its copy. The restore fails
+    /// instead if it needs a recall that can never be permitted. Does nothing unless `mover` is running this
+    /// restore.
     fn restore_deferred(&mut self, mover: MoverId, copy: DeferredRestore, effects: &mut Effects) {
         let Some(handle) = self.cx.table.find_running(copy.cookie, copy.fid, mover) else { return };
         let request = self.cx.table.at(handle);
@@ -65,7 +66,8 @@ impl Coordinator {
             return self.fail_cold_restore(handle, effects);
         }
 
-        // If the MDT has delivered the request a second time, the next attempt covers that delivery too.
+        // If the MDT has delivered the request twice, the next attempt handles both deliveries. No extra run
+        // is needed.
         self.cx.table.clear_flags(handle, REDELIVERED);
         self.take_from_mover(handle);
         self.dispatch.recompute_class(&mut self.cx, handle);

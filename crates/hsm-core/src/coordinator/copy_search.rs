@@ -15,8 +15,8 @@ use crate::outcome::{ArchiveAtFault, MoverSetChange, Outcome, UntriedMover};
 use crate::table::REDELIVERED;
 use crate::views::ReportLine;
 
-/// Returns a function that reports whether an untried mover is left. `locator_host strict` allows only the
-/// located mover.
+/// Returns a function that reports whether an untried mover is left. With `locator_host strict`, none is left
+/// for a request that uses the locator, because only the mover that the locator named may run it.
 fn untried<'a>(
     config: &HsmConfig,
     movers: &'a Movers,
@@ -99,7 +99,8 @@ impl Coordinator {
             // Remember the movers without a copy, and direct the restore to another one.
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
-            // If the MDT has delivered the request a second time, the next attempt covers that delivery too.
+            // If the MDT has delivered the request twice, the next attempt handles both deliveries. No extra
+            // run is needed.
             self.cx.table.clear_flags(handle, REDELIVERED);
             return self.requeue(handle, effects);
         }

@@ -84,18 +84,20 @@ impl Coordinator {
         }
     }
 
-    /// Ends an investigated request with the error that its mover had reported.
+    /// Ends a request after its investigation at the MDT. The result is the error that the request's mover
+    /// had reported.
     fn end_with_mover_error(&mut self, handle: Handle, status: i32, effects: &mut Effects) {
         let target = self.cx.table.target(handle);
         self.views.set_outcome(handle, Outcome::Done, status);
         self.drop_waiting(handle, effects);
 
-        // If a retry became due during the investigation, it sent nothing, because it mistook this request
-        // for a new attempt. Record that this retry has not started.
+        // A retry that became due during the investigation was not sent, because the retry logic mistook this
+        // request for a new attempt. Record that the retry has not started.
         self.mdt.retry_was_not_started(&self.cx, target, effects);
     }
 
-    /// Admits a request that only the MDT had, and cancels it if a user has done so at the MDT.
+    /// Admits a request that only the MDT had. Also cancels the request if a user has already cancelled it at
+    /// the MDT.
     fn adopt(&mut self, item: ActionItem, is_cancelled: bool, effects: &mut Effects) {
         let key = item.key();
         self.admit_and_queue(item, MAY_PREDATE_DAEMON, effects);

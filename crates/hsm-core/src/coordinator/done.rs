@@ -24,7 +24,7 @@ pub(super) enum CompletionAtMdt {
     /// The MDT rejected the mover's completion. Either the copytool had succeeded, or the request is a
     /// restore for which no copy was found.
     Rejected,
-    /// The mover reports no rejection. Only movers with our library can report one.
+    /// The mover reports no rejection. Only movers with this project's client library can report one.
     NoRejection,
 }
 
@@ -32,7 +32,7 @@ pub(super) enum CompletionAtMdt {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum CancelState {
     NotCancelled,
-    /// The mover has not received the cancel, so its result is not a reaction to it.
+    /// The mover has not received the cancel, so the cancel cannot have caused the mover's result.
     Unsent,
     Sent,
 }
@@ -86,25 +86,25 @@ impl Coordinator {
         // `done.status` is the MDT's error. For the mover, the request counts as a success.
         self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, SUCCESS);
         self.update_mover_health(handle, SUCCESS, ArchiveAtFault::No);
-        // The copy is gone, so a second delivery of the request must not run on a mover either.
+        // The copy is gone. Even if the MDT has delivered the request twice, no mover may run it again.
         self.cx.table.clear_flags(handle, REDELIVERED);
 
-        // If a newer ARCHIVE has run, it is unknown whether the file has a copy, so the removal cannot be
-        // reported.
+        // If a newer ARCHIVE of the file has run, the file may or may not have a copy now. The removal must
+        // then not be reported to the MDT as a success.
         if self.mdt.has_newer_archive_run(&self.cx, handle) {
             return self.fail_overtaken_remove(handle, done.status, effects);
         }
         match self.mdt.record_unacknowledged_remove(&self.cx, handle, done.status, effects) {
             Some(investigation) => self.investigate_completion(handle, investigation, effects),
-            // Too many investigations are in progress. The pre-dispatch check will find that the copy is gone
-            // and complete the request.
+            // Too many investigations are in progress, so requeue the request. Its pre-dispatch check will
+            // find that the copy is gone, and will complete the request without a mover.
             None => self.requeue(handle, effects),
         }
     }
 
-    /// Ends a REMOVE that deleted a copy either before or after a newer ARCHIVE wrote one. It is kept as a
-    /// failed request, which raises an alert and keeps the policy engine from releasing the file. `rejection`
-    /// is the MDT's reply to the mover.
+    /// Ends a REMOVE that may have deleted the copy of a newer ARCHIVE, because the order of the two is
+    /// unknown. The REMOVE is kept as a failed request, which raises an alert and keeps the policy engine
+    /// from releasing the file. `rejection` is the MDT's reply to the mover.
     fn fail_overtaken_remove(&mut self, handle: Handle, rejection: i32, effects: &mut Effects) {
         let item = self.cx.table.item(handle);
         tracing::error!(
@@ -149,8 +149,8 @@ impl Coordinator {
         self.write_report_line(handle, ReportLine::Done(done.dfid, done.status), effects);
         self.dispatch.movers.record_done_and_drop_cancel(&mut self.cx, handle, done.status);
 
-        // The file may have a copy again, even if an earlier one is remembered as removed: a mover that could
-        // not be stopped may have written it after that removal.
+        // After this ARCHIVE, the file may have a copy again, so forget that an earlier copy was removed. A
+        // mover that could not be stopped may have written the new copy after that removal.
         if kind == Kind::Archive {
             self.mdt.forget_removed_copy(key.fid, effects);
         }
@@ -162,9 +162,9 @@ impl Coordinator {
             if done.status == SUCCESS {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
             }
-            // In two cases, the error does not mean that the request has failed: the coordinator has stopped
-            // the mover, or the request is a restore that the MDT no longer had. The request may still be
-            // needed.
+            // In two cases, the error does not mean that the request has failed: the coordinator has sent the
+            // mover a cancel because of the reused cookie, or the request is a restore that the MDT no longer
+            // had. The request may still be needed.
             if taken.is_interrupted || kind == Kind::Restore {
                 return self.investigate_completion(handle, Investigation::forgotten(), effects);
             }
@@ -219,8 +219,8 @@ impl Coordinator {
         let kind = request.kind;
         let mover = request.mover;
 
-        // Collect the movers that have failed before the request is taken from its mover, because that mover
-        // belongs in the list.
+        // The list of failed movers must include the current mover, so build it while the request is still on
+        // that mover.
         let tried = if status == SUCCESS { Vec::new() } else { self.tried_movers(handle) };
         self.take_from_mover(handle);
 
@@ -238,8 +238,8 @@ impl Coordinator {
                 let search = CopySearch { handle, tried: &tried, status };
                 self.mdt.continue_search_if_copy_missing(&mut self.cx, search, effects);
             }
-            // The MDT rejected the completion of a request that was being cancelled, so it may still be
-            // waiting for one.
+            // The request was being cancelled, and the MDT rejected the mover's completion. The MDT may
+            // therefore still be waiting for a completion.
             (CancelState::Unsent | CancelState::Sent, CompletionAtMdt::Rejected)
                 if self.cx.config.ask_lustre =>
             {
@@ -250,7 +250,8 @@ impl Coordinator {
 
         self.remove_request(handle, effects);
         if kind == Kind::Remove && status == SUCCESS {
-            // A resubmission of an older ARCHIVE would undo the removal.
+            // The file's older ARCHIVEs must not be resubmitted, because they would write the removed copy
+            // again.
             self.mdt.mark_older_archives_as_duplicates(&mut self.cx, key);
         }
     }
@@ -268,9 +269,9 @@ impl Coordinator {
         let was_rejected = at_mdt == CompletionAtMdt::Rejected;
         let acknowledgement = self.acknowledgement(mover, at_mdt);
 
-        // An error is not final if it may have come from a restarted MDT, or if a REMOVE found no copy and
-        // another mover may find one. This applies even to a request that was delivered twice, because a
-        // restart makes the MDT forget both deliveries.
+        // An error is not final in two cases: a restart of the MDT may have caused it, or a REMOVE found no
+        // copy and another mover may find one. This also applies to a request that was delivered twice,
+        // because a restart makes the MDT forget both deliveries.
         let for_mdt_error = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
         let for_missing_copy = self.repeat_remove_on_other_mover(handle, status, effects);
         if let Some(investigation) = for_missing_copy.or(for_mdt_error) {
@@ -300,13 +301,15 @@ impl Coordinator {
         let completion = Completion { handle, mover: &self.dispatch.movers.at(mover).id, status };
         let mut next = self.mdt.completed_by_mover(&mut self.cx, completion, archive_at_fault, effects);
         if let AfterCompletion::Investigate(investigation) = &mut next {
-            // If the MDT did not know the restore, its ENOENT only looks like a missing copy.
+            // If the MDT did not know the restore, the ENOENT is the MDT's reply. It does not show that the
+            // copy is missing.
             investigation.was_rejected = was_rejected && NO_COPY.contains(&status);
         }
         next
     }
 
-    /// Interprets a mover's report about the MDT's reply. Only movers with our library report rejections.
+    /// Interprets a mover's report about the MDT's reply. Only movers with this project's client library
+    /// report rejections.
     fn acknowledgement(&self, mover: MoverId, at_mdt: CompletionAtMdt) -> Acknowledgement {
         if at_mdt == CompletionAtMdt::Rejected {
             Acknowledgement::Rejected

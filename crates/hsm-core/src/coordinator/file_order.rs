@@ -30,8 +30,8 @@ impl Coordinator {
         true
     }
 
-    /// Starts the checks that cancel the REMOVEs which an ARCHIVE supersedes. The ARCHIVE would otherwise
-    /// wait until a mover is ready to take those REMOVEs.
+    /// Starts a pre-dispatch check for each waiting REMOVE that `archive` supersedes. The check cancels the
+    /// REMOVE. Without this, the ARCHIVE would wait until a mover is ready to take those REMOVEs.
     fn check_superseded_removes(&mut self, archive: Handle, effects: &mut Effects) {
         let removes: Vec<Handle> = self.cx.table.predecessors(archive).collect();
         for remove in removes {
@@ -50,7 +50,7 @@ impl Coordinator {
         let item = self.cx.table.item(handle);
         tracing::info!(key = %item.key(), "cancelling the REMOVE: a newer ARCHIVE of its file supersedes it");
 
-        // ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.
+        // Report ENOSYS, because ECANCELED would show as a success in `hsm/actions`; see `cancel_error`.
         self.mdt.fail_at_mdt(&self.cx, item, ENOSYS, effects);
         self.views.set_outcome(handle, Outcome::Cancelled, ECANCELED);
         self.take_from_queue(handle);

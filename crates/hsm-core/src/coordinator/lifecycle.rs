@@ -27,13 +27,13 @@ impl Coordinator {
         self.cx.counts.running[kind] += 1;
         self.store_assignment(handle, effects);
 
-        // A mover with the C library can claim a request whose cookie the MDT has given to a restore. Stop
-        // the request in that case.
+        // A mover with the C coordinatool's client library can claim a request whose cookie the MDT has since
+        // given to a restore. Stop the request in that case.
         self.interrupt_if_cookie_is_taken(handle, effects);
     }
 
-    /// Takes a running request from its mover, leaving it detached and counted as pending. The caller must
-    /// release the requests that wait for the same file.
+    /// Takes a running request from its mover. The request is then detached, and counts in the `pending`
+    /// gauge. The caller must requeue the requests that wait for the same file.
     pub(super) fn take_from_mover(&mut self, handle: Handle) {
         let kind = self.cx.table.at(handle).kind;
         self.views.stopped(&self.cx, &self.dispatch.movers, handle);
@@ -53,8 +53,8 @@ impl Coordinator {
         let is_unknown_to_mdt = request.has(UNKNOWN_TO_MDT);
         let mover = self.dispatch.movers.at(request.mover).id.clone();
 
-        // The MDT may accept the completion of a restore only from the mover that has begun it. The flag
-        // records that earlier attempt, so that an error of the next mover can be interpreted.
+        // The MDT may accept the completion of a restore only from the mover that has begun it. This flag
+        // lets the coordinator recognize that case if the next mover reports EINVAL.
         self.cx.table.set_flags(handle, RAN_ON_OTHER_MOVER);
         self.take_from_mover(handle);
         // A running request keeps its class, so the class may be outdated by now.
@@ -70,7 +70,8 @@ impl Coordinator {
             // Most likely the request has completed, and its `done` was lost with the mover.
             self.mdt.investigate(&mut self.cx, handle, Investigation::forgotten());
         } else if self.mdt.can_check_superseded(&self.cx, handle) {
-            // A newer ARCHIVE supersedes this REMOVE, so its check will cancel it without a mover.
+            // A newer ARCHIVE supersedes this REMOVE. The pre-dispatch check will cancel the REMOVE, so it
+            // needs no mover.
             self.mdt.set_aside_for_check(&mut self.cx, handle, effects);
         } else {
             self.dispatch.enqueue(&mut self.cx, handle, QueuePosition::Back);

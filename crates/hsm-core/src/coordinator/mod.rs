@@ -252,7 +252,7 @@ impl Coordinator {
             Message::Lock(lock) => self.set_lock(conn, lock, effects),
             Message::Status { verbose } => self.views.start_status(&self.cx, conn, verbose, effects),
 
-            // Only movers with our library send these.
+            // Only movers with this project's client library send these messages.
             Message::Lease { serial } => self.handle_lease_renewal(peer, serial, effects),
             Message::Report(report) => self.handle_report(peer, report, effects),
         }

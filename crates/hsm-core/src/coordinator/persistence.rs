@@ -1,4 +1,4 @@
-//! Writes requests and their assignments to the store, and enumerates its expected contents.
+//! Writes requests and their assignments to the store, and lists the requests that the store should contain.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::store_op::StoreOp;
@@ -11,8 +11,8 @@ use crate::table::{ASSIGNMENT_STORED, Cursor, STORED, State, UNCONFIRMED_BY_MDT}
 /// The maximum number of table entries that one call of `stored_slice` scans.
 const MAX_SCANNED_ENTRIES: usize = 8192;
 
-/// A JSON field that marks a stored request which came from a saved list and which its MDT has not confirmed
-/// yet.
+/// A JSON field that marks a stored request which its MDT has not confirmed yet. Such a request comes, for
+/// example, from a saved list that a client has submitted with `queue`.
 const UNCONFIRMED_MARK: &str = "\"hai_from_list\":true";
 
 /// Removes the [`UNCONFIRMED_MARK`] field from an item. Returns whether it was present.

@@ -31,7 +31,8 @@ impl Coordinator {
     }
 
     /// Like [`Self::explain`], but returns the API's type. Only that type describes the wait for a recall
-    /// from cold storage. The enum of reasons cannot change, and shows that wait as a limit.
+    /// from cold storage. [`Self::explain`] reports that wait as `Reason::Limit`, because no variant can be
+    /// added to `Reason`.
     pub fn explain_for_api(&self, find: &Find, now: Now) -> Vec<ops::Explanation> {
         let mut explanations = Vec::new();
         for view in self.explain(find) {
@@ -130,8 +131,8 @@ impl Coordinator {
     }
 
     /// Returns a part of the selected failed requests, oldest first, and the value of `after` for the next
-    /// part. Pass 0 as `after` in the first call. With `trying`, requests whose retry is in progress are
-    /// included.
+    /// part. Pass 0 as `after` in the first call. If `trying` is true, the result includes the requests whose
+    /// retry is in progress.
     pub fn letters_part(
         &self,
         after: u64,
@@ -180,7 +181,7 @@ impl Coordinator {
         self.views.watch(on)
     }
 
-    /// Drains the event feed.
+    /// Removes and returns the events that the event feed has collected.
     pub fn take_happened(&mut self) -> std::vec::Drain<'_, FeedEvent> {
         self.views.take_happened()
     }

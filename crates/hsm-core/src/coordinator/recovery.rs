@@ -110,7 +110,8 @@ impl Coordinator {
         // Discard the effects: the store already has this assignment.
         self.start_on_mover(handle, mover, &mut Effects::default());
         self.cx.table.set_flags(handle, ASSIGNMENT_STORED);
-        // The previous run dispatched the request, so exempt it from the check of the dispatch rules.
+        // The request was dispatched before the restart. The flag exempts it from the invariant that no
+        // conflicting requests run for one file.
         self.cx.table.set_flags(handle, CLAIMED_BY_MOVER);
     }
 
@@ -140,8 +141,8 @@ impl Coordinator {
         }
     }
 
-    /// Loads the store records of an earlier run. An unknown record was written by a newer version and stays
-    /// in the store.
+    /// Loads the records that an earlier daemon process has stored. An unknown record was written by a newer
+    /// version and stays in the store.
     pub(super) fn recovered_records(&mut self, records: Vec<(String, String)>) {
         for (name, value) in records {
             if let Some(mover) = self.dispatch.movers.recover_policy(&self.cx, &name, &value) {

@@ -18,7 +18,7 @@ use crate::mdt::Mdt;
 use crate::views::ReportLine;
 use crate::views::feed::RequestChange;
 
-/// The most items for which a new work list reserves memory.
+/// The maximum number of items for which a new work list reserves memory in advance.
 const TYPICAL_LIST_LENGTH: u32 = 16;
 
 /// Returns a predicate for requests that must stay queued: remove requests while they are held, and requests
@@ -104,7 +104,8 @@ impl Coordinator {
         let mut draft = WorkListDraft::new(mover, max_bytes);
         let mut items = Vec::new();
 
-        // If all candidates for one archive id and flags are set aside, try those that are due next.
+        // A work list has one archive id and one set of flags. If all its candidates are set aside, start
+        // again with the most urgent request that is left.
         while items.is_empty() {
             let progress_before = draft.progress();
             let start = self.dispatch.begin_work_list(&mut self.cx, &mut draft, &blocked(&self.mdt));
@@ -167,11 +168,13 @@ impl Coordinator {
     ) {
         let fid = self.cx.table.at(handle).fid;
 
-        // Requests for one file must keep their order, and most must not run at the same time.
+        // A request waits while a conflicting request for its file is running. An ARCHIVE also waits for the
+        // older REMOVEs of its file, and a REMOVE for the older ARCHIVEs.
         if self.cx.table.must_wait_for_file(handle) {
             let was_next_for_file = self.cx.table.give_up_file_turn(handle);
             self.wait_for_file(handle);
-            // An older request of the same class may have been waiting behind this one.
+            // If this request was the next to run for its file, it may have blocked an older request of the
+            // same class.
             if was_next_for_file {
                 self.dispatch.requeue_file_waiters(&mut self.cx, fid);
             }

@@ -42,7 +42,8 @@ impl Coordinator {
     /// Completes a mover's `ehlo`. The mover keeps the requests that it claims to be running, and its other
     /// requests are requeued.
     ///
-    /// Also sends the reply, which tells a mover with our library which of its claims were rejected.
+    /// Also sends the reply. For a mover with this project's client library, the reply lists the rejected
+    /// claims.
     pub(super) fn finish_ehlo(&mut self, mut accepted: AcceptedEhlo, effects: &mut Effects) {
         let mover = accepted.peer.mover;
         assert!(
@@ -192,8 +193,8 @@ impl Coordinator {
     fn start_claimed(&mut self, handle: Handle, mover: MoverId, effects: &mut Effects) {
         self.start_on_mover(handle, mover, effects);
         self.cx.table.set_flags(handle, CLAIMED_BY_MOVER);
-        // A mover runs the request, which proves that it is real even if it also came from a saved list.
-        // A REMOVE also needs proof that it is not outdated.
+        // A mover is running the request, so the request needs no confirmation by the MDT, even if it also
+        // came from a saved list. A REMOVE still needs the confirmation, because it may be outdated.
         if self.cx.table.at(handle).kind != Kind::Remove {
             self.cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
         }
@@ -205,9 +206,10 @@ impl Coordinator {
         );
     }
 
-    /// Rejects and logs a claim if another request for the file was dispatched after the mover's lease
-    /// expired. Returns whether the claim is rejected. The claim of a mover without lease support is not
-    /// rejected, because that mover cannot be stopped.
+    /// Rejects and logs a claim if a conflicting request for the same file is running. Such a request can
+    /// have been dispatched after the mover's lease expired. Returns whether the claim is rejected.
+    ///
+    /// The claim of a mover without lease support is not rejected, because that mover cannot be stopped.
     fn reject_if_file_is_busy(&self, mover: MoverId, key: RequestKey, kind: Kind) -> bool {
         let is_rejected = self.dispatch.movers.at(mover).has_our_library()
             && self.cx.table.is_blocked_by_file(key.fid, kind);

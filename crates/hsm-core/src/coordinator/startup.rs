@@ -47,7 +47,7 @@ impl StoreRecovery {
         self.deferred.push_back(deferred);
     }
 
-    /// Returns whether a deferred `ehlo` has the same mover id as this one.
+    /// Returns whether an earlier, deferred `ehlo` has the same mover id as the argument.
     fn is_id_claimed(&self, ehlo: &Ehlo) -> bool {
         ehlo.id.as_ref().and_then(|id| self.claimed.get(id)).is_some_and(|&count| count > 0)
     }
@@ -108,8 +108,8 @@ impl Coordinator {
                 }
                 let effects_before = effects.visible.len();
                 self.recover_requests(requests, may_lack_assignments, effects);
-                // Discard the visible effects: timers repeat the calls to the MDTs, and the previous run
-                // already wrote the report lines.
+                // Discard the calls to the MDTs and the report lines. Timers repeat the calls, and the daemon
+                // wrote the lines before its restart.
                 effects.visible.truncate(effects_before);
             }
             // The store's other records, such as locks, quarantines and failed requests.
@@ -184,7 +184,8 @@ impl Coordinator {
         for DeferredMessage { conn, message, answered } in store_recovery.deferred {
             let effects_before = effects.visible.len();
             self.handle_message(conn, message, effects);
-            // Requeue the requests that this mover did not claim, so that the next mover can claim them.
+            // Requeue the requests that this mover did not claim, so that another mover can claim them in a
+            // later message.
             self.work_slice(effects);
 
             // The mover must not get a second reply to its `ehlo`.

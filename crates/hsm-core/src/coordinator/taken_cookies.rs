@@ -1,7 +1,7 @@
 //! Stops a request whose cookie a restarted MDT has given to a restore.
 //!
-//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check, and is treated like
-//! any that the MDT has forgotten. A running one is first taken from its mover.
+//! `mdt/reused_cookies.rs` explains the danger. A waiting request fails its next check with the MDT, and is
+//! then treated like any request that the MDT has forgotten. A running request is first taken from its mover.
 //!
 //! A mover *claims* a request by listing it in its `ehlo` as one that it is still running.
 
@@ -19,7 +19,8 @@ impl Coordinator {
     /// Handles a newly admitted request that has the same cookie as the older request `earlier`. If the new
     /// request is a restore that an MDT has delivered, `earlier` must no longer use the cookie.
     pub(super) fn take_over_cookie(&mut self, new: Handle, earlier: Option<Handle>, effects: &mut Effects) {
-        // A request from a saved list can be older than the request that has the cookie now.
+        // An unconfirmed request does not take the cookie. It comes from a list that a client had saved, so
+        // it can be older than the request that has the cookie now.
         let request = self.cx.table.at(new);
         if request.kind != Kind::Restore || request.has(UNCONFIRMED_BY_MDT) || !self.cx.config.ask_lustre {
             return;
@@ -37,11 +38,11 @@ impl Coordinator {
     }
 
     /// Stops a running request whose cookie a restarted MDT has given to the restore of another file. The MDT
-    /// would take the request's success for that of the restore, and swap the data of the two files.
+    /// would mistake the request's success for a success of the restore, and swap the data of the two files.
     ///
-    /// Does nothing for any other request. A mover with our library is disconnected, and its claim is
-    /// rejected when it reconnects. Any other mover is sent a cancel. In both cases, the request still counts
-    /// as running when this returns.
+    /// Does nothing for any other request. A mover with this project's client library is disconnected, and
+    /// its claim is rejected when it reconnects. Any other mover is sent a cancel. In both cases, the request
+    /// still counts as running when this function returns.
     pub(super) fn interrupt_if_cookie_is_taken(&mut self, handle: Handle, effects: &mut Effects) {
         let Some(taken) = self.mdt.taken_cookie(handle) else { return };
         let request = self.cx.table.at(handle);
@@ -49,7 +50,8 @@ impl Coordinator {
             return;
         }
 
-        // Only the reply to an `ehlo` can make a mover abandon a request without reporting to the MDT.
+        // The mover should abandon the request without reporting a result to the MDT. Only the reply to an
+        // `ehlo` can order that, so force the mover to reconnect.
         let mover = self.dispatch.movers.at(request.mover);
         if mover.has_our_library() {
             if let Some(conn) = mover.conn {
@@ -61,8 +63,9 @@ impl Coordinator {
             return;
         }
 
-        // A mover with the C library can only be sent a cancel. The error that this mover then reports also
-        // ends the other file's restore, but swaps no data.
+        // A mover with the C coordinatool's client library can only be sent a cancel. The mover then reports
+        // an error under the reused cookie. That error makes the other file's restore fail, but the MDT swaps
+        // no data.
         if request.has(CANCELLING) {
             return;
         }
@@ -73,17 +76,20 @@ impl Coordinator {
             extra: Box::default(),
             ..self.cx.table.item(handle)
         };
-        // The MDT has no record of this cancel, just as it has none of an operator's cancel.
+        // The MDT has no record of this cancel, so treat it like an operator's cancel, which has no record
+        // there either.
         self.dispatch.cancel(&mut self.cx, handle, cancel, CancelledBy::Operator);
     }
 
-    /// Returns whether the request is still wanted although its mover has a cancel for it.
+    /// Returns whether the coordinator has sent the request's mover a cancel because an MDT has reused the
+    /// cookie. Such a request must still be carried out.
     pub(super) fn is_interrupted(&self, handle: Handle) -> bool {
         self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
     }
 
-    /// Ends a request whose success the MDT has accepted, but may have applied to the restore that has reused
-    /// its cookie. The request is kept as a failed request, which raises an alert.
+    /// Ends a request whose cookie a restore of another file has reused. The MDT has accepted the request's
+    /// success, but may have applied it to that restore. The request is kept as a failed request, which
+    /// raises an alert.
     pub(super) fn fail_as_maybe_swapped(
         &mut self,
         handle: Handle,

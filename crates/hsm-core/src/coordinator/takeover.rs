@@ -24,7 +24,7 @@ pub(super) struct ListedMovers {
     stored: BTreeSet<Arc<str>>,
     /// The movers of the previous term that have not reconnected yet.
     awaited: BTreeSet<Arc<str>>,
-    /// The election could not rule out that the store has lost assignments.
+    /// The store may have lost the assignments of requests to movers, for example during a failover.
     store_is_suspect: bool,
 }
 
@@ -53,25 +53,26 @@ impl ListedMovers {
 }
 
 impl Coordinator {
-    /// Tells the coordinator that it serves one term of an active daemon (`failover on`). Remove requests are
-    /// held until [`crate::Event::AllowRemoves`]. `intact` means that the store has every assignment that a
-    /// mover has received. Must be called before the first event, along with [`Self::read_store_first`].
+    /// Makes this the coordinator of the active daemon for one term (`failover on`). Remove requests are held
+    /// until [`crate::Event::AllowRemoves`]. `intact` means that the store has every assignment that a mover
+    /// has received. Must be called before the first event, along with [`Self::read_store_first`].
     pub fn lead(&mut self, leadership: Leadership, intact: bool) {
         self.cx.leadership = Some(leadership);
         self.cx.removes_held = true;
         self.listed_movers.store_is_suspect = !intact;
     }
 
-    /// Keeps delaying recovered requests if the previous term ended before its movers had claimed their
-    /// requests. The store may be empty, and the requests that the store has lost are adopted later.
+    /// Handles the store record which shows that the previous daemon stopped before its movers had claimed
+    /// their requests. With failover, the movers then get a new claim period. They get it even if the store
+    /// has no requests, because lost requests are adopted from the MDTs later.
     pub(super) fn inherit_hold(&mut self) {
         self.listed_movers.store_is_suspect |= self.cx.leadership.is_some();
     }
 
     /// Starts waiting for the listed movers, after the store has been read.
     pub(super) fn await_listed_movers(&mut self, effects: &mut Effects) {
-        // The store may have lost whole requests too. When those are adopted from an MDT's listing, they must
-        // also wait for the movers' claims.
+        // The store may have lost not only assignments, but also requests. When those requests are adopted
+        // from an MDT's listing, they must also wait for the movers' claims.
         if self.listed_movers.store_is_suspect {
             self.begin_claim_period(effects);
         }
@@ -85,7 +86,8 @@ impl Coordinator {
     pub(super) fn mover_has_claimed(&mut self, mover: MoverId, effects: &mut Effects) {
         let awaited = &mut self.listed_movers.awaited;
         let was_last = awaited.remove(&self.dispatch.movers.at(mover).id) && awaited.is_empty();
-        // A daemon without failover does not maintain the list, so it may be incomplete.
+        // End the claim period early only with failover. A daemon without failover does not maintain the list
+        // of movers, so the list may be incomplete.
         if was_last && self.cx.leadership.is_some() && self.timers.is_set(&CoordinatorTimer::ClaimPeriod) {
             self.timers.clear(&CoordinatorTimer::ClaimPeriod);
             self.end_claim_period(effects);

@@ -44,8 +44,8 @@ impl Timer {
     /// Orders timers with equal deadlines: the lowest rank fires first. The order is fixed, so that the same
     /// events always have the same effects.
     ///
-    /// The ranks of one part must ascend in the order of its enum, because each part offers only its first
-    /// timer for this comparison.
+    /// The ranks of one component's timers must ascend in the order of that component's enum, because only
+    /// the first timer of each component is compared.
     fn rank(self) -> u8 {
         match self {
             Self::Slice => 0,

@@ -1,7 +1,7 @@
-//! Looks up the owners and sizes of files asynchronously, through the shell.
+//! Looks up the owners and sizes of files asynchronously, through the daemon's I/O code.
 //!
-//! Until its result arrives, a request belongs to the share `unknown`, which takes turns like any other. The
-//! lookup itself therefore never delays a request.
+//! Until the result of its lookup arrives, a request belongs to the share `unknown`, which takes turns like
+//! any other share. The lookup itself therefore never delays a request.
 //!
 //! A request's *class* is its queue, which depends on its share among other things.
 
@@ -23,8 +23,8 @@ use crate::table::State;
 
 /// The maximum number of lookups in progress.
 const MAX_LOOKUPS_IN_PROGRESS: usize = 512;
-/// Every n-th lookup is for the newest request, so that a user who arrives after a large backlog does not
-/// wait for all of its lookups.
+/// Every n-th lookup is for the newest request. A user who arrives after a large backlog therefore need not
+/// wait until the whole backlog has been looked up.
 const NEWEST_EVERY: usize = 8;
 
 /// The state of file lookups.
@@ -139,7 +139,8 @@ impl Dispatch {
         if request.state == State::Running {
             // The request is already running, so charge its dispatch to the share of its real owner.
             self.charge_share(&ClassKey { share, ..class });
-            // The request keeps its class, so possibly no class refers to the owner's share yet.
+            // The request keeps its class, so the owner's share may have no class that refers to it. Such a
+            // share must be marked as idle, or it would never be removed.
             self.shares.mark_idle_if_unused(share);
             return None;
         }

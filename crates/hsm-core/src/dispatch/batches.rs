@@ -219,8 +219,8 @@ impl Dispatch {
     fn mover_for_tag(&self, tag: TagId) -> Option<MoverId> {
         let Tag { key, slots, .. } = self.tags.at(tag);
         match key.host_filter {
-            // There is one index for the movers of all archives, and one for those of this archive. Both are
-            // already in the wanted order, so compare the first suitable mover of each.
+            // One index has the movers that serve all archives, and the other has the movers that list this
+            // archive. Both are already sorted, so compare the first suitable mover of each.
             HostFilter::Any => {
                 let indexes = self.available.for_archive(key.archive_id).into_iter().flatten();
                 let firsts = indexes.filter_map(|index| {
@@ -232,7 +232,8 @@ impl Dispatch {
                 firsts.min().map(|&(_, _, mover)| mover)
             }
 
-            // No other mover may take the batch, so it gets a slot even while this one is disconnected.
+            // Only the mover of this host may take the batch, so the batch gets a slot even while that mover
+            // is disconnected.
             HostFilter::Host(host) => {
                 let mover = self.movers.host(host).mover;
                 let is_suitable = mover.is_some()
@@ -285,8 +286,8 @@ impl Dispatch {
         entry.slots_changed_at = sequence;
         let classes = entry.classes.clone();
 
-        // Requests that were too large for a mover's buffer are in no class's queue. The usual wake-up by
-        // class misses them, so wake the mover here.
+        // Movers are normally woken for the classes that have queued requests. Requests that were too large
+        // for a mover's buffer are in no class's queue, so wake the mover for them here.
         if !entry.run_queue.oversized[Kind::Archive.array_index()].by_size.is_empty() {
             self.changed_movers.insert(mover);
         }
@@ -370,7 +371,8 @@ impl Dispatch {
 
         // A busy tag gives up the slot after its maximum time, but only if another tag is waiting.
         if entry.yield_deadline.is_some_and(|max| max <= now) {
-            // A disconnected mover could not run the other tag's requests.
+            // Hand the slot over only on a connected mover. A disconnected mover cannot run the other tag's
+            // requests.
             if self.movers.at(mover).is_connected()
                 && let Some(rival) = self.tag_for_mover(mover)
             {
@@ -380,7 +382,7 @@ impl Dispatch {
                 self.find_slots_if_queued(cx, entry.tag);
                 return;
             }
-            // There is no handover, so the tag keeps the slot for another maximum time.
+            // No other tag takes the slot, so the tag keeps it, and its maximum time starts again.
             let max = cx.config.batching().and_then(|batch| batch.max);
             self.capacities.at_mut(mover).slots[slot].yield_deadline = max.map(|max| now + max);
         }

@@ -15,9 +15,9 @@ use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 /// Whether a mover whose grace period has expired can be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExpiredMover {
-    /// Requests are still queued for it.
+    /// Requests are still queued for the mover.
     StillAwaited,
-    /// The scheduler no longer refers to it.
+    /// The scheduler no longer refers to the mover.
     Unused,
 }
 
@@ -146,7 +146,8 @@ impl Dispatch {
         self.await_mover(cx, host)
     }
 
-    /// Returns the mover of a host that has requests. An unknown mover is added as disconnected.
+    /// Returns the mover of a host for which requests exist. If the host has no mover yet, adds a
+    /// disconnected one.
     pub(super) fn await_mover(&mut self, cx: &mut Context, host: HostId) -> MoverId {
         if self.movers.host(host).mover.is_none() {
             let mover = self.movers.add_absent(cx, host);
@@ -186,7 +187,7 @@ impl Dispatch {
         }
     }
 
-    /// Applies a change in whether, or how much, a mover may work.
+    /// Updates the scheduling after a change in the amount of work that a mover may take.
     pub(crate) fn service_changed(&mut self, cx: &mut Context, mover: MoverId) {
         self.movers.review_pauses_later();
         self.capacities_changed(cx, [mover]);
@@ -198,8 +199,7 @@ impl Dispatch {
         self.reindex_mover(cx, mover);
     }
 
-    /// If a mover may take no more requests, reviews its tapes, so that it does not block them for other
-    /// movers.
+    /// Reviews the tapes of a mover that may take no more requests, so that other movers can use those tapes.
     pub(super) fn review_if_exhausted(&mut self, mover: MoverId) {
         if self.movers.at(mover).allowance == Some(0) {
             self.review_tapes_of(mover);
@@ -212,14 +212,14 @@ impl Dispatch {
     /// only its host may serve.
     pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> ExpiredMover {
         let host = self.movers.at(mover).host;
-        // The status lists each queued request under a mover. A host mapping without connected hosts
-        // therefore needs a mover entry too.
+        // The status lists each queued request under a mover, even if no host of the request's mapping is
+        // connected. The mover must stay while the status lists requests under it.
         let has_queued_requests = self.shows_requests(host);
         self.give_up_slots(cx, mover, has_queued_requests);
 
         if has_queued_requests {
             if cx.config.locating.is_some() {
-                // Locate its requests again, because other movers may be able to run them now.
+                // Locate the mover's queued requests again, because other movers may be able to run them now.
                 self.reclassify_all(cx);
             }
             return ExpiredMover::StillAwaited;
@@ -265,7 +265,8 @@ impl Dispatch {
         self.available.update(mover, &self.movers.at(mover).archive_ids, &old, &new);
         self.capacities.at_mut(mover).listed = new;
 
-        // If the last mover for all archives is gone, every mover may now take requests with archive id 0.
+        // When the last mover that serves all archives is gone, every mover may take requests with archive id
+        // 0.
         if had_mover_for_all && self.available.all.connected == 0 && self.global.by_id.contains_key(&0) {
             self.wake_everyone();
         }

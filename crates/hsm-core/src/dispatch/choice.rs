@@ -21,8 +21,8 @@ use crate::table::HostFilter;
 /// The maximum number of classes that one search examines.
 const MAX_SEARCH_CLASSES: usize = 64;
 
-/// The quota of a source from which one mover may take all requests. This applies to tapes, because only one
-/// mover can read a tape.
+/// The quota of a `Source` that does not limit how many requests one mover may take. Tapes have this quota,
+/// because only one mover can read a tape.
 const NO_QUOTA: u32 = u32::MAX;
 
 /// A predicate that reports whether a request must stay queued for a reason outside the scheduler.
@@ -30,7 +30,7 @@ pub(crate) trait Blocked: Fn(&Context, Handle) -> bool {}
 
 impl<F: Fn(&Context, Handle) -> bool> Blocked for F {}
 
-/// The work with which a mover's next list starts.
+/// The class or request with which a mover's next work list starts.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum FirstPick {
     Class(ClassId),
@@ -62,7 +62,7 @@ pub(crate) struct Source {
 /// A class whose next request a mover may take.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct ClassOffer {
-    /// The index of the source that offers the class.
+    /// The index of the class's `Source` in the list of sources of the work list.
     pub source: usize,
     pub class: ClassId,
 }
@@ -185,8 +185,8 @@ impl Dispatch {
         run_queues
     }
 
-    /// Returns the queues of the tapes that the mover holds, and of those in `run_queues` if it may mount
-    /// one.
+    /// Returns the queues of the tapes that the mover holds. If the mover may mount another tape, the result
+    /// also has the queues of the unmounted tapes in `run_queues`.
     fn tape_queues<'a>(
         &'a self,
         cx: &Context,
@@ -215,7 +215,8 @@ impl Dispatch {
         classes.find(|&&(_, class)| !blocked(cx, self.next_request(class))).copied()
     }
 
-    /// Returns the request that a mover would get for a class: the next one on its tape, or else its first.
+    /// Returns the request that a mover would get from a class. If the class has a tape, this is the next
+    /// request on that tape. Otherwise it is the first request of the class.
     fn next_request(&self, class: ClassId) -> Handle {
         let class = self.classes.at(class);
         if class.key.tape.is_none() {
@@ -260,7 +261,7 @@ impl Dispatch {
             }
         }
 
-        // The batches that hold its slots. Only ARCHIVEs are batched.
+        // The batches that hold slots on the mover. Only ARCHIVEs are batched.
         let (kind, _, _) = list_key;
         if kind == Kind::Archive {
             for tag in self.tags_below_limit(mover) {
@@ -269,7 +270,7 @@ impl Dispatch {
             }
         }
 
-        // The tapes that it holds and is not about to release.
+        // The tapes that the mover holds and is not about to release.
         for &tape in &self.capacities.at(mover).tapes {
             if matches!(self.tapes.at(tape).state, TapeState::Mounted { .. }) {
                 sources.push(tape_source(tape, list_key));
@@ -278,8 +279,9 @@ impl Dispatch {
         sources
     }
 
-    /// Adds the sources of the plain class `key` and of its group. A mover may take only its part of their
-    /// requests, so that a short queue is spread over all movers.
+    /// Adds the queues of the plain class `key` and of its group to `sources`. The quota for one mover is the
+    /// number of queued requests divided by the number of eligible movers, so that a short queue is spread
+    /// over all movers.
     fn add_sources(&self, cx: &Context, mover: MoverId, key: ClassKey, sources: &mut Vec<Source>) {
         let eligible_movers = self.eligible_movers(&key);
         if let Some(class) = self.classes.find(&key)
@@ -425,8 +427,9 @@ pub(super) fn tape_source(tape: TapeId, list_key: ListKey) -> Source {
     Source { key, queues: SourceKind::MountedTape(tape), quota: NO_QUOTA }
 }
 
-/// Returns the run queues for a mover that serves the archive `ids` (all if empty), excluding those in
-/// `without`. With `include_zero`, the queue for archive id 0 is included.
+/// Returns the run queues for a mover that serves the archive ids in `ids`, or all archives if `ids` is
+/// empty. The archive ids in `without` are excluded. With `include_zero`, the queue for archive id 0 is
+/// included.
 fn served<'a>(queues: &'a RunQueues, ids: &[u32], include_zero: bool, without: &[u32]) -> Vec<&'a RunQueue> {
     if ids.is_empty() && without.is_empty() {
         return vec![&queues.all];

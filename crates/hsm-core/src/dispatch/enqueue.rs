@@ -18,7 +18,8 @@ pub(crate) enum QueuePosition {
     Front,
     /// At the front if the request is older than the current head, otherwise at the back.
     ByAge,
-    /// Near the front, in timestamp order, but behind at most this many requests.
+    /// In timestamp order, counted from the front. The value is the maximum number of requests that may stay
+    /// ahead of the new one.
     InOrder(u32),
 }
 
@@ -39,7 +40,7 @@ impl Dispatch {
         let Request { state, class, timestamp, .. } = *cx.table.at(handle);
         assert_eq!(state, State::Detached, "only a detached request can be queued");
 
-        // Find the request before which this one is inserted. `NONE` stands for the end of the queue.
+        // Find the queued request before which `handle` is inserted. `NONE` stands for the end of the queue.
         let head = self.classes.at(class).list.head;
         let before = match at {
             QueuePosition::Front => head,
@@ -92,7 +93,8 @@ impl Dispatch {
         cx.table.leave(handle);
     }
 
-    /// Requeues the requests that were waiting for a file, one per class.
+    /// Requeues requests that were waiting for other requests of the file `fid`. At most one request of each
+    /// class is requeued.
     pub(crate) fn requeue_file_waiters(&mut self, cx: &mut Context, fid: Fid) {
         let mut class = ClassId::FIRST;
         while let Some(handle) = cx.table.take_next_file_waiter(fid, class) {

@@ -68,9 +68,10 @@ impl Owner {
     }
 }
 
-/// The virtual time of one turn for a share with weight 1.
+/// How far one dispatched request advances the virtual time of a share with weight 1.
 const TURN: u64 = 1 << 20;
-/// The maximum credit that a share can accumulate while no mover can serve it.
+/// How far the virtual time of a share may lag behind the clock of its priority class. This limits the turns
+/// that a share can save up while no mover can serve it.
 const MAX_CREDIT: u64 = 4 * TURN;
 /// The maximum number of idle shares that are kept. An idle share is kept while its next turn is later than
 /// the virtual clock of a priority class.
@@ -235,8 +236,8 @@ impl Shares {
         assert_eq!(waiting_weights, self.waiting_weights, "total weight of the shares with queued requests");
     }
 
-    /// Examines one idle share. Removes the share if the virtual clocks have reached its next turns, or if
-    /// too many shares are idle.
+    /// Examines one idle share. Removes the share if its next turn is already due in every priority class, or
+    /// if too many shares are idle.
     fn clean_up_idle_share(&mut self) {
         let Some(share) = self.idle.pop_front() else {
             return;

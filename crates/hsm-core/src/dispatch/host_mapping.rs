@@ -35,7 +35,7 @@ pub(crate) struct HostSet {
     pub queued: u64,
     /// The number of these hosts that are connected.
     pub connected: u32,
-    /// The host under which the status shows the requests while none of the hosts is connected.
+    /// While no host of this set is connected, the status lists the set's requests under this host.
     pub shown_at: HostId,
     /// The sequence number at which `shown_at` last changed.
     pub shown_at_changed: u64,
@@ -100,8 +100,8 @@ impl Dispatch {
         }
     }
 
-    /// Chooses the disconnected host under which the requests of a set are shown: a known mover if possible,
-    /// otherwise a random host.
+    /// Chooses the disconnected host under which the status lists the requests of a set. Prefers a host that
+    /// already has a mover record, and otherwise picks a random host.
     fn show_set(&mut self, cx: &mut Context, set: HostSetId) {
         let hosts = self.sets[set.index()].hosts.clone();
         let known = hosts.iter().copied().find(|&host| self.movers.host(host).mover.is_some());

@@ -148,8 +148,8 @@ impl Dispatch {
                 "a class must be sorted by the due time of its first request"
             );
         } else {
-            // A tape's classes move back in the order when the tape is unmounted. They are in no run queue
-            // while no mover may read the tape.
+            // When a tape is unmounted, its classes are sorted behind the classes that were already waiting.
+            // While no mover may read the tape, its classes are in no run queue.
             assert!(
                 sorted_since.is_none() || sorted_since >= head_since,
                 "a tape's class must not be due before its first request"

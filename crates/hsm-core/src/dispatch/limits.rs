@@ -25,8 +25,8 @@ use crate::context::{Context, SLICE_SIZE};
 use crate::ids::{Handle, MoverId};
 use crate::table::{State, hint_value, without_nuls};
 
-/// When a limit has free capacity, waiting requests are requeued to use it. If they have not used it after
-/// this time, further requests are requeued.
+/// When a limit has free capacity, waiting requests are requeued. If the capacity is still free after this
+/// time, further requests are requeued.
 const RECHECK_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The requests that share one limit.
@@ -36,7 +36,8 @@ pub(crate) enum LimitGroup {
     Hint(Box<str>, Box<[u8]>),
     /// Requests for files of this user id.
     User(u32),
-    /// Restores that wait for a copy in cold storage. `recalls.rs` decides how long, so they have no `Usage`.
+    /// Restores that wait for a copy in cold storage. This group has no `Usage`, because `recalls.rs` decides
+    /// how long its restores wait.
     Recall,
 }
 
@@ -94,7 +95,8 @@ pub(crate) struct ReachedLimit {
 /// Why a group may not start another request now.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Obstacle {
-    /// The group runs the maximum number of requests or bytes, so one of its requests must complete first.
+    /// The group's running requests have reached the limit on their number or their bytes. One of them must
+    /// complete first.
     RunningRequests,
     Rate {
         until: Mono,
@@ -226,8 +228,8 @@ impl Dispatch {
         self.limited.waiting.insert(handle, group.clone());
         match until {
             Some(until) => self.wake_limit_at(until, group),
-            // The limit has capacity again, so possibly no request is running whose completion would wake the
-            // group. Use a timer.
+            // The limit has capacity again, so the group may have no running request. Then no completion
+            // would wake the group, so set a timer.
             None if self.obstacle(cx, &group).is_none() && !self.limited.review_times.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
@@ -268,7 +270,8 @@ impl Dispatch {
             return;
         }
 
-        // A group without a state may start a whole burst, so keep the state until it has earned one.
+        // A group without a state may start a whole burst. So keep the state until the rate limit allows a
+        // whole burst anyway.
         let has_rate = limit_of(cx, group).is_some_and(|limit| limit.rate.is_some());
         let full_at = usage.bucket.full_at();
         if has_rate && full_at > cx.now.mono {
@@ -284,7 +287,8 @@ impl Dispatch {
         }
     }
 
-    /// Charges a request that is being dispatched to its limits and its mover.
+    /// Counts a request against the limits of its hints, its user and its mover. Called when the request is
+    /// dispatched.
     pub(super) fn begin_use(&mut self, cx: &Context, handle: Handle, mover: MoverId) {
         if !cx.config.limits.any() {
             self.movers.charge_mover(cx, handle, mover, 0);
@@ -323,8 +327,9 @@ impl Dispatch {
         }
     }
 
-    /// Releases the charges of the file's running archives if it has a RESTORE. An ARCHIVE of a released file
-    /// blocks until the file is restored, so it must not occupy the capacity that the RESTORE needs.
+    /// If the file has a RESTORE, stops counting the file's running ARCHIVEs against the limits. An ARCHIVE
+    /// of a released file blocks until the file is restored, so it must not occupy the capacity that the
+    /// RESTORE needs.
     pub(crate) fn exempt_blocked_archives(&mut self, cx: &mut Context, fid: Fid) {
         for archive in cx.table.archives_awaiting_restore(fid) {
             let mover = cx.table.at(archive).mover;
@@ -383,8 +388,8 @@ impl Dispatch {
         }
     }
 
-    /// Requeues the requests whose limit was removed from the configuration. Each goes to the front, newest
-    /// first.
+    /// Requeues the requests whose limit was removed from the configuration. The newest is requeued first,
+    /// and each goes to the front of its queue, so the oldest ends up first.
     pub(crate) fn limits_slice(&mut self, cx: &mut Context, budget: &mut usize) {
         while *budget > 0 {
             let Some(group) = self.limited.lifted.first().cloned() else {

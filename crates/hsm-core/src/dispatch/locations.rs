@@ -40,7 +40,7 @@ struct KnownLocation {
 /// The position of a copy for which the locator has returned no position. Such a copy sorts last on its tape.
 const UNKNOWN_POSITION: u64 = u64::MAX;
 
-/// What the location of its copy means for the scheduling of a request.
+/// The tape and the eligible movers of a request, as derived from the location of its archived copy.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct RequestLocation {
     /// `TapeId::AWAITING_LOCATOR` while the locator has not replied, or `NONE` if the copy is not on a tape.
@@ -82,7 +82,8 @@ impl Locations {
         }
     }
 
-    /// Invalidates a location. The position stays, because the request may still be sorted by it on its tape.
+    /// Marks the location of a request as outdated. The copy's position on the tape is kept, because the
+    /// tape's queue may still use that position as the request's sort key.
     fn mark_outdated(&mut self, handle: Handle) {
         if let Some(known) = self.known.get_mut(&handle) {
             known.tape = TapeId::OUTDATED;
@@ -127,8 +128,8 @@ impl Dispatch {
         key: &ClassKey,
         handle: Handle,
     ) -> RequestLocation {
-        // The locator does not apply to this kind of request, or the search for a missing copy has chosen a
-        // mover.
+        // Use no location in two cases: the locator does not apply to this kind of request, or the search for
+        // a missing copy has already chosen a mover.
         let redirected = self.redirected_to(handle);
         if redirected.is_some() || !cx.config.locates(key.kind) {
             self.locations.mark_outdated(handle);
@@ -248,7 +249,7 @@ impl Dispatch {
     }
 
     /// Applies `locator_host` to the host that the locator has named. Returns the host to which the request
-    /// is restricted, and keeps its name in the host table for good.
+    /// is restricted, if any. The name of a returned host is never removed from the host table.
     fn required_host(&mut self, cx: &Context, name: &str, archive_id: u32) -> Option<HostId> {
         let is_required = match cx.config.locating.as_ref()?.host {
             HostRule::Ignore => false,

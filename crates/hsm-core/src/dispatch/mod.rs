@@ -1,9 +1,9 @@
 //! Decides which request goes to which mover: queues, priorities, fair share, batches, tapes, limits and host
 //! mapping.
 //!
-//! The movers belong to this part ([`movers`]), because almost every scheduling decision reads or changes a
-//! mover. The scheduling code receives no effects, so only a mover's session can send replies or write
-//! records. This part has no access to the MDTs.
+//! The movers belong to this module ([`movers`]), because almost every scheduling decision reads or changes a
+//! mover. The scheduling functions have no `Effects` parameter, so only a mover's session can send replies or
+//! write records. This module has no access to the MDTs.
 
 mod attributes;
 mod batches;
@@ -129,7 +129,7 @@ pub(super) enum DispatchTimer {
     NoEligibleMover,
     /// A limit of a hint or a user may admit more requests.
     Limits,
-    /// A tape has collected requests, or has been mounted, for long enough.
+    /// The time to collect requests for a tape is over, or the time for which the tape stays mounted is over.
     Tape(TapeId),
     /// Requests have waited too long for the locator, or are to be located again.
     Locations,
@@ -148,7 +148,7 @@ impl Dispatch {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
+    /// Removes a timer that has expired. The caller then calls [`Self::timer_expired`].
     pub(crate) fn disarm(&mut self, timer: DispatchTimer) {
         self.timers.clear(&timer);
     }

@@ -23,7 +23,7 @@ use crate::table::HostFilter;
 
 /// The maximum time between two scans of all classes.
 const MAX_SCAN_INTERVAL: Duration = Duration::from_secs(30);
-/// If `stranded_timeout` is short, the scans are spaced so that this many fit into it.
+/// The time between two scans is `stranded_timeout` divided by this number, within fixed bounds.
 const SCANS_PER_TIMEOUT: u32 = 8;
 /// How long a class may have no eligible mover before a warning is logged. This allows for mover restarts.
 const WARNING_DELAY: Duration = Duration::from_secs(60);

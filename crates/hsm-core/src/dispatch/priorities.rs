@@ -1,9 +1,9 @@
 //! Orders requests by priority.
 //!
-//! A priority class holds equally urgent requests. Every class except the first has a delay: its requests are
-//! due that much later than a blocked reader's restore that arrived at the same time. Old requests therefore
-//! overtake new ones, which prevents starvation. A class with a weight gets at least that percentage of all
-//! dispatches, regardless of due times.
+//! A priority class holds equally urgent requests. A request's due time is its arrival time plus the delay of
+//! its class. The first class, restores for which a reader is blocked, normally has no delay. Old requests of
+//! a less urgent class therefore overtake new urgent requests, which prevents starvation. A class with a
+//! weight gets at least that percentage of all dispatches, regardless of due times.
 
 use std::time::Duration;
 
@@ -37,7 +37,8 @@ pub(crate) struct Deficits {
     pub full: bool,
 }
 
-/// The deficit that equals one request. A priority class with at least this deficit goes first.
+/// One request in the unit of deficits. A deficit is how far a priority class is behind its guaranteed
+/// percentage. A class that is at least one request behind goes first.
 const ONE_REQUEST: i64 = 100;
 /// The maximum deficit or surplus of a priority class.
 const MAX_DEFICIT: i64 = 100 * ONE_REQUEST;
@@ -77,15 +78,15 @@ impl Dispatch {
             return Priority::of(kind);
         };
 
-        // The most urgent restores are those that a blocked reader is waiting for. Before Lustre 2.17 they
-        // have no flag, so a site can treat every restore without data as one.
+        // The most urgent restores are those for which a reader is blocked. Before Lustre 2.17, no flag marks
+        // them. A site can then treat every restore without request data (`--data`) as blocking a reader.
         let bytes = &cx.table.data.at(data).bytes;
         if flags & HSM_REQ_BLOCKING != 0 || (priorities.blocked_without_data && bytes.is_empty()) {
             return Priority::Blocked;
         }
 
-        // A restore is bulk work if its user marks it so, if its owner has very many, or if the daemon itself
-        // has requested it in advance.
+        // A restore is bulk work in three cases: its data has `bulk_hint`, its share has at least
+        // `bulk_restores` restores, or the daemon itself has requested it in advance.
         let has_bulk_hint = priorities.bulk_hint.as_deref().is_some_and(|hint| is_hinted(bytes, hint));
         let has_many_restores = priorities.bulk_restores > 0
             && share.is_some()
@@ -210,9 +211,9 @@ impl<P> Candidates<P> {
 
     /// Adds a candidate. On a tie, the candidate that was added first wins.
     ///
-    /// Priority classes compete by their oldest request, even if fair share lets another one go first within
-    /// the class. `oldest_since` is the time since which the oldest request in the candidate's queue has been
-    /// waiting.
+    /// Priority classes are compared by their oldest requests, even if fair share lets a newer request go
+    /// first within a class. `oldest_since` is the time since which the oldest request in the candidate's
+    /// queue has been waiting.
     pub(super) fn add(&mut self, priority: Priority, oldest_since: u64, order: CandidateOrder, pick: P) {
         match &mut self.by_priority[priority.index()] {
             Some(best) => {

@@ -224,7 +224,7 @@ pub(crate) struct RunQueues {
 }
 
 impl RunQueues {
-    /// Applies `change` to both run queues that hold work for this archive.
+    /// Applies `change` to the run queue for all archives, and to the run queue for `archive_id`.
     pub(super) fn update(&mut self, archive_id: u32, mut change: impl FnMut(&mut RunQueue)) {
         change(&mut self.all);
         let run_queue = self.by_id.entry(archive_id).or_default();

@@ -37,8 +37,9 @@ impl RecallBudget {
     /// Returns the day against which a recall counts now.
     pub(super) fn day_at(&self, now: Wall) -> Day {
         let by_clock = Day(now.0.div_euclid(NANOS_PER_DAY));
-        // A day's limit must not be granted twice. The clock can be set back across midnight, and after a
-        // takeover this daemon's clock can be behind that of the previous daemon.
+        // Stay on the stored day if the clock shows the day before, so that the daily limit is not granted
+        // twice. The clock can be set back across midnight, and after a takeover this daemon's clock can be
+        // behind that of the previous daemon.
         if by_clock.0.saturating_add(1) == self.usage.day.0 { self.usage.day } else { by_clock }
     }
 
@@ -49,8 +50,8 @@ impl RecallBudget {
     /// Advances to the present day. Returns whether a new day has begun, with unused limits.
     pub(super) fn advance(&mut self, now: Wall) -> bool {
         let today = self.day_at(now);
-        // If the stored day is far in the future, a clock was wrong. The recalls of that day then count
-        // against today.
+        // If the stored day is far in the future, a clock was wrong. The stored byte counts are then kept,
+        // and count against today's limit.
         let is_new_day = today > self.usage.day;
         if is_new_day {
             self.usage.bytes.clear();
@@ -82,7 +83,8 @@ impl RecallBudget {
         self.usage.bytes.iter().map(move |(name, &bytes)| (name.as_str(), if is_over { 0 } else { bytes }))
     }
 
-    /// Writes the record if it has changed. The shell sends no permit before this write is durable.
+    /// Writes the record if it has changed. The daemon's I/O code sends no mover a permit for a recall before
+    /// this write is durable.
     pub(super) fn persist(&mut self, effects: &mut Effects) {
         if std::mem::take(&mut self.is_unstored) {
             // Serializing strings and numbers cannot fail.

@@ -1,10 +1,11 @@
-//! Keeps restores waiting while their copies are recalled from cold storage, and permits those recalls. A
-//! restore whose old destination is unavailable waits in the same way.
+//! Keeps restores waiting while their copies are recalled from cold storage. A mover starts a recall only
+//! with a *permit* from this module, which enforces the daily limit. The restore of a recovered file waits in
+//! the same way while the mover's `old_destination` is unavailable.
 //!
-//! The coordinator cannot see an archive. It sets such a restore aside like one that has reached a limit, and
-//! dispatches it from time to time as a *check*. The mover then either restores the file or defers the
-//! request again. None of this is stored, except for the budget: after a restart, the first check of each
-//! restore shows the state of its recall.
+//! The coordinator has no access to an archive. It sets a waiting restore aside, like a request that has
+//! reached a limit, and dispatches it from time to time as a *check*. The mover then either restores the file
+//! or defers the request again. Only the use of the daily limit is stored. After a restart, the first check
+//! of each restore shows the state of its recall.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -26,8 +27,9 @@ use crate::recalls::{RecallStage, RecallSummary, RecallWait};
 const CHECK_DELAY_DIVISOR: u32 = 4;
 const MIN_CHECK_DELAY: Duration = Duration::from_secs(2);
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(15 * 60);
-/// An administrator who has repaired an old destination or a permission expects the restores to continue
-/// soon. The mover's alert for the error also needs a check within this time.
+/// The maximum time between two checks of a restore in [`RecallStage::Starting`]. It is short, so that
+/// restores continue soon after an administrator has repaired an `old_destination` or a permission. The
+/// mover's alert for the error also needs a check within this time.
 const MAX_STARTING_CHECK_DELAY: Duration = Duration::from_secs(60);
 
 /// The cold copy of one restore.
@@ -44,13 +46,14 @@ struct Recall {
 
 #[derive(Debug, Default)]
 pub(super) struct Recalls {
-    /// The restores that have been deferred, also while they are being checked.
+    /// The restores that a mover has deferred. A restore stays in this map while it is dispatched as a check.
     by_request: BTreeMap<Handle, Recall>,
     /// The next check of each restore that is set aside.
     checks: Deadlines<Handle>,
     /// The restores in [`RecallStage::OverLimit`] as (timestamp, handle), oldest first.
     over_limit: BTreeSet<(i64, Handle)>,
-    /// The restores whose old destination is unavailable. They are in [`RecallStage::Starting`].
+    /// The restores of recovered files whose `old_destination` is unavailable. They are in
+    /// [`RecallStage::Starting`].
     without_old_destination: BTreeSet<Handle>,
     budget: RecallBudget,
     permitted: u64,
@@ -77,7 +80,8 @@ impl Recalls {
         }
     }
 
-    /// Counts the recall of a request against today's limit, if there is room. Returns whether there was.
+    /// Permits the recall for a request if it fits into today's limit, and counts it against that limit.
+    /// Returns whether the recall was permitted.
     fn permit(&mut self, cx: &Context, handle: Handle) -> bool {
         let Some(recall) = self.by_request.get_mut(&handle) else { return false };
         let DeferredRestore { destination, location, bytes, daily_limit_bytes, .. } = &recall.copy;
@@ -94,8 +98,8 @@ impl Recalls {
 }
 
 impl Dispatch {
-    /// Takes a detached restore whose copy a mover cannot read yet. The restore is queued at once if it gets
-    /// a permit for the recall, and otherwise set aside until its next check.
+    /// Handles a detached restore whose copy a mover cannot read yet. If the recall of the copy is newly
+    /// permitted, the restore is queued at once. Otherwise it is set aside until its next check.
     pub(crate) fn await_recall(&mut self, cx: &mut Context, handle: Handle, copy: DeferredRestore) {
         self.begin_recall_day_if_due(cx);
 
@@ -111,9 +115,9 @@ impl Dispatch {
             }
         }
 
-        // The permit is used up once the recall is running: if the copy becomes cold again, its next recall
-        // must be counted too. A server that never reports a running recall gets the recall request again at
-        // each check, under the same permit.
+        // A permit allows one recall, and is used up once that recall is running. If the copy becomes cold
+        // again, its next recall must be counted too. If an archive server never reports a running recall,
+        // the mover repeats the recall request at each check, under the same permit.
         if cause == DeferralCause::Recalling {
             recall.permitted_on = None;
         }
@@ -124,7 +128,8 @@ impl Dispatch {
         } else if matches!(cause, DeferralCause::RecallStarted | DeferralCause::Recalling) {
             RecallStage::Running
         } else if self.recall_permit(cx, handle).is_some() || cx.store_full {
-            // The permit is still valid, or a new one could not be stored.
+            // Issue no new permit: either the old permit is still valid, or the full store could not record a
+            // new one.
             RecallStage::Starting
         } else if self.recalls.permit(cx, handle) {
             return self.enqueue(cx, handle, QueuePosition::Front);
@@ -149,8 +154,9 @@ impl Dispatch {
         is_valid.then_some(recall.copy.location.as_str())
     }
 
-    /// Gives a new day's limit to the oldest restores first. Otherwise small copies could keep a large one
-    /// waiting forever. Restores that do not fit into this step get their permits at their next checks.
+    /// When a new day begins, permits the recalls that wait for the daily limit, oldest first. Otherwise
+    /// small copies could keep a large one waiting forever. At most `SLICE_SIZE` restores are handled here,
+    /// and the others get their permits at their next checks.
     fn begin_recall_day_if_due(&mut self, cx: &mut Context) {
         if cx.store_full || !self.recalls.budget.advance(cx.now.wall) {
             return;
@@ -173,7 +179,8 @@ impl Dispatch {
             self.queue_recall_check(cx, handle);
         }
 
-        // A deadline just after now continues in a separate step, so that other events are not delayed.
+        // If more checks are due, set the timer to just after now. They are then queued in a separate step,
+        // so that other events are not delayed.
         let next = self.recalls.checks.next().map(|at| at.max(Mono(cx.now.mono.0 + 1)));
         self.timers.arm(DispatchTimer::Recalls, next);
     }

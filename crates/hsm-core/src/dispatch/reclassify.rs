@@ -26,7 +26,7 @@ impl Dispatch {
         cx.request_next_step();
     }
 
-    /// Returns the next request of that scan, with its new rank.
+    /// Returns the next request of the scan that [`Self::reclassify_all`] has started, with its new rank.
     pub(crate) fn next_to_reclassify(&mut self, cx: &mut Context) -> Option<(Handle, Rank)> {
         let mut cursor = self.reclassifying.take()?;
         let mut unlimited = usize::MAX;
@@ -40,7 +40,8 @@ impl Dispatch {
     pub(crate) fn other_class(&mut self, cx: &mut Context, handle: Handle, rank: Rank) -> Option<ClassId> {
         let Request { state, data, class, .. } = *cx.table.at(handle);
         let new = self.class_for(cx, self.classes.at(class).key.list_key(), data, rank);
-        // A running request is counted in its tag, so it keeps its class until it stops.
+        // A running request keeps its class until it stops, because it is counted as running in the batch tag
+        // of that class.
         if new == class || state == State::Running {
             self.release_class(cx, new);
             return None;

@@ -28,7 +28,7 @@ const MAX_SET_ASIDE: u32 = 256;
 #[derive(Default)]
 pub(crate) struct WorkListDraft {
     mover: MoverId,
-    /// The archive id and flags of all its requests.
+    /// The archive id and flags that all requests of the reply share.
     archive_id: u32,
     flags: u64,
     bytes: u64,
@@ -42,11 +42,12 @@ pub(crate) struct WorkListDraft {
     first_class: Option<ClassId>,
     /// The sources of the current kind, each with this mover's remaining quota.
     sources: Vec<Source>,
-    /// The source and the class of the request that [`Dispatch::take_next_request`] returned last.
+    /// The class of the request that [`Dispatch::take_next_request`] returned last, and the entry of
+    /// `sources` from which it came.
     last_taken: Option<ClassOffer>,
 }
 
-/// The work with which a list starts.
+/// The request with which a work list starts.
 pub(crate) struct WorkListStart {
     /// The kind of the most urgent request.
     pub first_kind: Kind,
@@ -79,7 +80,7 @@ impl WorkListDraft {
         is_buffer_full || self.set_aside >= MAX_SET_ASIDE
     }
 
-    /// Records that the latest candidate was set aside instead of dispatched.
+    /// Records that the request which was taken last is set aside instead of dispatched.
     pub(crate) fn set_aside(&mut self) {
         self.set_aside += 1;
     }
@@ -108,17 +109,17 @@ impl Dispatch {
             let candidates = self.first_candidates(cx, draft.mover, blocked);
             draft.waiting_priorities = candidates.waiting_priorities();
             match candidates.best(cx, self)? {
-                // The share of this class has had a turn since the class was sorted, so re-sort it and pick
-                // again.
+                // The sort key is outdated: a request of the class's share was dispatched after the class was
+                // sorted. Re-sort the class and pick again.
                 FirstPick::Class(class) if self.has_outdated_sort_key(class) => self.resort_class(cx, class),
                 FirstPick::Class(class) => {
                     let key = self.classes.at(class).key;
                     if key.tape.is_some() && self.tapes.at(key.tape).state == TapeState::AwaitingMover {
                         self.mount(cx, key.tape, draft.mover);
                     }
-                    // This class is served first, unless it is plain (default priority, no share and no
-                    // tape). Plain classes are compared again, with the timestamps of their requests to break
-                    // ties.
+                    // The work list starts with this class, unless the class is plain (default priority, no
+                    // share and no tape). For a plain class, the choice is repeated later, and the timestamps
+                    // of the requests then break ties.
                     draft.first_class = if key.is_plain() { None } else { Some(class) };
                     break (key, None);
                 }
@@ -147,7 +148,8 @@ impl Dispatch {
         open
     }
 
-    /// Accounts for the latest candidate, which is being dispatched.
+    /// Counts a dispatched request against the reply's size, the mover's quota, the request's share and its
+    /// priority class. `handle` is the request that was taken last.
     pub(crate) fn account_dispatch(&mut self, cx: &Context, draft: &mut WorkListDraft, handle: Handle) {
         let key = *self.key_of(cx, handle);
         draft.bytes += cx.table.buffer_bytes(handle);
@@ -191,7 +193,8 @@ impl Dispatch {
         kind: Kind,
         blocked: &impl Blocked,
     ) -> Option<Handle> {
-        // The class of the previous request has a new first request, and so a new position in its run queues.
+        // The previous request has left its class. That class now has a different first request, so re-sort
+        // it in its run queues.
         if let Some(previous) = draft.last_taken.take() {
             self.resort_unless_plain(cx, previous.class);
         }
@@ -202,8 +205,8 @@ impl Dispatch {
                 break;
             }
 
-            // If the class's share has had a turn since the class was sorted, the class may no longer be
-            // first. Choose again in that case.
+            // If a request of the class's share was dispatched after the class was sorted, the class may no
+            // longer be first. Choose again in that case.
             let mut offer = self.choose_class(cx, draft, blocked)?;
             if self.has_outdated_sort_key(offer.class) {
                 self.resort_class(cx, offer.class);
@@ -244,8 +247,8 @@ impl Dispatch {
             && !self.movers.is_paused_for(draft.mover, kind, draft.archive_id)
     }
 
-    /// Returns the class that goes next. The class that has started the list is returned first, and only
-    /// once.
+    /// Returns the class from which the next request is taken. If `draft.first_class` is set, that class is
+    /// preferred once.
     fn choose_class(
         &self,
         cx: &Context,
@@ -256,8 +259,8 @@ impl Dispatch {
         first.or_else(|| self.best_offer(cx, draft.mover, &draft.sources, blocked))
     }
 
-    /// Returns the request that an offer stands for. On a tape, the positions of the copies decide, not the
-    /// order of arrival.
+    /// Returns the request to take from an offered class. On a mounted tape, requests go in the order of
+    /// their copies' positions, not in the order of arrival.
     fn offered_request(&self, draft: &WorkListDraft, kind: Kind, offer: ClassOffer) -> Option<Handle> {
         match draft.sources[offer.source].queues {
             SourceKind::MountedTape(tape) => self.tapes.next(tape, draft.list_key(kind)),
@@ -314,8 +317,8 @@ impl Dispatch {
         draft.sources.len() - 1
     }
 
-    /// Re-sorts a class unless it is plain. Plain classes are re-sorted only once, when their kind is
-    /// finished.
+    /// Re-sorts a class unless it is plain. A plain class is re-sorted only once, after all requests of its
+    /// kind have been added to the reply.
     fn resort_unless_plain(&mut self, cx: &Context, class: ClassId) {
         if self.classes.in_use(class) && !self.classes.at(class).key.is_plain() {
             self.resort_class(cx, class);

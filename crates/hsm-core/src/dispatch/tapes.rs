@@ -358,9 +358,9 @@ impl Dispatch {
         some
     }
 
-    /// Re-evaluates a tape after its requests or its mover have changed. It may take the tape from its mover,
-    /// make it idle, or remove it, after which the id can be reused. Does nothing if the tape has already
-    /// been removed.
+    /// Re-evaluates a tape after its requests or its mover have changed. The tape may be taken from its
+    /// mover, become idle, or be removed. The id of a removed tape can be reused. Does nothing if the tape
+    /// has already been removed.
     fn review_tape(&mut self, cx: &Context, tape: TapeId) {
         let entry = self.tapes.at(tape);
         if !self.tapes.entries.in_use(tape) {

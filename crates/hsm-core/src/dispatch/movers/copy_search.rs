@@ -76,8 +76,9 @@ impl Dispatch {
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
 
-        // Both counts are reset when the mover succeeds or its quarantine ends. If every counted report has
-        // already been blamed, the report in question is from before that reset.
+        // Both counts are reset when the mover succeeds, and when its quarantine expires or ends. If another
+        // mover has already found every copy in `reported`, this miss is from before the reset, and is
+        // ignored.
         if misses.found_by_others >= misses.reported {
             return None;
         }

@@ -44,7 +44,8 @@ impl Movers {
         Some(self.pin_host(name))
     }
 
-    /// Removes a name that has no mover, unless it is pinned or a connection claims it.
+    /// Removes a host that has no mover from the name table. The host stays if it is pinned, or if a new
+    /// connection is waiting to use its name.
     pub(super) fn forget_host(&mut self, host: HostId) {
         let entry = self.hosts.at_mut(host);
         if !entry.pinned && !self.claims.contains_key(&host) {
@@ -59,7 +60,7 @@ impl Movers {
         Some(self.host(host).mover).filter(|&mover| mover.is_some())
     }
 
-    /// Pins all names that the host mappings use.
+    /// Adds all hosts of the host mappings to the name table, and pins them so that they are never removed.
     pub(in crate::dispatch) fn name_hosts(&mut self, cx: &Context) {
         for name in cx.config.host_mappings.iter().flat_map(|mapping| &mapping.hosts) {
             self.pin_host(name);

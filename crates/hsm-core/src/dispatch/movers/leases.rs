@@ -1,5 +1,5 @@
-//! Leases, which only movers with our library support. These movers also leave their restores unbound at the
-//! MDT, so that other movers can take the restores over.
+//! Leases, which only movers with this project's client library support. These movers also do not bind a
+//! restore to themselves at the MDT, so that another mover can take the restore over.
 
 use std::time::Duration;
 

@@ -63,7 +63,8 @@ pub(crate) struct Movers {
     /// the deadline for probing the existing connection.
     claims: BTreeMap<HostId, (ConnId, Ehlo, Mono)>,
     refused: Refused,
-    /// The names of the movers that use our library. Their restores can be moved to other movers.
+    /// The names of the movers that use this project's client library. Their restores can be moved to other
+    /// movers.
     movable: BTreeSet<Arc<str>>,
     /// Movers whose requests are being requeued in slices.
     losing_requests: BTreeSet<MoverId>,
@@ -85,15 +86,15 @@ pub(crate) struct MoversView<'a> {
 
 /// The result of a [`MoverTimer`] that the coordinator's other components must act on.
 pub(crate) enum MoverTimerResult {
-    /// The number of requests that the named mover may get may have changed. The second field reports a
-    /// change of the mover's quarantine.
+    /// The number of requests that the named mover can be given has possibly changed. The second field
+    /// reports a change of the mover's quarantine.
     Policy(Box<str>, Option<MoverChange>),
-    /// Movers have had time to reconnect after a restart, so check whether the quarantined ones are needed.
-    /// This is the timer's last result.
+    /// Movers have had time to reconnect after a restart, so check whether the quarantined movers are needed.
+    /// No further result follows for this timer.
     Quarantines,
-    /// The requests of this disconnected mover go to other movers. This is the timer's last result.
+    /// The requests of this disconnected mover go to other movers. No further result follows for this timer.
     GraceEnded(MoverId),
-    /// This connected mover has stopped renewing its lease. This is the timer's last result.
+    /// This connected mover has stopped renewing its lease. No further result follows for this timer.
     Unresponsive(MoverId),
 }
 
@@ -118,7 +119,7 @@ impl Movers {
         &self.timers
     }
 
-    /// Removes a timer that has expired. [`Self::timer_expired`] follows.
+    /// Removes a timer that has expired. The caller then calls [`Self::timer_expired`].
     pub(crate) fn disarm(&mut self, timer: MoverTimer) {
         self.timers.clear(&timer);
     }
@@ -187,8 +188,8 @@ impl Movers {
         self.entries.at_mut(mover).done[kind.array_index()] += 1;
     }
 
-    /// Handles an expired timer. Call it repeatedly until it returns `None` or a result that is documented as
-    /// the last.
+    /// Handles an expired timer. Call it again after a [`MoverTimerResult::Policy`], because more results can
+    /// follow. Stop after `None` or any other result.
     pub(crate) fn timer_expired(
         &mut self,
         cx: &mut Context,

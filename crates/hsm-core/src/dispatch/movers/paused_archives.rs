@@ -87,7 +87,8 @@ impl Pause {
         self.movers.values().all(|failed| !failed.may_try)
     }
 
-    /// Blocks all failed movers for the next pause, which doubles with each failed trial.
+    /// Blocks all movers that have failed to write to the archive, until the next trial. The wait starts at
+    /// `first`, and doubles with each failed trial.
     fn block_until_next_trial(&mut self, now: Mono, first: Duration) {
         let time = first.saturating_mul(1 << self.failed_trials.min(20)).min(MAX_PAUSE.max(first));
         self.next_trial_at = Some(now + time);
@@ -105,7 +106,8 @@ impl Pause {
         }
     }
 
-    /// Allows a trial for whichever failed mover requests work first.
+    /// Allows a trial for all movers that have failed to write to the archive. The first to request work runs
+    /// the trial.
     fn open(&mut self) {
         self.next_trial_at = None;
         self.movers.values_mut().for_each(|failed| failed.may_try = true);
@@ -209,8 +211,8 @@ impl Movers {
             return ArchiveHealth::NeitherPausedNorResumed(ArchiveAtFault::No);
         }
 
-        // A mover that is not paused yet is paused by one error such as ENOSPC, or by several that could also
-        // be caused by single files.
+        // The mover may not be paused yet. One error such as ENOSPC is enough to pause it. An error that a
+        // single file can also cause, such as EACCES, must occur several times.
         let Some(pause) = pause else { return self.pause_if_archive_fails(cx, handle, mover, errno) };
 
         // The mover is already paused. The sequence number alone does not identify a trial request: if
@@ -222,8 +224,9 @@ impl Movers {
             pause.trial = Handle::NONE;
             pause.errno = errno;
         }
-        // Start another pause after a failed trial. An error such as ENOSPC starts one even if its request is
-        // older than the pause, because that error shows that the archive is still unwritable.
+        // Restart the wait for the next trial after a failed trial. Also restart it after an error such as
+        // ENOSPC, even from a request that was dispatched before the pause. Such an error shows that the
+        // archive is still unwritable.
         if was_trial || is_archive_error(errno) {
             pause.block_until_next_trial(cx.now.mono, cx.config.archive_pause);
             self.pause_changed(archive_id);
@@ -378,7 +381,8 @@ impl Movers {
         self.pause_changed(archive_id);
     }
 
-    /// Allows another trial if `handle` was a trial request that left its mover without a result.
+    /// Allows another trial if `handle` was the trial request. Called when a request stops running, in case
+    /// its mover has reported no result.
     pub(super) fn abort_trial(&mut self, handle: Handle) {
         let tried = self.pauses.by_archive.iter_mut().find(|(_, pause)| pause.trial == handle);
         if let Some((&archive_id, pause)) = tried {
@@ -404,8 +408,8 @@ impl Movers {
         self.pauses.ambiguous_failures.retain(|(mover, _), _| **mover != *name);
     }
 
-    /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. A pause ends instead if all
-    /// its paused movers have disconnected.
+    /// Allows a trial ARCHIVE for each paused archive whose waiting time is over. If all paused movers of
+    /// such an archive have disconnected, the pause ends without a trial.
     pub(super) fn allow_due_trials(&mut self, cx: &Context) {
         let now = cx.now.mono;
         let connected: BTreeSet<&str> =
@@ -413,8 +417,8 @@ impl Movers {
         let mut expired = Vec::new();
         for (&archive_id, pause) in &mut self.pauses.by_archive {
             if pause.next_trial_at.is_some_and(|at| at <= now) {
-                // Forget the paused movers that have disconnected. Of the others, the one whose last trial is
-                // oldest gets a head start for the next trial.
+                // Forget the paused movers that have disconnected. The remaining mover with the oldest last
+                // trial gets a head start for the next trial.
                 pause.movers.retain(|name, _| connected.contains(&**name));
                 pause.allow_trials_in_turn(now);
                 expired.push((archive_id, pause.movers.is_empty()));
@@ -490,8 +494,8 @@ impl Movers {
         let pause = Pause {
             errno: record.errno,
             since: Wall(record.since),
-            // Every request of this daemon run is dispatched after the stored failure, and therefore counts
-            // as a trial.
+            // The stored failure happened before this daemon started. Every request is therefore dispatched
+            // after the failure, and counts as a trial.
             failure_sequence: 0,
             failed_trials: record.failed_trials,
             next_trial_at: Some(cx.now.mono + left),

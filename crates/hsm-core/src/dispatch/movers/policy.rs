@@ -83,8 +83,8 @@ impl Policy {
         smaller(by_quarantine, self.most.map(|most| most.saturating_sub(load)))
     }
 
-    /// Returns whether the policy restricts the mover. Such a policy must be kept and shown even while the
-    /// coordinator has no record of the mover.
+    /// Returns whether the policy restricts the mover. A restrictive policy must be kept and shown even after
+    /// the mover itself has been removed.
     pub(crate) fn is_restrictive(&self) -> bool {
         self.drained || self.most.is_some() || self.quarantine.is_some()
     }
@@ -111,7 +111,8 @@ fn smaller(one: Option<u32>, other: Option<u32>) -> Option<u32> {
 /// The policies of all movers, by name.
 #[derive(Debug, Default)]
 pub(crate) struct Policies {
-    /// A hash map, because it is accessed several times per request.
+    /// The policy of each mover. This is a hash map for speed, because it is accessed several times per
+    /// request.
     by_name: HashMap<Box<str>, Policy, FxBuildHasher>,
     /// The keys of `by_name` in sorted order.
     names: BTreeSet<Box<str>>,
@@ -178,7 +179,8 @@ impl Movers {
             return Some(0);
         }
 
-        // An ARCHIVE that waits for the restore of its file must not use up the capacity for that restore.
+        // Do not count the ARCHIVEs that wait for the restore of their file. Otherwise they could use up the
+        // capacity that those restores need.
         let load = u32::try_from(entry.load() - entry.blocked_archives.len() as u64).unwrap_or(u32::MAX);
         let policy = self.policies.get(&entry.id);
         let by_policy = policy.and_then(|policy| policy.allowance(load));
@@ -237,12 +239,13 @@ impl Movers {
         self.refresh_allowance(cx, mover);
     }
 
-    /// Stops counting a running ARCHIVE in its mover's load. Returns `false` if it was not counted.
+    /// Marks a running ARCHIVE as waiting for the restore of its file, so that it no longer counts in its
+    /// mover's load. Returns `false` if it was already marked.
     pub(in crate::dispatch) fn mark_blocked(&mut self, handle: Handle, mover: MoverId) -> bool {
         self.entries.at_mut(mover).blocked_archives.insert(handle)
     }
 
-    /// Releases the charges of a request that has stopped running on the mover.
+    /// Stops counting a request and its `bytes` against the limits of the mover on which it was running.
     pub(in crate::dispatch) fn discharge_mover(
         &mut self,
         cx: &Context,

@@ -22,7 +22,8 @@ const LIMIT: &str = "limit";
 /// The maximum number of movers that can be drained or limited at the same time.
 const MAX_OPERATOR_POLICIES: usize = 4096;
 
-/// After a restart, movers get this long to reconnect before a quarantine is lifted for lack of other movers.
+/// A quarantine ends early if no other mover can do the work. After a restart, the other movers get this long
+/// to reconnect before that rule is applied.
 const RECONNECT_PERIOD: Duration = Duration::from_secs(60);
 
 /// The suffix of the store record of a quarantine whose cause is [`QuarantineCause::MissedCopies`].

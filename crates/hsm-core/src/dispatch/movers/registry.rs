@@ -53,10 +53,11 @@ pub(crate) struct Mover {
     pub(super) liveness: Liveness,
     /// The mover's running requests, in the order in which they were dispatched or claimed.
     pub active: List,
-    /// Running requests with a sequence number up to this one are to be requeued.
+    /// Running requests whose sequence number is at most this value must be requeued.
     pub(super) reclaim_up_to: u64,
     pub running: [u32; 3],
-    /// The running archives that wait for the restore of their file. They count against no shared limit.
+    /// The running ARCHIVEs that wait for the restore of their file. They do not count against the limits
+    /// that they would share with that restore.
     pub(super) blocked_archives: BTreeSet<Handle>,
     pub done: [u64; 3],
     /// The mover's completions in the last minute.
@@ -76,8 +77,8 @@ impl Mover {
         self.is_connected() && self.is_mover
     }
 
-    /// Returns whether the mover uses our library instead of the C coordinatool's. Only our library supports
-    /// leases.
+    /// Returns whether the mover uses this project's client library instead of the C coordinatool's. Only
+    /// this project's library supports leases.
     pub(crate) fn has_our_library(&self) -> bool {
         self.features.lease
     }

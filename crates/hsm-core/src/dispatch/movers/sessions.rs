@@ -95,9 +95,8 @@ impl Movers {
         };
 
         // `claims` has the connections that wait for an id which is in use. Only one connection at a time may
-        // wait for an id. A further connection is refused, but is not reported as a second copytool, because
-        // a single mover leaves several abandoned connections in the listen queue while the daemon is
-        // stopped.
+        // wait for an id, so a further connection is refused. It is not reported as a second copytool: while
+        // the daemon is stopped, a single mover can leave several abandoned connections in the listen queue.
         if self.claims.contains_key(&host) {
             effects.refuse(conn, "ehlo", EEXIST, "id already used by another client");
             return None;
@@ -149,10 +148,10 @@ impl Movers {
         AcceptedEhlo { peer, running: ehlo.hai_list.unwrap_or_default(), refused: Vec::new() }
     }
 
-    /// Makes a connection the mover for `host`. It inherits the state of a disconnected mover with that name.
+    /// Makes a connection the mover for `host`. No connected mover may have that name.
     ///
-    /// No connected mover may have that name. If a disconnected one has it, the result carries that mover's
-    /// `MoverId`, and the one in `peer` becomes invalid.
+    /// If a disconnected mover has the name, the connection inherits that mover's state. The result then has
+    /// the old `MoverId`, and the `MoverId` in `peer` becomes invalid.
     pub(super) fn take_mover_name(&mut self, peer: Peer, host: HostId, ehlo: Ehlo) -> AcceptedEhlo {
         let Peer { conn, mover: fresh } = peer;
         let old = self.host(host).mover;
@@ -224,7 +223,7 @@ impl Movers {
         self.mark_for_requeue(mover, before);
         let lease_ms = self.grant_lease(cx, mover);
 
-        // Only a mover with our library understands these fields.
+        // Only a mover with this project's client library understands these fields.
         let has_our_library = self.entries.at(mover).has_our_library();
         let (refused, leadership) =
             if has_our_library { (refused, cx.leadership) } else { (Vec::new(), None) };

@@ -64,17 +64,18 @@ impl Movers {
         true
     }
 
-    /// Marks the requests of a mover whose lease has expired for requeuing.
+    /// Handles a mover whose lease has expired, by marking its requests for requeuing.
     ///
-    /// Its REMOVEs stay with it, unless it has reported that it keeps removed copies. If any request is taken
-    /// from the mover, its next message closes its connection.
+    /// The mover keeps its REMOVEs, unless it has reported that it moves removed copies to a trash. If any
+    /// request is taken from the mover, the daemon closes the connection at the mover's next message.
     fn evict(&mut self, cx: &mut Context, mover: MoverId) {
         let entry = self.entries.at(mover);
         let sequence_at_eviction = cx.table.sequence();
 
-        // The mover may be frozen just before it deletes a copy by name. If the REMOVE went to another mover,
-        // the file could be archived again and released, and this mover would then delete its only copy.
-        // A mover that moves removed copies to a trash cannot cause that loss.
+        // The mover may have frozen just before deleting a copy. If another mover completed the REMOVE, the
+        // file could be archived again and released. On resuming, the frozen mover would delete the new copy,
+        // which has the same name and is the file's only data. A mover that moves removed copies to a trash
+        // cannot cause that loss.
         let mut kept: Vec<Handle> = Vec::new();
         if !entry.report.as_ref().is_some_and(|report| report.keeps_removed_copies) {
             let active = cx.table.list_from(entry.active.head);
@@ -99,7 +100,8 @@ impl Movers {
         self.mark_for_requeue(mover, sequence_at_eviction);
     }
 
-    /// Marks a mover that renews its lease as responsive again. Returns whether it had missed a renewal.
+    /// Handles a lease renewal. If the mover had missed a renewal, marks it as responsive again and returns
+    /// `true`.
     pub(crate) fn end_silence(&mut self, mover: MoverId) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness != Liveness::Silent {
@@ -113,8 +115,8 @@ impl Movers {
     /// Closes the connection of an evicted mover that has sent a message. Returns whether to ignore the
     /// message.
     ///
-    /// A renewed lease would let the mover continue requests that other movers have. Only the reply to an
-    /// `ehlo` can tell it which ones to abandon.
+    /// With a renewed lease, the mover would continue requests that have been given to other movers. The
+    /// mover must reconnect, because only the reply to an `ehlo` lists the requests that it must abandon.
     pub(crate) fn close_if_evicted(&mut self, Peer { conn, mover }: Peer, effects: &mut Effects) -> bool {
         let entry = self.entries.at_mut(mover);
         if entry.liveness == Liveness::Evicted {

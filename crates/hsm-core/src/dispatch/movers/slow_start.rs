@@ -16,7 +16,8 @@ use crate::ids::MoverId;
 
 /// How many ARCHIVEs a mover may run at first.
 const INITIAL_WINDOW: u32 = 16;
-/// How long the window stays full before it doubles.
+/// The window is the number of ARCHIVEs that a mover may run. It doubles this long after the mover has filled
+/// it.
 const GROWTH_INTERVAL: Duration = Duration::from_secs(1);
 /// How long a successful ARCHIVE counts as evidence that the mover can write.
 const SUCCESS_LIFETIME: Duration = Duration::from_secs(10);
@@ -47,7 +48,8 @@ impl Movers {
             let is_unlimited = entry.recv.is_some_and(|recv| recv.max_archive.is_none());
             let is_unproven = state.last_success.is_none_or(|at| now.since(at) > SUCCESS_LIFETIME);
             let pauses = cx.config.ask_lustre && !cx.config.archive_pause.is_zero();
-            // The timer that widens the window finds the mover by its name.
+            // Only a named mover gets a slow start, because the timer that widens the window finds the mover
+            // by its name.
             let is_named = entry.host.is_some();
             state.window = (is_unlimited && is_unproven && pauses && is_named).then_some(INITIAL_WINDOW);
             state.grows_at = None;
