@@ -25,7 +25,7 @@ impl Outcome {
     }
 }
 
-/// Whether another mover could search for a copy that the movers tried so far did not find.
+/// Whether there is another mover that could look for a copy, after the tried movers have not found it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UntriedMover {
     /// An untried mover is connected and accepts requests.
@@ -61,6 +61,7 @@ pub(super) enum ArchiveAtFault {
 pub(super) enum CancelledBy {
     /// A user has cancelled the request at the MDT, which has a record of the cancel.
     User,
-    /// An operator or the coordinator itself has cancelled it, so the MDT has no record of the cancel.
+    /// An operator or the coordinator itself has cancelled the request, so the MDT has no record of the
+    /// cancel.
     Operator,
 }

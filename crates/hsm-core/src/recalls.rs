@@ -1,4 +1,5 @@
-//! What operators see of the restores that wait for a copy in cold storage, or for an old destination.
+//! Views for operators of the restores that wait for their copy. The copy is in cold storage, or in an
+//! unavailable *old destination* (a destination of an earlier file system).
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use coordinatool_hsm_protocol::recall::DeferralCause;
 pub enum RecallStage {
     /// The recall would exceed the daily limit of its destination.
     OverLimit,
-    /// The limit is no obstacle, but no mover has reported the recall as running yet.
+    /// The daily limit allows the recall, but no mover has reported it as running yet.
     Starting,
     Running,
 }
@@ -26,7 +27,7 @@ pub struct RecallWait {
     pub location: String,
     pub bytes: u64,
     pub daily_limit_bytes: u64,
-    /// The bytes that have been counted against that limit today.
+    /// The bytes that have been counted against `daily_limit_bytes` today.
     pub used_bytes: u64,
     pub next_day_at: Wall,
     pub next_check_at: Wall,

@@ -1,4 +1,5 @@
-//! Functions that return alerts in the format of earlier releases. [`crate::alerts`] has their successors.
+//! Functions that return alerts in the format of earlier releases. The functions that replace them are in
+//! [`crate::alerts`].
 
 use coordinatool_hsm_api::{Alert, Store};
 

@@ -126,8 +126,8 @@ impl Plan {
         self.sets.front()?.files.front().copied()
     }
 
-    /// Consumes the candidate. `released` is its size in bytes, or `None` if it needs no restore. Returns
-    /// `true` if the caller should submit a restore.
+    /// Takes the file that [`Self::candidate`] has returned out of its set. `released` is the file's size in
+    /// bytes, or `None` if the file needs no restore. Returns `true` if the caller should submit a restore.
     pub fn looked(&mut self, released: Option<u64>) -> bool {
         let Some(mut set) = self.sets.pop_front() else { return false };
         let file = set.files.pop_front().filter(|file| !self.under_way.contains(file));

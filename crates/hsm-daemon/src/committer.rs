@@ -332,12 +332,13 @@ impl Worker {
         }
     }
 
-    /// Reports the oldest `done` in-flight groups, along with groups that wrote nothing and need no sync.
+    /// Reports the in-flight groups that have finished, oldest first. `done` is the number of completed
+    /// syncs. A group that wrote nothing needs no sync.
     fn report_done(&mut self, done: Result<usize, StoreError>) {
         let mut done = match done {
             Ok(count) => count,
             Err(error) => {
-                // After this call, no group has written operations, so the code below reports all groups.
+                // This call empties `written` in every group, so the loop below reports all groups.
                 self.move_unsynced_to_backlog(&error);
                 0
             }
@@ -433,8 +434,9 @@ impl Worker {
         }
     }
 
-    /// Writes the removals of stored requests ahead of the rest of the backlog. Only removals free space in a
-    /// full store, and they would otherwise be stuck forever behind a new request that does not fit.
+    /// Takes the operations that remove stored requests from the backlog, and writes them first. Only
+    /// removals free space in a full store. In their normal order, they could wait forever behind a new
+    /// request that does not fit.
     fn write_removals(&mut self) {
         let removed = self.backlog.removed_requests(&|key| self.store.may_hold(key));
         let mut written = BTreeSet::new();

@@ -78,7 +78,8 @@ impl Supervisor {
         while self.run_once(&mut delay).is_continue() {}
     }
 
-    /// Runs the manager until it exits, and waits for the next start. Breaks if a stop is requested.
+    /// Runs the manager until it exits, and then waits for the restart delay. Returns `Break` if a stop is
+    /// requested.
     fn run_once(&self, restart_delay: &mut Duration) -> ControlFlow<()> {
         if UnixStream::connect(&self.socket).is_ok() {
             tracing::debug!("another HA manager is already listening on {}", self.socket.display());

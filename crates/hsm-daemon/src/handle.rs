@@ -25,7 +25,8 @@ pub struct CoreHandle {
     calls: mpsc::Sender<Call>,
 }
 
-/// The receiving end of a [`CoreHandle`]. Each term runs the closures while it lasts.
+/// The receiving end of a [`CoreHandle`]. The current term runs the closures that other threads send through
+/// the handle.
 #[derive(Debug, Clone)]
 pub(crate) struct QueuedCalls(Rc<Mutex<mpsc::Receiver<Call>>>);
 

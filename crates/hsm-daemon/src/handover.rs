@@ -85,8 +85,8 @@ impl Inherited {
         }
     }
 
-    /// Closes the sockets and the pipe, and returns all mount roots. Treat them like the result of
-    /// [`Inherited::old_roots`].
+    /// Closes the sockets and the pipe, and returns the descriptors of all mount roots. As with
+    /// [`Inherited::old_roots`], the caller must end their registrations before it closes them.
     pub fn give_up(mut self) -> Vec<OwnedFd> {
         // Close the pipe first, to unblock the kernel if it is waiting to write to it.
         let root = self.registration.take().map(|Registration { pipe: _, root }| root);
@@ -137,7 +137,8 @@ impl Inherited {
         // Close the unused pipes before their roots, to unblock the kernel.
         drop(pipes);
 
-        // The port of a socket can stay busy for a moment even if this run closes its copy.
+        // The service manager has its own copy of each socket. The port can therefore stay busy for a moment
+        // after this run has closed the socket.
         let passed_a_socket = listeners.iter().chain(&others).any(|fd| kind_of(fd) == Some(FileType::Socket));
         drop(others);
         old_roots.extend(roots);

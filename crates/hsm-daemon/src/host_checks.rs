@@ -115,7 +115,8 @@ fn check_http_addresses(settings: &Settings) -> Vec<Finding> {
     findings
 }
 
-/// Checks the daemon's certificate for each key that needs one with the role server.
+/// Checks that the daemon's certificate has the role `server`, once for each configured key that requires
+/// this role.
 fn check_certificate(security: &SecuritySettings) -> Vec<Finding> {
     let keys = [
         ("api_listen", security.api_listen.is_some()),

@@ -77,7 +77,7 @@ pub struct BufferShare {
 }
 
 impl BufferShare {
-    /// Creates an empty share.
+    /// Creates the share of a peer that has not buffered any input yet.
     pub fn new(inputs: &Rc<Inputs>) -> Self {
         Self { inputs: Rc::clone(inputs), bytes: 0, arrival_number: None }
     }

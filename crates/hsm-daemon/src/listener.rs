@@ -195,7 +195,7 @@ fn resolve(host: &str, port: &str) -> io::Result<Vec<SocketAddr>> {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Retry {
     Never,
-    /// For up to 30 seconds.
+    /// Repeat the lookup for up to 30 seconds while no name server responds.
     WhileNoNameServer,
 }
 
@@ -283,7 +283,7 @@ pub(crate) async fn accept_each<Reason: fmt::Display>(
     }
 }
 
-/// Accepts and closes the next waiting connection. Returns its peer.
+/// Accepts and closes the next waiting connection. Returns the peer's address.
 async fn close_next(listener: &TcpListener) -> Option<SocketAddr> {
     let (_, peer) = tokio::time::timeout(Duration::from_millis(10), listener.accept()).await.ok()?.ok()?;
     Some(peer)

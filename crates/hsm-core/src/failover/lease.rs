@@ -14,7 +14,8 @@ const MAX_RECORDED_TIME: Duration = Duration::from_secs(24 * 3600);
 pub(super) struct SeenLease {
     pub process: String,
     pub text: Option<String>,
-    /// `None` if the record is missing or cannot be parsed. Such a record still has to time out.
+    /// `None` if the record is missing or cannot be parsed. Another daemon may still be active in that case,
+    /// so the lease does not count as released.
     pub lease: Option<Lease>,
     /// When this content of the record was first read from this redis process. The record was written before
     /// that time.
@@ -49,13 +50,13 @@ impl SeenLease {
         }
     }
 
-    /// Returns the lease if its holder wrote it to this redis process. Only then can no later write of that
-    /// holder be missing.
+    /// Returns the lease if its holder wrote it to this redis process. Any other process has only a copy, and
+    /// may lack the holder's later writes.
     pub(crate) fn written_to_this_redis(&self) -> Option<&Lease> {
         self.lease.as_ref().filter(|lease| lease.redis_process == self.process)
     }
 
-    /// Returns the time after which the holder has stopped, unless it has renewed the lease.
+    /// Returns the time by which the holder will have stopped serving if it does not renew the lease.
     pub(crate) fn expiry(&self, own_timeout: Duration) -> Mono {
         let holders_timeout =
             self.lease.as_ref().map_or(Duration::ZERO, |lease| recorded_time(lease.timeout_ms));

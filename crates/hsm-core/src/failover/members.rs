@@ -16,7 +16,7 @@ pub(super) struct Peer {
     pub record: Member,
     /// When the record was first read with its current content.
     pub changed_at: Mono,
-    /// The start of the current series of timely updates without a problem.
+    /// Since when the daemon has been updating its record in time and has reported no problem.
     healthy_since: Option<Mono>,
 }
 
@@ -25,7 +25,8 @@ impl Peer {
         now.since(self.changed_at) >= timeout
     }
 
-    /// Returns for how long the daemon has been able to take over, or `None` if it is not known to be.
+    /// Returns for how long this peer has been healthy enough to take over. Returns `None` if the peer is not
+    /// known to be healthy.
     pub(crate) fn healthy_for(&self, now: Mono, timeout: Duration) -> Option<Duration> {
         if self.is_silent(now, timeout) {
             return None;

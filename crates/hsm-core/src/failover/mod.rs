@@ -5,7 +5,7 @@
 //!
 //! - **The lease** is a record in redis that the active daemon rewrites several times per timeout. A standby
 //!   takes over when the record has not changed for a whole timeout on its own monotonic clock. The active
-//!   daemon stops earlier than that, counted from when it sent its last confirmed renewal.
+//!   daemon stops earlier: less than one timeout after it sent its last confirmed renewal.
 //! - **Epochs** order the terms. Redis can lose writes and can have two masters, so two daemons can both hold
 //!   a lease. A daemon ends its term as soon as a mover or Lustre reports a higher epoch.
 //! - **The witness** is a file in Lustre on which each term locks the byte at its epoch. Daemons that reach
@@ -85,7 +85,8 @@ pub enum Event {
         /// Whether the store reported that it may lack assignments.
         may_lack_assignments: bool,
     },
-    /// The shell has finished the term. This follows [`Effect::Interrupt`], or the shell's own decision.
+    /// The shell has finished the term, either after [`Effect::Interrupt`] or because the shell itself has
+    /// decided to stop.
     Finished(Finish),
     /// The configuration was reloaded, and `lease_ms` has this value.
     MoverLease(Duration),
@@ -117,7 +118,7 @@ pub enum Finish {
 pub enum Effect {
     /// Perform this exchange with the redis master. [`Event::Exchanged`] must follow.
     Exchange(Exchange),
-    /// Lock this epoch on the witness, if there is one, and then look for the locks of other daemons.
+    /// Lock the given epoch, if any, in the witness file, and then look for the locks of other daemons.
     /// [`Event::Witnessed`] must follow.
     CheckWitness(Option<Epoch>),
     /// Start a term. [`Event::Finished`] must follow eventually.
@@ -154,7 +155,7 @@ pub struct Predecessor {
     pub name: String,
     /// The UUID of its Lustre client mount.
     pub lustre_client: Option<String>,
-    /// `HOST:PORT` of a port on which it has listened.
+    /// One of the addresses on which that daemon was listening, as `HOST:PORT`.
     pub address: Option<String>,
 }
 

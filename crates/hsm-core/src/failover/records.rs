@@ -12,7 +12,7 @@ pub struct Lease {
     pub epoch: Epoch,
     /// The name of the daemon.
     pub holder: String,
-    /// The random id of its process.
+    /// The random id of the holder's process.
     pub run: u64,
     /// See [`Identity::lustre_client`].
     pub lustre_client: Option<String>,
@@ -27,11 +27,11 @@ pub struct Lease {
     pub mover_lease_ms: u64,
     /// The term has recovered the queue and is serving.
     pub serving: bool,
-    /// The redis process has every assignment that a mover has received, or else it has a record that
-    /// assignments may be missing.
+    /// The next term can trust this redis process. Either it has every assignment that a mover has received,
+    /// or it has a record which states that assignments may be missing.
     #[serde(rename = "complete")]
     pub has_all_assignments: bool,
-    /// No mover runs a remove request that the store does not list as assigned.
+    /// The term may dispatch removes: the store has an assignment for every remove that a mover is running.
     pub removes_allowed: bool,
     /// The term has ended, so a standby need not wait for the timeout.
     pub released: bool,
@@ -62,11 +62,11 @@ pub struct Identity {
 pub struct Member {
     #[serde(flatten)]
     pub identity: Identity,
-    /// The random id of its process.
+    /// The random id of the daemon's process.
     pub run: u64,
     /// Incremented by each update.
     pub serial: u64,
-    /// The daemon is in a term, so it may be registered with Lustre.
+    /// The daemon has begun a term and has not finished it, so it may be registered with Lustre.
     pub in_term: bool,
     /// The reason why the daemon could not serve.
     pub problem: Option<String>,

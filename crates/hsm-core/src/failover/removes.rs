@@ -20,38 +20,42 @@ use coordinatool_hsm_protocol::failover::Epoch;
 /// The safety margin that is added to a mover's lease. The coordinator adds the same margin.
 const MOVER_LEASE_MARGIN: Duration = Duration::from_secs(1);
 
-/// The times that the rules depend on.
+/// The durations that decide when a term may dispatch removes.
 #[derive(Debug, Clone, Copy)]
 pub(super) struct Timing {
     /// How long a witness check is valid after it was sent.
     pub validity: Duration,
-    /// The longest time for which another term can continue after this one has locked its epoch.
+    /// The longest time for which an older term can continue after this term has locked its epoch in the
+    /// witness file.
     pub timeout: Duration,
     pub mover_lease: Duration,
 }
 
-/// The state of the rules for one term.
+/// The state that decides whether one term may dispatch removes.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RemovePermit {
     /// When this term or its predecessor last knew that no other term existed.
     last_exclusive: Option<Mono>,
-    /// The predecessor's epoch, until the first witness check has shown that no term came in between.
+    /// The epoch of the predecessor from which this permit was inherited. The first witness check uses it to
+    /// detect a term between the predecessor and this term, and then clears it.
     inherited_from: Option<Epoch>,
     /// The earliest time for removes under rule 2 of the module's documentation: the movers of other terms
     /// have stopped by then.
     not_before: Mono,
-    /// Until when the last witness check is valid (rule 1 of the module's documentation).
+    /// When the result of the last witness check expires. Removes stop then (rule 1 of the module's
+    /// documentation).
     valid_until: Mono,
 }
 
 impl RemovePermit {
-    /// Continues the permit that the term with `epoch` still had at the time `at`.
+    /// Creates a permit that is inherited from the term with `epoch`. That term was still allowed to dispatch
+    /// removes at the time `at`.
     pub(crate) fn inherited(epoch: Epoch, at: Mono) -> Self {
         Self { last_exclusive: Some(at), inherited_from: Some(epoch), ..Self::default() }
     }
 
-    /// Records a witness check that was sent at `sent` and found no higher epoch. `highest_other` is the
-    /// highest lower epoch that it found.
+    /// Records a witness check that was sent at `sent` and found no epoch above this term's. `highest_other`
+    /// is the epoch of the newest other term that the check found.
     pub(crate) fn record_witness_check(
         &mut self,
         now: Mono,

@@ -15,7 +15,7 @@ use super::records::Identity;
 pub struct Active {
     pub name: String,
     pub epoch: Epoch,
-    /// Whether it has recovered the queue.
+    /// Whether the active daemon has recovered the queue.
     pub serving: bool,
     pub identity: Identity,
 }

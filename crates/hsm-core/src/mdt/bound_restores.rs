@@ -38,13 +38,13 @@ const ETIMEDOUT: i32 = 110;
 pub(crate) const EINVAL: i32 = 22;
 /// The maximum delay before a resubmission that the MDT could not accept is repeated.
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(60);
-/// The minimum time in which a mover can claim a restore that arrived already bound. Movers reconnect faster
-/// than this.
+/// If a restore is already bound to a mover when it arrives, the coordinator waits at least this long for
+/// that mover to claim it. Movers need less time to reconnect.
 const MIN_CLAIM_PERIOD: Duration = Duration::from_secs(12);
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum UnbindStage {
-    /// The restore arrived already bound, and its mover may still claim it.
+    /// The restore was already bound to a mover when it arrived. That mover may still claim it.
     AwaitingClaim,
     /// The restore is being failed at the MDT.
     Failing,
@@ -190,8 +190,8 @@ impl Mdt {
             UnbindStage::AwaitingClaim if is_unbound => return Decision::RequeueUnbound(handle),
             UnbindStage::AwaitingClaim => {}
 
-            // The MDT did not know the restore when it was failed, but now has it again, still bound. Fail it
-            // once more.
+            // The MDT did not know the restore when the coordinator sent the error. Now the MDT has the
+            // restore again, and the binding still exists. Fail the restore once more.
             UnbindStage::Resubmitting if !is_unbound && bound.was_unknown_when_failed => {
                 bound.stage = UnbindStage::Failing;
                 self.bound_restores.open_queries.withdraw(&handle);
@@ -207,11 +207,12 @@ impl Mdt {
         Decision::NoAction
     }
 
-    /// Resubmits a restore that is bound to a lost mover, after the coordinator has failed it at the MDT.
-    /// `errno` is the MDT's final reply to that completion. Does nothing for any other request.
+    /// Resubmits a restore that is bound to a lost mover, after the coordinator has sent the MDT an error
+    /// completion for it. `errno` is the MDT's final reply to the completion. Does nothing for any other
+    /// request.
     ///
     /// Returns `RequeueUnbound` instead if the MDT has rejected the completion and has delivered the restore
-    /// again without the binding, because any mover can run that one.
+    /// again without the binding. Any mover can then run the restore.
     pub(super) fn resubmit_if_bound(
         &mut self,
         cx: &mut Context,
@@ -232,7 +233,8 @@ impl Mdt {
         bound.stage = UnbindStage::Resubmitting;
         bound.was_unknown_when_failed = errno == ENOENT;
         if errno == 0 {
-            // The error that the MDT has accepted also ended the repeated delivery.
+            // The MDT has accepted the error, so the restore has ended even if the MDT had delivered it
+            // again.
             bound.was_redelivered_unbound = false;
         } else if bound.was_redelivered_unbound {
             return Decision::RequeueUnbound(handle);
@@ -244,7 +246,7 @@ impl Mdt {
 
     fn resubmit_bound_restore(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) {
         let mut item = cx.table.item(handle);
-        // The blocked reader has already been woken with an error.
+        // The reader has already been woken with an error, so no process is blocked on the new restore.
         item.flags &= !HSM_REQ_BLOCKING;
         let number = self.bound_restores.open_queries.open(&mut cx.table, handle, ());
         effects.call_mdt(LustreCall::Request { item: Box::new(item), number });

@@ -181,10 +181,11 @@ impl Mdt {
         let is_archive = request.kind == Kind::Archive;
         let is_copy_gone = self.is_copy_gone(cx, handle);
 
-        // An administrator may have purged the MDT's requests while the daemon was down. One request that is
-        // still in the MDT's log rules that out for its whole FID sequence, and only `MAX_SEQUENCES`
-        // sequences are tracked. A REMOVE whose copy is gone is exempt, because the MDT must learn of that
-        // removal even after a purge.
+        // An administrator may have purged the MDT's requests while the daemon was down. Three cases need no
+        // check for a purge:
+        // - The request is a REMOVE whose copy is gone. The MDT must learn of the removal even after a purge.
+        // - The limit of `MAX_SEQUENCES` tracked FID sequences is reached.
+        // - A request of the same FID sequence was found in the MDT's log, which rules out a purge.
         let may_be_purged = request.has(MAY_PREDATE_DAEMON)
             && !is_copy_gone
             && self.checks.unpurged.len() < MAX_SEQUENCES
@@ -297,8 +298,8 @@ impl Mdt {
         }
     }
 
-    /// Starts the check of a detached REMOVE immediately if its copy is already gone, because it needs no
-    /// mover. Returns whether it did.
+    /// Starts the check of a detached REMOVE immediately if the copy is already gone. Such a REMOVE need not
+    /// wait for a mover. Returns whether the check was started.
     pub(crate) fn set_aside_if_copy_gone(
         &mut self,
         cx: &mut Context,
@@ -317,8 +318,8 @@ impl Mdt {
         cx.config.ask_lustre && self.is_superseded(cx, handle) && !self.checks.is_full()
     }
 
-    /// Starts the check of a detached REMOVE immediately if it is superseded, because it needs no mover.
-    /// Returns whether it did.
+    /// Starts the check of a detached REMOVE immediately if the file has a newer ARCHIVE. Such a REMOVE need
+    /// not wait for a mover. Returns whether the check was started.
     pub(crate) fn set_aside_if_superseded(
         &mut self,
         cx: &mut Context,

@@ -119,13 +119,14 @@ impl RequestFacts {
         match state {
             None | Some(Err(ENOSYS)) => CheckResult::Dispatch,
             Some(Ok(state)) => self.evaluate_file_state(state),
-            // The file was deleted. Unless its copy is known to be gone too, let the mover decide.
+            // The file was deleted. A REMOVE whose copy is known to be gone too needs no mover. Every other
+            // request is dispatched.
             Some(Err(ENOENT)) if self.kind == Kind::Remove && self.is_copy_gone => {
                 CheckResult::CopyAlreadyGone
             }
             Some(Err(ENOENT)) => CheckResult::Dispatch,
-            // A restore's file state is queried only to interpret an unknown request, and the MDT knows this
-            // one.
+            // For a restore, the file's state matters only if the MDT does not know the request. The MDT
+            // knows this restore, so the failed query is ignored.
             Some(Err(_)) if self.kind == Kind::Restore => CheckResult::Dispatch,
             Some(Err(_)) => CheckResult::RepeatLater,
         }

@@ -110,7 +110,7 @@ impl<'a> MdtView<'a> {
         count_files(stopped.filter_map(|failure| failure.path_of_unfound_copy.as_ref()))
     }
 
-    /// Fills in the gauges of this part.
+    /// Fills in the gauges of the `mdt` module.
     pub(crate) fn count(&self, counts: &mut Counters) {
         counts.ending = self.0.pending_completions.len() as u64;
         counts.asking = self.0.checks.len() as u64;

@@ -98,7 +98,7 @@ impl KeepAlive {
 /// Why one step of the sweep has stopped.
 enum Sweep {
     ReachedTarget,
-    /// It has scanned as many entries as one step may.
+    /// The step has scanned the maximum number of entries.
     Unfinished,
     /// The rate limit is reached, or too many keepalives are unanswered.
     Throttled,
@@ -262,8 +262,8 @@ impl Mdt {
         Sweep::ReachedTarget
     }
 
-    /// Starts the next round, one interval after the start of the finished round. If the finished round was
-    /// hurried or is a whole interval late, the next round starts now.
+    /// Starts the next round, one interval after the start of the finished round. The next round starts now
+    /// instead if the finished round ran at full speed (`is_hurried`), or is a whole interval late.
     fn finish_round(&mut self, cx: &Context, interval: Duration) {
         let now = cx.now.mono;
         let due = self.keepalive.began + interval;
@@ -286,7 +286,8 @@ impl Mdt {
         let request = cx.table.at(handle);
         match request.state {
             State::Free | State::Detached => return false,
-            // These requests are queried on their own schedules.
+            // Requests in these states need no periodic keepalive, because other code queries the MDT about
+            // them.
             State::Investigating | State::BoundToLostMover => return false,
 
             // Let the MDT time out a request that has run for too long, or whose mover no longer responds.
@@ -341,8 +342,8 @@ impl Mdt {
         let Some(handle) = cx.table.find(key) else {
             return Decision::NoAction;
         };
-        // Ignore a reply to a query that predates the request's current state. A cancellation is permanent,
-        // so it still applies.
+        // Ignore a reply to a query that predates the request's current state. ECANCELED is the exception,
+        // because a cancelled request stays cancelled.
         if number < cx.table.at(handle).state_sequence && errno != ECANCELED {
             return Decision::NoAction;
         }

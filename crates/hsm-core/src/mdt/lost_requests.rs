@@ -118,7 +118,8 @@ pub(crate) struct Investigations {
 pub(super) struct InvestigatedError {
     pub fid: Fid,
     pub kind: Kind,
-    /// The error may mean that the MDT evicted the mover. Otherwise, the MDT may not have known the request.
+    /// If `true`, the suspected cause of the error is that the MDT evicted the mover. If `false`, the
+    /// suspected cause is that the MDT did not know the request.
     pub may_be_evicted: bool,
 }
 
@@ -155,7 +156,8 @@ pub(crate) struct SecondCopytoolDetector {
 }
 
 impl SecondCopytoolDetector {
-    /// Counts a request that was already done when a mover reached it, and logs an error if there are many.
+    /// Counts a request whose work had already been done when a mover tried to run it. Logs an error if there
+    /// are many such requests.
     pub(super) fn count_request_done_elsewhere(&mut self, now: Mono) {
         if self.add(now) {
             tracing::error!(
@@ -166,8 +168,8 @@ impl SecondCopytoolDetector {
         }
     }
 
-    /// Counts a request that was already done when a mover reached it. Returns whether to log a warning. That
-    /// takes several such requests, because an MDT restart also causes a few.
+    /// Counts a request whose work had already been done when a mover tried to run it. Returns whether to log
+    /// a message. A message needs several such requests, because an MDT restart also causes a few.
     fn add(&mut self, now: Mono) -> bool {
         const COUNT_WINDOW: Duration = Duration::from_secs(600);
         const WARNING_THRESHOLD: u32 = 10;

@@ -75,8 +75,9 @@ impl Mdt {
         self.failed.all.get(&cx.table.target(handle)).map_or(&[], |failure| &failure.tried_movers)
     }
 
-    /// Returns the movers that missed the copy of a request that has just succeeded. The list is empty if the
-    /// search had stopped in between, because an administrator may have put the copy back during that time.
+    /// For a request that has just succeeded, returns the movers that had failed to find its copy. The list
+    /// is empty if the search for the copy was stopped for a while, because an administrator may have put the
+    /// copy back during that time.
     pub(crate) fn movers_proved_wrong(&self, cx: &Context, handle: Handle) -> Vec<String> {
         if self.failed.all.is_empty() {
             return Vec::new();
@@ -136,14 +137,14 @@ impl Mdt {
         self.store_failure(cx, &target, effects);
     }
 
-    /// Returns whether a request may be resubmitted for another mover. A full list of failed requests would
-    /// drop the record of the tried movers, and the search would never end.
+    /// Returns whether a request may be resubmitted for another mover. This needs room in the list of failed
+    /// requests, which records the tried movers. Without that record, the search would never end.
     fn can_resubmit(&self, cx: &Context) -> bool {
         self.failed.all.len() < cx.config.dead_letters
     }
 
-    /// Prepares to resubmit a REMOVE for another mover, provided that the MDT still lists a copy for its
-    /// file. Returns `None` if that is not possible now.
+    /// Returns an investigation that resubmits a REMOVE for another mover if the MDT still lists a copy of
+    /// the file. Returns `None` if no investigation can start, or if the list of failed requests is full.
     pub(crate) fn repeat_remove(
         &mut self,
         cx: &mut Context,
@@ -214,8 +215,8 @@ impl Mdt {
     /// Decides the next step for a released file of which the tried movers found no copy.
     ///
     /// The restore is resubmitted for another mover, or the search stops until one is available, or the copy
-    /// is recorded as lost. `untried` returns whether the archive has a mover besides the ones that it is
-    /// given. Does nothing if the request is no longer in the list of failed requests.
+    /// is recorded as lost. `untried` gets the names of the tried movers, and returns whether the archive has
+    /// another mover. Does nothing if the request is no longer in the list of failed requests.
     pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
@@ -263,10 +264,10 @@ impl Mdt {
         }
     }
 
-    /// Reconsiders the restores whose search for a copy has stopped, after the movers have changed. Takes
+    /// After the movers have changed, reconsiders the restores whose search for a copy has stopped. Takes
     /// time in proportion to the number of failed requests.
     ///
-    /// `untried` returns whether the archive has a mover besides the ones that it is given.
+    /// `untried` gets the names of the tried movers, and returns whether the archive has another mover.
     pub(crate) fn review_missing_copies(
         &mut self,
         cx: &Context,

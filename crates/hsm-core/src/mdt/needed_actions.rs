@@ -52,7 +52,8 @@ impl Mdt {
         }
 
         if !is_needed || is_duplicate_delivery(cx.table.at(handle)) {
-            // The request is dropped, so no later REMOVE will report the removal to the MDT.
+            // The request is dropped and not resubmitted, so the record of its removed copy is no longer
+            // needed.
             if is_copy_gone {
                 self.forget_removed_copy(key.fid, effects);
             }
@@ -123,7 +124,8 @@ impl Mdt {
         let request = cx.table.at(handle);
         match request.kind {
             Kind::Remove => self.is_superseded(cx, handle),
-            // Until the loss is confirmed, the ARCHIVE may still run under its own cookie, before the REMOVE.
+            // Until the MDT has confirmed that it lost the ARCHIVE, no resubmission is due. The ARCHIVE may
+            // still run under its old cookie, and therefore before the REMOVE.
             Kind::Archive => {
                 stage != InvestigationStage::CheckFileBeforeConfirming && has_newer_remove(cx, request.key())
             }

@@ -60,8 +60,8 @@ pub(crate) struct PendingCompletions {
     /// Recovered records of pending completions that are to be deleted. Their requests were still in the
     /// store, so they continue as ordinary requests.
     obsolete_records: Vec<RequestKey>,
-    /// The (file, cookie) of each completion that would damage its file if the file were archived before the
-    /// MDT accepts it.
+    /// The file and the cookie of each dangerous completion. Such a completion damages its file if an ARCHIVE
+    /// of the file succeeds before the MDT has accepted the completion.
     harmful: BTreeSet<(Fid, u64)>,
 }
 
@@ -83,7 +83,8 @@ impl PendingCompletions {
         self.by_key.contains_key(key)
     }
 
-    /// Returns whether a pending completion would damage this file if the file were archived first.
+    /// Returns whether this file has a pending completion that would damage the file if an ARCHIVE succeeded
+    /// before the MDT has accepted that completion.
     pub(super) fn would_harm(&self, fid: Fid) -> bool {
         !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
@@ -328,8 +329,8 @@ impl Mdt {
             return;
         }
 
-        // The file may have been archived in the meantime, and a cancel may refer to an ARCHIVE. Only
-        // EALREADY leaves an archived file intact.
+        // The file may have been archived in the meantime, and EALREADY is the only error that leaves an
+        // archived file intact. Use it for a cancel too, because the cancelled request may be an ARCHIVE.
         let may_be_archive = matches!(item.action, Action::Archive | Action::Cancel) && cx.config.ask_lustre;
         let errno = if may_be_archive { EALREADY } else { errno };
 

@@ -46,7 +46,8 @@ impl<K: Ord, V> OpenQueries<K, V> {
         number
     }
 
-    /// Returns the value of the query that a reply with this number satisfies. The query stays open.
+    /// Returns the value that is stored with the open query for `key`, unless the reply's `number` belongs to
+    /// an older query. The query stays open.
     pub(super) fn answered_by(&mut self, key: &K, number: u64) -> Option<&mut V> {
         self.0.get_mut(key).filter(|(asked, _)| number >= *asked).map(|(_, value)| value)
     }

@@ -219,7 +219,8 @@ impl Mdt {
             return compare_known(cx, run, handle, &record);
         }
 
-        // The coordinator does not have the request. The listing may be older than the request's completion.
+        // The coordinator does not have the request. The request may have completed since the listing was
+        // made.
         match record.status {
             ListedStatus::Cancelled | ListedStatus::Ended => {}
             // The MDT has not delivered the request yet. It is only counted, for the status.

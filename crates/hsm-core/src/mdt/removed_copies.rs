@@ -28,8 +28,8 @@ use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
 
-/// The maximum number of files that are remembered; the oldest are evicted. Only removes that complete during
-/// an MDT restart need an entry.
+/// The maximum number of files for which a removed copy is remembered. The oldest entries are evicted. Only a
+/// remove that completes during an MDT restart needs an entry.
 const MAX_ENTRIES: usize = 65_536;
 /// How long an entry is kept. This matches the time for which a resubmission is retried.
 const RETENTION: Duration = Duration::from_secs(7 * 86_400);
@@ -102,7 +102,8 @@ impl Mdt {
         }
     }
 
-    /// Deletes the entry for a file, because the MDT now knows of the removal or a new copy may exist.
+    /// Deletes the record that a file's copy was removed. Call this when the MDT has learned of the removal,
+    /// or when a new copy may exist.
     pub(crate) fn forget_removed_copy(&mut self, fid: Fid, effects: &mut Effects) {
         if self.removed_copies.remove(fid) {
             effects.record(record_name(fid), None);
@@ -162,8 +163,8 @@ impl Mdt {
         }))
     }
 
-    /// Ends a REMOVE whose success the MDT has accepted from the coordinator. The MDT now knows that the copy
-    /// is gone, so the record of the removal is no longer needed.
+    /// Ends a REMOVE after the coordinator has reported it as successful and the MDT has accepted that
+    /// report. The MDT now knows that the copy is gone, so the record of the removal is no longer needed.
     fn removal_accepted(&mut self, cx: &mut Context, handle: Handle, effects: &mut Effects) -> Decision {
         // This counts the removes that the coordinator has completed without a mover.
         cx.counts.removes_told += 1;

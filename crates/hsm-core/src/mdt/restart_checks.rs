@@ -34,8 +34,8 @@ pub(super) struct RestartChecks {
 }
 
 impl RestartChecks {
-    /// Returns whether the MDT is known not to have restarted between the arrival of a request and at most
-    /// [`CHECK_LIFETIME`] ago.
+    /// Returns whether there is evidence that the MDT has not restarted since the request arrived. The
+    /// evidence may be up to [`CHECK_LIFETIME`] old.
     pub(super) fn is_confirmed(&self, request: &Request, now: Mono) -> bool {
         // The arrival of the request is itself evidence that the MDT knew it.
         if self.is_valid_evidence(request.queued, now) {

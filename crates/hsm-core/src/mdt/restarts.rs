@@ -72,8 +72,8 @@ impl Mdt {
             InvestigationStage::Resubmit if has_open_query => investigation.was_redelivered = true,
             // This stage replaces a request that the MDT still has, so the evidence changes nothing.
             InvestigationStage::ReplaceArchive => {}
-            // A mover has completed the request, so the evidence that the MDT knows it may be outdated.
-            // Remember the evidence anyway, because it may also be a new delivery.
+            // A mover has completed the request, so the evidence may predate that completion. Remember the
+            // evidence anyway, because the MDT may really have delivered the request again.
             InvestigationStage::CheckFileAfterAttempt | InvestigationStage::ReportRemoval => {
                 investigation.was_redelivered = true
             }

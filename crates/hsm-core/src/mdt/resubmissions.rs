@@ -15,9 +15,11 @@ use crate::outcome::Outcome;
 use crate::table::UNCONFIRMED_BY_MDT;
 
 impl Mdt {
-    /// Handles the action that the MDT's log has for the file of an unconfirmed request. A restarted MDT
-    /// has forgotten the request but still logs it. An outdated request, or one from another file system, is
-    /// not in the log.
+    /// Handles the reply to a query of the MDT's log for an unconfirmed request. The reply is the action that
+    /// the log has for the request's file.
+    ///
+    /// After a restart, the MDT has forgotten the request, but its log still has it. An outdated request, or
+    /// one from another file system, is not in the log.
     pub(super) fn log_answered(
         &mut self,
         cx: &mut Context,
@@ -101,8 +103,7 @@ impl Mdt {
         effects: &mut Effects,
     ) -> Decision {
         let MdtReply { key, number, value: errno } = reply;
-        // The same call is also used to replace an ARCHIVE that the MDT still has. That reply is handled
-        // differently.
+        // A resubmission is also used to replace an ARCHIVE that the MDT still has. Handle that case first.
         if let Some(handle) =
             self.close_investigation_query(cx, key, number, InvestigationStage::ReplaceArchive)
         {
@@ -192,7 +193,8 @@ impl Mdt {
             }
         }
 
-        // The old request must not run in any case. EALREADY is the only error that leaves the file as it is.
+        // Whatever the reply was, the old request must not run. EALREADY is the only error that leaves the
+        // file as it is.
         Decision::Fail(handle, EALREADY)
     }
 }

@@ -1,8 +1,8 @@
 //! Keeps failed requests, and retries them automatically or at an operator's command.
 //!
-//! A `done` with an error has also completed the request at the MDT, so a retry submits a new request. A
-//! failure is kept until the same action succeeds for the file, is cancelled, or an operator forgets it. If
-//! the list is full, the oldest entry is dropped.
+//! When a mover reports an error with `done`, the request has ended at the MDT too. A retry therefore submits
+//! a new request. A failure is kept until the same action succeeds for the file or is cancelled, or until an
+//! operator forgets the failure. If the list is full, the oldest entry is dropped.
 //!
 //! The *target* of a request is its file, action and archive id. The list has one entry per target.
 
@@ -45,17 +45,17 @@ const MAX_RESUBMISSIONS: u32 = 1440;
 /// How a failed request is followed up.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FollowUp {
-    /// Run it again without a resubmission, because the MDT has delivered it again.
+    /// Run the request again without a resubmission, because the MDT has delivered it again.
     RunAgain,
     /// The mover found no copy, so try another mover.
     OtherMover,
-    /// Resubmit it, up to `retry_limit` times.
+    /// Resubmit the request, up to `retry_limit` times.
     Retry,
     /// Like `Retry`, but the archive may be at fault, so ENOENT does not mean that the file was deleted.
     RetryArchiveSuspected,
-    /// Resubmit it regardless of `retry_limit`, because its archive is at fault.
+    /// Resubmit the request regardless of `retry_limit`, because its archive is at fault.
     RetryWithoutLimit,
-    /// Keep it for an operator.
+    /// Do not retry the request, and keep it in the list for an operator.
     GiveUp,
     /// Like `GiveUp`, for a restore that found no copy.
     AwaitCopySearch,
@@ -226,7 +226,7 @@ impl Mdt {
             self.drop_oldest_failed(cx, effects);
         }
 
-        // A full list drops its entries for lost copies last, so it may have dropped the new entry already.
+        // If the list was full and all other entries were for lost copies, the new entry was dropped at once.
         let Some(failure) = self.failed.all.get_mut(&target) else { return };
         failure.add_attempt(item, truncated, failed_attempt(cx, completion));
         // The archive is at fault, so this failure does not count against `retry_limit`.
@@ -284,8 +284,8 @@ impl Mdt {
         self.resubmit_due_failures(cx, effects);
     }
 
-    /// Corrects a failed request that was marked as being retried. The request that looked like a new attempt
-    /// was the failed request itself, and has now completed.
+    /// Corrects an entry that was wrongly marked as being retried. The retry had found the failed request
+    /// still in the table, and had mistaken it for a new attempt. That request has now ended.
     pub(crate) fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) =
@@ -325,7 +325,8 @@ impl Mdt {
                 return;
             };
             let stage = self.failed.all.get(&oldest).map(|failure| failure.stage);
-            // Dropping an entry that was waiting for a retry makes its failure permanent, so count it too.
+            // `unlisted` counts permanent failures. An entry that was waiting for a retry counts too, because
+            // it will never be retried now.
             self.failed.unlisted +=
                 u64::from(matches!(stage, Some(RetryStage::GivenUp | RetryStage::Waiting(_))));
             tracing::warn!(

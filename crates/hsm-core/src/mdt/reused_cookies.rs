@@ -31,10 +31,12 @@ use crate::effect::Effects;
 use crate::errno::{EINVAL, SUCCESS};
 use crate::ids::Handle;
 
-/// An MDT gives out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the
-/// sequence alone selects the MDT.
+/// Flipping this bit of an object id gives a FID that is on the same MDT but belongs to no file. An MDT gives
+/// out at most 0x20000 object ids per sequence (`LUSTRE_METADATA_SEQ_MAX_WIDTH`), and the sequence alone
+/// selects the MDT.
 const DECOY_OBJECT_BIT: u32 = 1 << 31;
-/// Cookies start at the time in seconds, and grow by one for each request.
+/// Flipping this bit gives a cookie that no request has. Cookies start at the time in seconds, and grow by
+/// one for each request.
 const DECOY_COOKIE_BIT: u64 = 1 << 63;
 
 /// Why a request's cookie cannot be used as it is.
@@ -55,7 +57,7 @@ pub(crate) struct TakenCookie {
     pub is_interrupted: bool,
 }
 
-/// The unanswered keepalives that have named one decoy.
+/// The unanswered keepalives that were sent with the same decoy, a made-up FID or cookie.
 #[derive(Debug)]
 struct Unanswered {
     request: RequestKey,
@@ -95,8 +97,8 @@ impl ReusedCookies {
         match self.doubt_of(cx, key) {
             None => return LustreCall::KeepAlive { key, number },
             Some(Doubt::Unverified) => decoy.fid.oid ^= DECOY_OBJECT_BIT,
-            // Send a cookie that no request has, so that the MDT answers as for any request that it has
-            // forgotten.
+            // Send a cookie that no request has. The MDT then gives the same reply as for a forgotten
+            // request.
             Some(Doubt::Taken(_)) => decoy.cookie ^= DECOY_COOKIE_BIT,
         }
 
@@ -104,7 +106,8 @@ impl ReusedCookies {
         LustreCall::KeepAlive { key: decoy, number }
     }
 
-    /// Closes a keepalive. Returns the key of its request if it named a decoy.
+    /// Counts one keepalive with the key `decoy` as answered. Returns the key of the real request, or `None`
+    /// if no keepalive has used this key as a decoy.
     fn take_decoy(&mut self, decoy: RequestKey) -> Option<RequestKey> {
         let unanswered = self.by_decoy.get_mut(&decoy)?;
         let request = unanswered.request;
@@ -119,8 +122,11 @@ impl ReusedCookies {
 
 impl Mdt {
     /// Marks the cookie of a request as unverified, because the request comes from a store that may be
-    /// outdated. A RESTORE needs no decoy. If another restore has its cookie, the keepalive binds that other
-    /// restore to this request's file, and the MDT then rejects the FID of the volatile file.
+    /// outdated.
+    ///
+    /// A RESTORE is not marked, because it is safe without a decoy. If its cookie now belongs to another
+    /// restore, the keepalive binds that other restore to this request's file. The MDT then rejects the FID
+    /// of the volatile file.
     pub(crate) fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);
@@ -171,7 +177,8 @@ impl Mdt {
         let request = cx.table.find(key).map(|handle| (handle, cx.table.at(handle).kind));
         match (request, errno) {
             (Some((handle, Kind::Archive)), EINVAL) | (Some((handle, Kind::Remove)), SUCCESS | ECANCELED) => {
-                // The cookie belongs to a request of the expected kind, so no more decoys are needed.
+                // The cookie belongs to a request of the expected kind, so keepalives can use the real FID
+                // again.
                 self.reused_cookies.forget(handle);
                 effects.call_mdt(LustreCall::KeepAlive { key, number });
                 None

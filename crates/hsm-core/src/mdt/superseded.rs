@@ -26,9 +26,11 @@ const VERSION: &str = "1";
 /// The archive id that matches all archives. A resubmitted REMOVE must not run after a newer ARCHIVE to any
 /// archive, because the REMOVE's success clears the file's flags.
 pub(super) const ANY_ARCHIVE: u32 = 0;
-/// The extent length that marks a REMOVE as resubmitted. A REMOVE always concerns the whole file. The MDT
-/// delivers the extent unchanged (`mdt_hsm_request`), whereas it gives all requests of a list the flags of
-/// the first (`mdt_cdt_waiting_cb`).
+/// The extent length that marks a REMOVE as resubmitted. The length is otherwise unused, because a REMOVE
+/// always concerns the whole file.
+///
+/// The MDT delivers the extent unchanged (`mdt_hsm_request`). A flag would not work as a mark, because the
+/// MDT gives all requests of a list the flags of the first request (`mdt_cdt_waiting_cb`).
 pub(crate) const RESUBMITTED_LENGTH: u64 = u64::MAX - 1;
 /// How long a record is valid. The new request can wait at the MDT for hours, behind `max_requests`.
 const RETENTION: Duration = Duration::from_secs(86_400);

@@ -42,7 +42,7 @@ pub(crate) struct Completion<'a> {
 pub(crate) enum Acknowledgement {
     /// The mover reported a rejection.
     Rejected,
-    /// The mover uses our library, and would have reported a rejection.
+    /// The MDT did not reject the completion: the mover uses our library, which reports every rejection.
     NotRejected,
     /// The mover cannot distinguish a rejection from an error of its copytool.
     Unknown,
@@ -88,8 +88,8 @@ impl Mdt {
             ArchiveAtFault::Perhaps => FollowUp::RetryArchiveSuspected,
             ArchiveAtFault::Yes => FollowUp::RetryWithoutLimit,
         };
-        // The ENOENT of a restore may have come from the MDT instead of the archive. That failure is recorded
-        // later, when its source is known.
+        // The ENOENT of a restore may have come from the MDT instead of the archive. Such a failure is
+        // recorded later, when it is known where the error came from.
         if !is_restore_without_copy(cx, handle, status) {
             self.record_failure(cx, completion, follow_up, effects);
         }
@@ -103,8 +103,9 @@ impl Mdt {
 
         if was_redelivered {
             cx.table.clear_flags(handle, REDELIVERED);
-            // An archive or remove may have been delivered twice although it is needed only once, so have it
-            // checked first. A restore is delivered again after an MDT restart, and is still needed.
+            // The MDT may have delivered an archive or remove twice although it is needed only once, so mark
+            // the request for a check before its next dispatch. A restore needs no such check: the MDT
+            // delivers it again after a restart, and it is still needed.
             cx.table.assign_flags(handle, MAY_BE_DUPLICATE, kind != Kind::Restore);
             return AfterCompletion::Requeue;
         }
@@ -138,8 +139,8 @@ impl Mdt {
         let lost_at_mdt = request.has(UNKNOWN_TO_MDT);
         let was_rejected = acknowledgement == Acknowledgement::Rejected;
 
-        // A restarting MDT evicts its clients. A mover with our library would have reported that as a
-        // rejection.
+        // A restarting MDT evicts its clients, so the error may be due to an eviction. `NotRejected` rules
+        // this out, because a mover with our library reports an eviction as a rejected completion.
         let may_be_evicted =
             EVICTION_ERRNOS.contains(&status) && acknowledgement != Acknowledgement::NotRejected;
 
@@ -209,8 +210,8 @@ impl Mdt {
             return None;
         }
 
-        // A restore gets two attempts. Only an attempt that the coordinator has seen from its start counts.
-        // The next attempt will start under this daemon.
+        // A restore gets two attempts. An attempt counts only if the coordinator has seen all of it.
+        // `MAY_PREDATE_DAEMON` is cleared, because the next attempt will start under this daemon.
         let is_second_attempt = !may_have_missed_delivery && request.has(FAILED_ONCE);
         cx.table.clear_flags(handle, MAY_PREDATE_DAEMON);
         if !may_have_missed_delivery {
@@ -255,7 +256,7 @@ impl Mdt {
         if !has_failed_twice {
             return self.mdt_knows_request(cx, handle);
         }
-        // Only the reply to a keepalive from after the failure shows that the MDT has missed the error.
+        // The reply shows that the MDT has missed the error only if the keepalive was sent after the failure.
         if self
             .investigations
             .close_query(handle, number, &[InvestigationStage::ConfirmErrorArrived])
@@ -292,8 +293,8 @@ impl Mdt {
         Decision::ErrorIsFinal(handle, status)
     }
 
-    /// Handles a reply that the MDT no longer knows a failed restore, which indicates that it received the
-    /// completion.
+    /// Handles the MDT's reply that it no longer knows a failed restore. Such a reply suggests that the MDT
+    /// has received the mover's completion.
     ///
     /// The mover's error is final after two such replies. If the MDT had rejected the completion, the
     /// investigation continues instead.

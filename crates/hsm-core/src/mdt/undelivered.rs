@@ -29,7 +29,7 @@ impl Undelivered {
         *last = key.cookie.max(*last);
     }
 
-    /// Subtracts a request that has arrived, if it was counted.
+    /// Subtracts a request that has arrived from the counts of undelivered requests, if they include it.
     pub(super) fn delivered(&mut self, key: RequestKey, action: Action) {
         let group = (key.fid.seq, action);
         if self.last_cookies.get(&group).is_none_or(|&last| key.cookie > last) {

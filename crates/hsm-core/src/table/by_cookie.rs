@@ -15,7 +15,7 @@ const FIRST_SEQUENCE: u64 = 0x2_0000_0400;
 /// and needs a second range only after a billion client mounts.
 const SEQUENCES_PER_RANGE: u64 = 1 << 30;
 
-/// A cookie, with the range of FID sequences that stands for its MDT.
+/// A cookie and its MDT. The MDT is identified by its range of FID sequences.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 struct MdtCookie {
     range: u64,

@@ -41,10 +41,11 @@ pub(crate) struct Data {
     pub host_filter: HostFilter,
     /// The data that movers receive, or `NONE` if it equals `bytes`.
     pub rewritten: DataId,
-    /// The batch tag, which is the data that movers receive without trailing NULs, or `NONE` if it equals
+    /// The batch tag: the data that movers receive, with trailing NULs removed. `NONE` if the tag equals
     /// `bytes`.
     pub label: DataId,
-    /// The id and serial number of the reporting file, or [`NO_REPORT`].
+    /// The reporting file, with its id in the upper 32 bits and its serial number in the lower 32 bits, or
+    /// [`NO_REPORT`].
     pub report: u64,
 }
 
@@ -144,7 +145,7 @@ impl DataTable {
         self.index.remove(hash, id.raw());
         self.at_mut(id).bytes = SmallVec::new();
         self.free.push(id);
-        // The recursion is shallow: a referenced entry refers at most to its own label.
+        // The recursion is shallow, because each of these two entries refers at most to its own batch tag.
         for other in [rewritten, label] {
             if other.is_some() {
                 self.release(other);
@@ -165,7 +166,8 @@ impl Table {
         if data.rewritten.is_none() { &data.bytes } else { &self.data.at(data.rewritten).bytes }
     }
 
-    /// Returns the entry for this data as movers receive it, without trailing NULs.
+    /// Returns the entry of the batch tag for this data. The tag is the data that movers receive, with
+    /// trailing NULs removed.
     pub(crate) fn label(&self, id: DataId) -> DataId {
         let data = self.data.at(id);
         if data.label.is_none() { id } else { data.label }
@@ -207,7 +209,7 @@ impl Table {
     /// Returns the entry of the batch tag for `data`, and takes a reference to it. Returns `NONE` if `data`
     /// is its own tag: an entry that held a reference to itself would never be freed.
     fn hold_batch_tag(&mut self, data: DataId, rewritten: DataId) -> DataId {
-        // The tag is what movers receive, without trailing NULs.
+        // To get the tag, take the data that movers receive and remove its trailing NULs.
         let received = &self.data.at(if rewritten.is_none() { data } else { rewritten }).bytes;
         let tag = without_nuls(received);
         if tag.len() < received.len() {

@@ -61,8 +61,8 @@ impl Table {
         newer.filter(|&handle| !self.at(handle).has(UNCONFIRMED_BY_MDT))
     }
 
-    /// Returns whether an ARCHIVE of the request's file may be on a mover. A waiting one counts if it is not
-    /// the request itself, because a mover that has not reconnected yet may be running it.
+    /// Returns whether a mover may be running an ARCHIVE of the request's file. Any other ARCHIVE of the file
+    /// counts even while it is waiting, because a mover that has not reconnected yet may be running it.
     pub(crate) fn may_have_running_archive(&self, handle: Handle) -> bool {
         let fid = self.at(handle).fid;
         self.running_for(fid).any(|request| request.kind == Kind::Archive)

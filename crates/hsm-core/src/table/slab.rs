@@ -61,7 +61,8 @@ impl RequestSlab {
         u32::try_from(self.chunks.len() << CHUNK_BITS).unwrap_or(u32::MAX)
     }
 
-    /// Returns the handles that were ever in use. Released entries are reused first, and new ones in order.
+    /// Returns the handles that were ever in use. These are the first `peak` handles, because the slab reuses
+    /// all freed entries before it takes the next new one.
     pub(super) fn used_handles(&self) -> impl Iterator<Item = Handle> {
         (0..u32::try_from(self.peak).unwrap_or(u32::MAX)).map(Handle::new)
     }

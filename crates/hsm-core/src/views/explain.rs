@@ -131,7 +131,8 @@ impl Inspector<'_> {
         // Other requests for the same file.
         self.why_file(handle, reasons);
         if state == State::WaitsForFile {
-            // An earlier request for the file may be back in its queue, with this one waiting behind it.
+            // An earlier request for the file may have returned to its queue. This request then waits behind
+            // it.
             if let Some(other) = self.cx.table.next_of_file(fid, class) {
                 reasons.push(Reason::FileTurn { key: self.cx.table.at(other).key() });
             }
@@ -188,8 +189,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Adds the reason that no connected mover serves the archive, and one for each refused copytool that
-    /// would serve it.
+    /// Adds `Reason::NoMover`, which means that no connected mover serves the archive. Also adds a reason for
+    /// each refused copytool that would serve the archive.
     fn why_archive_has_no_mover(&self, archive_id: u32, reasons: &mut Vec<Reason>) {
         reasons.push(Reason::NoMover { archive_id });
 
@@ -201,8 +202,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Adds the reasons why no mover is taking the request. Each step narrows down the movers that could, and
-    /// explains why it excludes the others.
+    /// Adds the reasons why no mover is taking the request. Each step excludes some of the remaining movers,
+    /// and adds the reasons for excluding them.
     fn why_no_mover(&self, handle: Handle, key: ClassKey, reasons: &mut Vec<Reason>) {
         let serving = self.serving_movers(key, reasons);
 
@@ -295,8 +296,8 @@ impl Inspector<'_> {
             buffer_bytes = largest;
         }
 
-        // If any mover has no obstacle, report none: that mover is about to take this request or those ahead
-        // of it.
+        // Report the obstacles only if every mover has one. A mover without an obstacle is about to take this
+        // request or the requests ahead of it.
         let obstacles: Option<Vec<Reason>> = candidates
             .iter()
             .take(MAX_LISTED)
@@ -339,14 +340,14 @@ impl Inspector<'_> {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: false });
                 Some(serving.into_iter().filter(|&other| other == mover).collect())
             }
-            // The mover takes no further requests for the tape, and releases it for another one that is
-            // waiting.
+            // The mover takes no further requests for this tape, so that it can change to another tape that
+            // is waiting.
             TapeState::Draining { mover } => {
                 reasons.push(Reason::TapeMounted { tape, mover: self.name(mover), leaving: true });
                 None
             }
 
-            // Any mover that may hold another tape can mount this one.
+            // Any mover that is below its limit of mounted tapes can mount this tape.
             TapeState::AwaitingMover => {
                 let (free, busy): (Vec<MoverId>, Vec<MoverId>) =
                     serving.into_iter().partition(|&mover| self.dispatch.has_room_for_tape(self.cx, mover));
@@ -428,7 +429,7 @@ impl Inspector<'_> {
         }
 
         // The allowance combines the configured limit and the operator's limit. If the allowance is not used
-        // up, the mover is limited by the slow start of ARCHIVEs.
+        // up, the cause is the slow start, which gives a mover only a few ARCHIVEs at first.
         let until = if entry.allowance == Some(0) {
             self.movers.rate_limit_opens_at(self.cx, mover)
         } else {

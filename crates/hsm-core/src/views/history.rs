@@ -172,7 +172,7 @@ impl Views {
         }
     }
 
-    /// Logs, counts and adds to the history a request that is being removed.
+    /// Records the end of a request that is being removed: logs it, counts it, and adds it to the history.
     ///
     /// The request must still be in the table, and `set_outcome` must have been called before unless the
     /// outcome is `Dropped`. This also adds the event to the feed, and collects the entry for the record

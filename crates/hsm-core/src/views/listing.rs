@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::action::Action;
 use super::Inspector;
 use crate::table::Cursor;
 
-/// The position of a listing of all requests.
+/// The position at which a listing of all requests continues.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct ListCursor(Cursor);
 

@@ -35,7 +35,7 @@ struct ReportFile {
     name: String,
     /// The number of requests that report to this file.
     refs: u64,
-    /// The number of intervals until the file is removed, once no request reports to it.
+    /// Once no request uses the file, the number of reporting intervals until the file is removed.
     left: u8,
     serial: u32,
 }
@@ -51,7 +51,7 @@ struct ProgressScan {
     totals: BTreeMap<String, u64>,
     /// Requests that were queued after this sequence number are skipped.
     up_to: u64,
-    /// Whether another interval must follow this scan.
+    /// Whether the reporting timer must be started again when this scan ends.
     needs_another_interval: bool,
 }
 
@@ -94,7 +94,7 @@ impl ProgressScan {
 #[derive(Debug, Default)]
 pub(crate) struct Reports {
     files: Interned<ReportId, String, ReportFile>,
-    /// Files that no request reports to.
+    /// The reporting files that no request uses any more.
     awaiting_removal: BTreeSet<ReportId>,
     /// The number of files that at least one request reports to.
     in_use: u64,
@@ -222,7 +222,7 @@ impl Views {
             (ReportLine::Queued, HostFilter::Host(host)) => {
                 write(format!("assign {dfid} {}", movers.host(host).name))
             }
-            // Several movers are eligible, so there is none to name yet.
+            // Several movers are eligible, so no `assign` line can name the mover yet.
             (ReportLine::Queued, _) => {}
             (ReportLine::Sent(mover), host_filter) => {
                 // If a host mapping allows several movers, the mover is chosen only at dispatch. Write its
@@ -313,7 +313,8 @@ impl Views {
             }
         }
 
-        // The budget is used up. A bookmark stays valid even if its request leaves the queue.
+        // The budget is used up, so save the position for the next step. A bookmark stays valid even if its
+        // request leaves the queue.
         if next.is_some() {
             scan.bookmark = Some(cx.table.bookmark(next));
         }

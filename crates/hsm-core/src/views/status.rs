@@ -332,9 +332,9 @@ impl Inspector<'_> {
     fn add_steps_for_shared_queues(&self, kind: Kind, started_at: u64, next_steps: &mut Vec<StatusStep>) {
         self.add_steps_for_hosts(HostFilter::Any, kind, next_steps);
         for (index, set) in self.queues.sets.iter().enumerate() {
-            // The requests of a host set without connected hosts are listed under one of the set's hosts. If
-            // that listing place has changed since the reply started, the requests may already have been
-            // written under the host.
+            // While no host of a set is connected, the set's requests are listed under one of its hosts
+            // (`shown_at`). If `shown_at` has changed since the reply started, the reply may already contain
+            // the requests under that host.
             if set.shown_at.is_none() && set.shown_at_changed <= started_at {
                 self.add_steps_for_hosts(HostFilter::Set(HostSetId::new(index as u32)), kind, next_steps);
             }
@@ -360,8 +360,8 @@ impl Inspector<'_> {
     ) {
         self.add_steps_for_hosts(HostFilter::Host(host), kind, next_steps);
         for &id in &self.queues.hosts.at(host).sets {
-            // A host set that has moved to this host since the reply started may already have been written
-            // elsewhere.
+            // Skip a host set whose `shown_at` has changed to this host since the reply started. The reply
+            // may already contain the set's requests in another place.
             let set = &self.queues.sets[id.index()];
             if set.shown_at == host && set.shown_at_changed <= started_at {
                 self.add_steps_for_hosts(HostFilter::Set(id), kind, next_steps);

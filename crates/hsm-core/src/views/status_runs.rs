@@ -33,8 +33,8 @@ pub(super) enum StatusStep {
     Cancels(MoverId, u64),
     Array(&'static str),
     EndArray,
-    /// The requests of a list, starting at this one. This step is only ever at the front, where a bookmark
-    /// keeps it valid.
+    /// The requests of a list, starting at this one. This step can only be the first of the remaining steps.
+    /// While the reply is suspended, a bookmark keeps its position valid.
     List(Handle),
     Class(ClassId),
     /// The classes of a host filter, starting at this one.
@@ -102,7 +102,8 @@ impl Views {
         Some(run)
     }
 
-    /// Keeps an unfinished reply for its next chunk. Returns `true` if the reply is complete instead.
+    /// Returns `true` if the reply is complete. Otherwise, keeps the reply for its next chunk and returns
+    /// `false`.
     pub(crate) fn suspend_status(
         &mut self,
         cx: &mut Context,

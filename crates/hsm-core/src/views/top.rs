@@ -18,7 +18,8 @@ use crate::table::HostFilter;
 
 /// The maximum number of classes, batches or owners scanned in one step.
 pub(crate) const MAX_SCANNED_PER_STEP: u32 = 4096;
-/// The maximum number of movers scanned in one step. It is lower because each mover is copied.
+/// The maximum number of movers scanned in one step. It is lower than `MAX_SCANNED_PER_STEP`, because the
+/// scan copies the state of each mover.
 pub(crate) const MAX_MOVERS_PER_STEP: usize = 256;
 
 fn rate(pace: Window, now: Now) -> f64 {
@@ -43,8 +44,8 @@ enum ScanStage {
     Owners,
     /// Scan the connected and then the disconnected movers, starting at this bound.
     Movers(MoverList, Bound<u64>),
-    /// Scan the policies of unknown movers that are drained, limited or in quarantine, starting after this
-    /// name.
+    /// Scan the names that are drained, limited or in quarantine but belong to no connected or disconnected
+    /// mover. Start after this name.
     RestrictedMovers(Option<Box<str>>),
     Done,
 }
@@ -251,7 +252,7 @@ impl Inspector<'_> {
             None if list == MoverList::Connected => {
                 ScanStage::Movers(MoverList::Disconnected, Bound::Unbounded)
             }
-            // Next are the movers that are known only by their drain, limit or quarantine.
+            // Next are the movers that are in neither list, but are drained, limited or in quarantine.
             None => ScanStage::RestrictedMovers(None),
         }
     }

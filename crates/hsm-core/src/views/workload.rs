@@ -11,7 +11,8 @@ use rustc_hash::FxHashMap;
 
 use super::{Ended, Inspector, Outcome};
 
-/// Limits the time of one query if `history_size` is very large.
+/// The maximum number of history entries that one query scans. It keeps the query short if `history_size` is
+/// very large.
 const MAX_SCANNED_COMPLETIONS: usize = 100_000;
 
 /// The completed requests of one file.
@@ -89,8 +90,8 @@ impl Inspector<'_> {
     fn file_activity(&self, fid: Fid, history: &FileHistory<'_>) -> FileActivity {
         let pending = self.cx.table.of_file(fid, usize::MAX);
         let is_pending = |kind| pending.iter().any(|&handle| self.cx.table.at(handle).kind == kind);
-        // A mover can fail after it has deleted the copy. Failed requests survive a restart, unlike the
-        // history.
+        // After a failed remove, the copy may be gone, because a mover can fail after deleting it. If the
+        // history has no entry, use the list of failed requests, which survives a restart.
         let has_failed_remove = match history.last_change_of_copy {
             Some(request) => !has_succeeded(request),
             None => self.mdt.has_failed_remove(fid),

@@ -27,8 +27,8 @@ use crate::api::status;
 
 /// Interval between alert checks while there is a subscriber.
 const ALERT_POLL_INTERVAL: Duration = Duration::from_secs(1);
-/// Interval between alert checks without a subscriber. It limits the error of an alert's start time. It is
-/// long, because a check counts all requests.
+/// Interval between alert checks without a subscriber. The start time of an alert can be late by this much.
+/// The interval is long, because a check counts all requests.
 const IDLE_ALERT_POLL_INTERVAL: Duration = Duration::from_secs(60);
 
 /// The subscribers of the event stream, and the current alerts.

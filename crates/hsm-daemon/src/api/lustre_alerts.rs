@@ -9,8 +9,8 @@ use coordinatool_lustre::tunables::enable_advice;
 
 /// Renewing the registration normally takes milliseconds and is not worth an alert.
 const REGISTRATION_GRACE: Duration = Duration::from_secs(5);
-/// How long the alert about a refused second daemon stays active. That daemon exits, so there is no way to
-/// tell later whether it was disabled.
+/// How long the alert about a refused second daemon stays active. The refused daemon exits, so this daemon
+/// cannot find out later whether an administrator has disabled it.
 const SECOND_DAEMON_ALERT_DURATION: Duration = Duration::from_secs(3600);
 
 /// Returns the alerts for a missing copytool registration, stopped MDT coordinators, a recently refused

@@ -386,7 +386,7 @@ fn running_requests(page: &mut Page, counters: &Counters) {
     }
 }
 
-/// Adds the counters for the places where the daemon's view and an MDT's view differ.
+/// Adds the counters for the cases in which the daemon and an MDT disagree about a request.
 fn mdt_counters(page: &mut Page, counters: &Counters) {
     let totals = [
         (

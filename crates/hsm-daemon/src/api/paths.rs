@@ -78,8 +78,8 @@ pub(super) async fn paths(State(context): State<Context>, bytes: Bytes) -> ApiRe
     Ok(success(StatusCode::OK, files))
 }
 
-/// Looks up the files in order, on a thread that may block. Those without a result at the deadline are
-/// unknown.
+/// Looks up the files in order, on a thread that may block. A file that has no result at the deadline is
+/// reported as unknown.
 async fn look_up_until(
     fids: Vec<FidText>,
     deadline: Instant,

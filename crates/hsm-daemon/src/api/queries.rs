@@ -50,7 +50,8 @@ pub(super) async fn explain(State(context): State<Context>, Query(query): Query<
     Ok(success(StatusCode::OK, file_report(&context, fid.0, find).await?))
 }
 
-/// `find` selects the active requests of the file `fid`, or one of them.
+/// Builds the report on the file `fid`: its active requests and its history. `find` selects either all active
+/// requests of the file or a single one.
 pub(super) async fn file_report(context: &Context, fid: Fid, find: Find) -> Result<FileReport, Stopping> {
     let of_file = HistoryQuery { fid: Some(fid), most: FILE_HISTORY, ..HistoryQuery::default() };
     let query =

@@ -102,7 +102,8 @@ impl Upload {
 #[derive(Debug, Default, Deserialize, JsonSchema)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct RunBody {
-    /// Responds with the report, instead of at once.
+    /// Waits for the end of the reconciliation and responds with its report. By default, the response is sent
+    /// at once.
     wait: bool,
 }
 

@@ -95,9 +95,9 @@ pub(super) fn failover_source_alert(condition: &Condition) -> Option<HsmAlert> {
     Some(warning(AlertKind::FailoverWithoutLists, "", text.to_owned(), None))
 }
 
-/// Returns the alert text for a predecessor whose mount is registered as a copytool, still or again. Returns
-/// `None` otherwise, and if its client UUID is unknown. `has_listing_source` means that the daemon can read
-/// the MDTs' listings by itself.
+/// Returns the alert text for a predecessor whose mount is still registered as a copytool, or has been
+/// registered again. Returns `None` for any other predecessor, and for one whose client UUID is unknown.
+/// `has_listing_source` means that the daemon can read the MDTs' listings by itself.
 fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname: &str) -> Option<String> {
     let host = &predecessor.host;
     let uuid = predecessor.uuid.as_deref()?;
@@ -132,7 +132,7 @@ fn registration_text(predecessor: &Predecessor, has_listing_source: bool, fsname
     }
 }
 
-/// Returns the reconciliation that adopts the requests, if one does.
+/// Suggests a reconciliation that would adopt the requests. Returns `None` if no reconciliation would help.
 fn unadopted_action(unadopted: &Unadopted, condition: &Condition) -> Option<SuggestedAction> {
     match unadopted {
         Unadopted::AdoptionOff => Some(SuggestedAction::ReconcileManually { adopt: Some(AdoptOption::Own) }),

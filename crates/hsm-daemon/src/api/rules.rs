@@ -37,8 +37,8 @@ enum Denied {
     Mover(Box<Peer>),
 }
 
-/// Returns the permission of a certificate's holder. `role NAME ROLE` lines apply here too, but never raise
-/// the web UI above its configured permission.
+/// Returns the permission of a certificate's holder. `role NAME ROLE` lines apply here too, but cannot give
+/// the web UI more than its configured permission.
 fn grant(peer: &Peer, policy: &Policy, fsname: &str) -> Result<Grant, Denied> {
     if peer.role == Some(Role::Manager) && !peer.names.iter().any(|name| policy.roles.contains_key(name)) {
         return Ok(Grant::for_paths(MANAGER_PATHS));

@@ -134,11 +134,11 @@ impl Api {
         self.remote.as_ref()?.0.address()
     }
 
-    /// Starts the thread that serves the Unix socket, the metrics port and `api_listen`, unless none is
-    /// bound. `user_listen` gets a thread of its own.
+    /// Starts the thread that serves the Unix socket, the metrics port and `api_listen`. `user_listen` gets a
+    /// thread of its own. Does nothing if no socket is bound.
     ///
-    /// `core` leads to the coordinator of the current term, and `started` is the daemon's start time. The
-    /// sockets move to the API thread, so a second call does nothing.
+    /// `core` gives access to the coordinator of the current term, and `started` is the daemon's start time.
+    /// The sockets move to the API thread, so a second call does nothing.
     pub(crate) fn start_thread(
         &mut self,
         core: CoreHandle,

@@ -48,7 +48,7 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
     shell.query(|core, now| {
         let counters = core.counters();
         let overview = core.overview(now);
-        // This has the operator's lock and the holds, which are named suspensions of dispatch.
+        // `drain` contains the operator's lock and the holds, which are named suspensions of dispatch.
         let drain = core.drain();
         let paused = core.paused_archives();
         let (failed_permanently, failed) = core.letter_counts();
@@ -138,7 +138,8 @@ fn drop_clocks(value: &mut Value) {
     }
 }
 
-/// Returns the severity and text of an obstacle. It is critical if the MDT sends no requests at all.
+/// Returns the severity and the text of a warning that an MDT cannot send more requests. The severity is
+/// critical if the MDT sends no requests at all.
 fn obstacle(warning: &MdtWarning) -> (Severity, String) {
     let is_off = matches!(warning, MdtWarning::NotEnabled(..) | MdtWarning::NoAgent(_));
     (if is_off { Severity::Critical } else { Severity::Warning }, warning.to_string())

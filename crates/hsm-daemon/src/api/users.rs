@@ -20,9 +20,11 @@ use tokio::sync::Mutex;
 
 use super::{Context, queries};
 
-/// The shortest time between two queries of any users, so that they cannot keep the main loop busy.
+/// The shortest time between two queries, for all users together. It prevents users from keeping the main
+/// loop busy.
 const QUERY_INTERVAL: Duration = Duration::from_millis(1);
-/// A file normally has one restore. This is the most that a reply can list.
+/// The maximum number of restores that the coordinator's reply to a cancel lists. A file normally has only
+/// one restore.
 const MAX_CANCELLED_REQUESTS: usize = 1000;
 
 pub(super) struct Users {
@@ -85,7 +87,8 @@ impl Users {
         Ok(reports)
     }
 
-    /// Cancels only restores. Archive and remove requests carry out the site's policy.
+    /// Cancels only restores. Users may not cancel archive and remove requests, because those carry out the
+    /// site's policy.
     async fn cancel(
         &self,
         files: &[FileResult<Fid>],

@@ -111,7 +111,7 @@ pub(crate) enum ValueError {
     RedisHostWithPort { host: String, port: String },
     #[error("set the login with `redis_sentinel_user` and `redis_sentinel_password_file`")]
     SentinelWithLogin,
-    /// The entry is named by its number, because it may contain a password.
+    /// The message gives only the entry's number, because the entry's text may contain a password.
     #[error("entry {0} is not HOST, HOST:PORT or [IPV6]:PORT, with an optional redis:// or rediss://")]
     InvalidSentinel(usize),
 }

@@ -32,7 +32,7 @@ impl Loader {
             return self.redis.set(key, value, &mut self.settings);
         }
 
-        // Each group of keys rejects the keys of the other groups as unknown.
+        // Try each group of keys in turn. A group rejects the keys of the other groups as unknown.
         self.set_service_key(key, value)
             .or_if_unknown(|| self.set_routing_key(key, value, place))
             .or_if_unknown(|| self.set_request_key(key, value))
@@ -113,7 +113,8 @@ impl Loader {
             return self.warn_at(place, format!("skipping {key} `{value}`, which lists no hosts"));
         }
 
-        // A tag normally contains `=`, so warn about a typo only if the tag starts with `=`.
+        // `name_warning` treats `=` as a typo, but a tag normally contains one. Check the tag only if it
+        // starts with `=`.
         let odd_tag = mapping.tag.starts_with('=').then_some(&mapping.tag);
         for warning in mapping.hosts.iter().chain(odd_tag).filter_map(|name| movers::name_warning(name)) {
             self.warn_at(place, format!("{key}: {warning}"));

@@ -121,7 +121,8 @@ pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
 #[derive(Default)]
 struct Loader {
     settings: Settings,
-    /// `batch_archives_slices_sec`: the idle time and the maximum time.
+    /// `batch_archives_slices_sec`: how long an idle batch keeps its slot, and how long a busy batch keeps
+    /// it.
     slice: Option<(u64, u64)>,
     /// `batch_archives_slots_per_client`.
     slots: Option<u64>,

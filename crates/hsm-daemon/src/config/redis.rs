@@ -9,7 +9,7 @@ use super::values::{absolute, text};
 use super::{Redis, Settings, ValueError};
 
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
-/// Each query of the Sentinels takes one thread per Sentinel.
+/// The maximum number of Sentinels. There is a limit because each query takes one thread per Sentinel.
 const MAX_SENTINELS: usize = 16;
 
 /// The settings for Sentinels, TLS and the database number.
@@ -25,7 +25,7 @@ pub struct RedisAccess {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct RedisSentinels {
     pub addresses: Vec<Address>,
-    /// The name under which they monitor the master.
+    /// The name under which the Sentinels monitor the master.
     pub master: String,
     pub user: Option<String>,
     pub password_file: Option<PathBuf>,

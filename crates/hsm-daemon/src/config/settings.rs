@@ -77,7 +77,7 @@ pub enum StoreKind {
     Redis,
     /// In the local journal.
     Embedded,
-    /// Only in memory, so a restart loses them.
+    /// Only in memory, so a restart loses the requests.
     None,
 }
 
@@ -89,7 +89,7 @@ pub enum Redis {
     Unset,
     /// Set to an empty value: do not use redis.
     Disabled,
-    /// Set to a host, or replaced by `redis_sentinel`: redis is required.
+    /// `redis_host` names a host, or `redis_sentinel` is set instead. Redis is then required.
     Configured,
 }
 

@@ -167,8 +167,9 @@ impl Connection {
         self.wake.notify_one();
     }
 
-    /// Sends the output whose commits are durable. If the budget `at_once` is not used up, decrements it and
-    /// writes immediately. The connection's task sends the remainder.
+    /// Sends the output whose commits are durable. `at_once` is the number of calls that may still write to
+    /// their socket directly. If it is above 0, this call decrements it and writes. The connection's task
+    /// sends the remaining output.
     pub fn send_soon(&self, durable: u64, at_once: &mut usize) {
         if *at_once > 0 && self.close_reason.get().is_none() {
             *at_once -= 1;

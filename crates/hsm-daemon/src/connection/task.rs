@@ -25,8 +25,8 @@ use crate::shell::{PeerMessage, Shell};
 /// Maximum number of one peer's messages handled in one turn, before yielding to other tasks.
 const MESSAGES_PER_TURN: usize = 64;
 
-/// Maximum number of consecutive short turns before yielding. Most turns end early because no more input has
-/// arrived.
+/// The task yields at least after this many turns, even if they were short. A turn handles up to
+/// `MESSAGES_PER_TURN` messages, but most turns end early because no more input has arrived.
 const TURNS_PER_YIELD: u32 = 8;
 
 /// Number of slices of a long reply to produce before yielding. This takes about 2 ms.
@@ -38,7 +38,8 @@ const BAD_ITEMS_LOGGED: u64 = 10;
 /// After reading has stopped, the connection is closed if the peer accepts no output for this long.
 const FLUSH_TIMEOUT: Duration = Duration::from_secs(5);
 
-/// The value that replaces `DEAD_AFTER` during a probe, while another connection claims this mover's id.
+/// Replaces `DEAD_AFTER` during a probe. A probe checks whether this peer is still alive, because another
+/// connection wants to use the same mover id.
 const PROBE_DEAD_AFTER: Duration = Duration::from_millis(2000);
 
 /// How long a task waits for a store that is behind before it checks again.
@@ -367,7 +368,7 @@ impl Task {
         Some(refusal.reply())
     }
 
-    /// Handles up to one turn of complete messages.
+    /// Handles up to `MESSAGES_PER_TURN` complete messages.
     fn handle_messages(&mut self) {
         let shell = Rc::clone(&self.shell);
         let mut left = MESSAGES_PER_TURN;

@@ -344,8 +344,8 @@ impl Daemon<'_> {
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
         let term = self.start_term(resources, listeners, outputs, channel, Some(tenure.clone())).await?;
 
-        // A term that reports itself as serving must already have stored that its recovered requests wait for
-        // the movers' claims. The next term relies on that.
+        // The recovered requests wait for the movers' claims. The store must have that state before the term
+        // reports itself as serving, because the next term relies on it.
         let recovery = term.shell.last_commit();
         while !term.shell.is_stored(recovery) && tenure.is_valid() {
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
@@ -364,12 +364,12 @@ fn end_stale_registration(mount: &CurrentMount) {
         if let Err(error) = mount.get().unregister() {
             tracing::debug!("cannot end an earlier copytool registration: {error}");
         }
-        // A term may have registered in the meantime.
+        // A term may have registered in the meantime, and the call above would have ended that registration.
         mount.request_registration_renewal();
     });
 }
 
-/// Logs the start of a term, and has the requests of its predecessors adopted.
+/// Logs the start of a term, and tells the reconciler to adopt the requests of the term's predecessors.
 fn announce_term_and_add_predecessors(term: &failover::Term, reconciler: &Reconciler) {
     tracing::info!(
         target: NOTICE,
@@ -484,7 +484,8 @@ fn check_tenure(tenure: &Tenure, participant: &Participant<'_>) -> Option<StopCa
         return None;
     }
 
-    // Let the election check the time, because its decision can name a more precise cause.
+    // Let the election check whether the lease has expired, because its decision can name a more precise
+    // cause.
     participant.elector.handle(failover::Event::Tick);
     if !participant.decisions.is_empty() {
         return None;

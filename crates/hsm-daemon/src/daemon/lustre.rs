@@ -166,7 +166,7 @@ pub fn end_registrations(roots: Vec<OwnedFd>) {
         let _ = ended.send(());
     };
     if coordinatool_system::threads::spawn_detached("unregister", end).is_ok() {
-        // On an error or timeout, the roots are closed when the process exits.
+        // After an error or a timeout, the descriptors in `roots` are closed when the process exits.
         let _ = wait.recv_timeout(UNREGISTER_TIMEOUT);
     }
 }

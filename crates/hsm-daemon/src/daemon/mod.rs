@@ -113,8 +113,9 @@ pub enum DaemonError {
 }
 
 impl DaemonError {
-    /// Returns the process exit code. The systemd units do not restart a daemon that exits with
-    /// `EX_UNAVAILABLE` (69), because it would take over as soon as the serving daemon is restarted.
+    /// Returns the process exit code. A refused second daemon exits with `EX_UNAVAILABLE` (69), and the
+    /// systemd units do not restart it. Otherwise the second daemon would take over as soon as the serving
+    /// daemon is restarted.
     pub(super) fn exit_code(&self) -> u8 {
         if matches!(self, Self::SecondDaemon { .. }) { 69 } else { 1 }
     }
@@ -177,8 +178,9 @@ pub fn run(
     drop(tasks);
     runtime.shutdown_background();
 
-    // A daemon that has never registered still has the registrations of the previous run. Up to Lustre
-    // 2.17.0, closing their descriptors does not end them, and the MDTs would keep sending requests there.
+    // If this daemon has never registered, it still holds the registrations of the previous run. End them
+    // explicitly: up to Lustre 2.17.0, closing the descriptors does not end a registration, and the MDTs
+    // would keep sending requests to it.
     daemon.stale_registrations.extend(daemon.inherited.give_up());
     end_registrations(daemon.stale_registrations);
     result
@@ -337,8 +339,8 @@ impl Daemon<'_> {
 
         let copytool = if keep_registration { term.copytool } else { None };
         if copytool.is_some() {
-            // Lustre has one registration per mount, so ending a stale one could end the one that is handed
-            // over.
+            // Do not end the stale registrations. Lustre has one registration per mount, so that could also
+            // end the registration that is handed over.
             self.stale_registrations.clear();
         }
         self.hand_over(&listeners.listeners()?, copytool);

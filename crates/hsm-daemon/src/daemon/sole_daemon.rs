@@ -118,8 +118,8 @@ fn silent_holder_message(fsname: &str, holder: &Claim) -> String {
     )
 }
 
-/// Removes the previous run from the predecessors. It has handed over its pipe, so none of its requests is
-/// lost.
+/// Removes the previous run from the predecessors. That run has handed over its kernel pipe, so none of its
+/// requests is lost.
 fn forget_previous_run(mount: &CurrentMount) {
     let Ok(own_uuid) = mount.get().uuid() else { return };
     mount.health().predecessors.retain(|claim| claim.client() != Some(&own_uuid));

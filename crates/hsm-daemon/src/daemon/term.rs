@@ -46,7 +46,7 @@ pub(super) struct Resources {
     pub mount: Option<CurrentMount>,
     pub guard: Option<SoleDaemon>,
     pub reconciler: Reconciler,
-    /// The API's handle to the coordinator of the current term, and the calls that it makes.
+    /// The API's handle to the coordinator of the current term. Its calls arrive in `api_calls`.
     pub core: CoreHandle,
     pub api_calls: QueuedCalls,
 }

@@ -105,7 +105,7 @@ impl Elector {
         Ok((elector, Receivers { results, decisions }))
     }
 
-    /// Delivers the results of the threads and the ticks.
+    /// Passes events to the election forever: the results of the worker threads, and a tick at each deadline.
     pub(crate) async fn run(&self, mut results: UnboundedReceiver<Event>) -> Infallible {
         loop {
             let deadline = self.election.borrow().next_deadline();
@@ -141,7 +141,8 @@ impl Elector {
         self.has_stepped.notify_waiters();
     }
 
-    /// The sends cannot fail: each receiver lives as long as this elector is used.
+    /// Carries out an effect. Sending on the channels cannot fail, because each receiver lives as long as
+    /// this elector is used.
     fn carry_out(&self, effect: Effect) {
         match effect {
             Effect::Exchange(exchange) => drop(self.exchanges.send(exchange)),
@@ -170,8 +171,8 @@ impl Elector {
     }
 
     fn interrupt_term(&self, reason: Interruption) {
-        // End the tenure here, so that the term can no longer write or dispatch while the decision is on its
-        // way to it.
+        // End the tenure here, so that the term stops writing and dispatching even before it receives the
+        // decision.
         if let Some(tenure) = &*self.tenure.borrow() {
             tenure.end();
         }

@@ -52,7 +52,8 @@ pub(crate) struct SwitchoverRequest {
     /// The operator, for the log.
     pub who: String,
     pub to: Option<String>,
-    /// Receives the name of the chosen standby. It is dropped if this daemon is not active.
+    /// Receives the name of the chosen standby. If this daemon is not active, it drops `reply` without
+    /// sending.
     pub reply: oneshot::Sender<Result<String, SwitchoverError>>,
 }
 

@@ -125,7 +125,8 @@ impl Election {
             Purpose::Acquire(_) | Purpose::Read => {}
         }
 
-        // A release is repeated until redis shows it, or until the lease has timed out anyway.
+        // The daemon repeats the release until redis no longer shows this term's lease as held, or until the
+        // lease has timed out anyway.
         if let Role::Releasing { record, give_up_at } = &self.role {
             let current = self.seen_lease.as_ref().and_then(SeenLease::written_to_this_redis);
             let is_held = current.is_some_and(|current| current.epoch == record.epoch && !current.released);
@@ -152,8 +153,8 @@ impl Election {
 
         let seen = SeenLease::update(self.seen_lease.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
-            // The wait before taking the lease also ends when this redis has the highest known epoch. An
-            // invalid epoch is ignored.
+            // The distrust of this redis also ends when its lease has the highest known epoch. An invalid
+            // epoch does not replace `highest_epoch`.
             if lease.epoch >= self.highest_epoch {
                 self.highest_epoch = Epoch::checked(lease.epoch.0).unwrap_or(self.highest_epoch);
                 self.distrust_redis_until = None;

@@ -23,9 +23,11 @@ use super::{Config, Effect, Event, Finish, Interruption, Term};
 /// lease. Its redis is probably a replaced master. Without the wait, two daemons would keep ending each
 /// other's terms.
 const DISTRUST_REDIS_TIMEOUTS: u32 = 10;
-/// The active daemon hands over when it has not reached Lustre for this many timeouts, while a standby has.
+/// The active daemon hands over to a standby that can reach Lustre after it has itself failed to reach Lustre
+/// for this many times `failover_timeout_ms`.
 const HAND_OVER_TIMEOUTS: u32 = 3;
-/// After a term has failed to start, the daemon reports itself as unhealthy for this many timeouts.
+/// After a term has failed to start, the daemon reports itself as unhealthy for this many times
+/// `failover_timeout_ms`.
 const FAILURE_TIMEOUTS: u32 = 5;
 
 /// One daemon's part in the election. See the [module documentation](super).
@@ -101,7 +103,7 @@ enum Purpose {
 
 #[derive(Debug)]
 struct Witness {
-    /// When the pending check was sent, and the epoch that it locks.
+    /// For the check that is in progress: when it was sent, and the epoch that it locks in the witness file.
     pending: Option<(Mono, Option<Epoch>)>,
     next_check: Mono,
     last_success: Mono,
@@ -259,8 +261,8 @@ impl Election {
 
         let released = Lease { released: true, serving: false, ..lease };
         let released = match finish {
-            // Only this daemon's disk has all requests, so this daemon does not release the lease, and soon
-            // acquires it again.
+            // Redis lacks some requests, which are only on this daemon's disk. This daemon therefore does not
+            // release the lease, and soon acquires it again.
             Finish::Interrupted => {
                 self.no_acquire_before = now + self.config.write_interval();
                 return;
@@ -285,7 +287,8 @@ impl Election {
         self.next_exchange = now;
     }
 
-    /// Makes this daemon report itself as unhealthy for a while, so that healthy standbys go first.
+    /// Makes this daemon report itself as unhealthy for a while, so that a healthy standby takes the lease
+    /// first.
     fn record_failed_start(&mut self, now: Mono, cause: String) {
         self.failure = Some((cause, now + self.config.timeout * FAILURE_TIMEOUTS));
     }

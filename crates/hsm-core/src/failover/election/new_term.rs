@@ -94,14 +94,15 @@ impl Election {
     /// has lost the earlier epochs. It also exceeds the known epochs, in case the clock is behind.
     fn new_epoch(&self, now: Now) -> Epoch {
         let clock_micros = u64::try_from(now.wall.0 / 1000).unwrap_or(0);
-        // This part of the process's random id keeps most daemons from choosing the same epoch.
+        // Add an offset from the process's random id, so that two daemons rarely choose the same epoch.
         let spread = self.config.run % EPOCH_SPREAD;
         Epoch(self.highest_epoch.0.max(clock_micros).saturating_add(1 + spread))
     }
 
-    /// Returns the permission to dispatch removes with which a new term starts. A term usually has to wait
-    /// until the movers of all other terms have stopped. A predecessor that had completed that wait passes
-    /// its permission on, if redis has lost nothing since.
+    /// Returns the initial state of a new term's permission to dispatch removes.
+    ///
+    /// A term usually has to wait until the movers of all other terms have stopped. It inherits the
+    /// permission instead if its predecessor had finished that wait, and redis has lost nothing since.
     fn initial_remove_permit(&self, seen: &SeenLease, intact_lease: Option<&Lease>) -> RemovePermit {
         match (intact_lease, seen.written_after) {
             (Some(lease), Some(written_after)) if lease.removes_allowed => {
@@ -124,7 +125,8 @@ impl Election {
             predecessors.push(self.predecessor(&lease.holder, lease.lustre_client.clone()));
         }
 
-        // A daemon that hangs stays registered with Lustre, however many terms have started and ended since.
+        // A daemon that hangs during its term stays registered with Lustre. It remains a predecessor even if
+        // other terms have started and ended since.
         for (name, peer) in self.members.iter() {
             if peer.record.in_term && last.is_none_or(|lease| lease.holder != *name) {
                 predecessors.push(self.predecessor(name, peer.record.identity.lustre_client.clone()));

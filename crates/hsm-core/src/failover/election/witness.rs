@@ -24,11 +24,12 @@ impl Election {
         }
     }
 
-    /// Handles the result of a check of the witness, a file in Lustre on which each term locks its epoch. The
-    /// result is the highest epoch that another daemon has locked, even one that uses another redis master.
+    /// Handles the result of a check of the witness, a file in Lustre on which each term locks the byte at
+    /// its epoch. The result is the highest epoch that another daemon has locked. That daemon may use another
+    /// redis master.
     ///
-    /// The term ends if that epoch equals its own, or is higher than all known ones. An error is only
-    /// recorded.
+    /// This daemon's term ends if the reported epoch equals the term's epoch, or is higher than all known
+    /// epochs. If the check has failed, the error is only recorded.
     pub(super) fn witness_checked(
         &mut self,
         now: Mono,
