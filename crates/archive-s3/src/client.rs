@@ -39,7 +39,8 @@ pub(crate) enum Retry<'a> {
     /// Retry only for a short time. Giving up loses little work, and lets a restore use the other
     /// destination.
     Briefly,
-    /// For the configured timeout after the first failure, unless the request is cancelled.
+    /// Retry until the configured timeout has passed since the first failure, or until the HSM request is
+    /// cancelled.
     Transfer(&'a Control),
 }
 

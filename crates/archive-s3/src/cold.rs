@@ -18,10 +18,11 @@ use crate::request::S3Request;
 use crate::session::Session;
 use crate::settings::RecallTier;
 
-/// How long a recalled object stays readable, and is billed twice. It outlasts an outage over a weekend.
+/// How long a recalled object stays readable. S3 bills the object twice during that time. Three days are
+/// longer than an outage over a weekend.
 const RECALLED_DAYS: u32 = 3;
 
-/// What the headers of a response say about the storage of its object.
+/// The storage state of an object, parsed from the headers of a response.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct StorageState {
     pub readiness: Readiness,
@@ -38,7 +39,8 @@ impl StorageState {
         let archive_tier = header("x-amz-archive-status");
         let restore = header("x-amz-restore");
 
-        // A recalled object keeps its cold class. Only one in Intelligent-Tiering leaves its archive tier.
+        // An object in a cold storage class keeps that class after a recall. Intelligent-Tiering is
+        // different: a recalled object leaves its archive tier.
         let is_tiered = !archive_tier.is_empty();
         let has_cold_class = matches!(class, "GLACIER" | "DEEP_ARCHIVE");
         let readiness = if restore.contains(r#"ongoing-request="true""#) {
@@ -74,8 +76,8 @@ pub(crate) fn is_refusal(error: &Error) -> bool {
     matches!(error, Error::Other { errno: libc::ENOMEDIUM, .. })
 }
 
-/// Turns the refusal to read a copy into [`Error::Cold`], which takes one request. Returns any other error
-/// unchanged.
+/// If `error` is the server's refusal to read a cold copy, looks the object up with one request and returns
+/// [`Error::Cold`]. Returns any other error unchanged.
 pub(crate) fn explain_refusal(client: &Arc<Client>, key: Key, error: Error) -> Error {
     if !is_refusal(&error) {
         return error;
@@ -109,7 +111,7 @@ impl ColdStorage for Client {
         let object = self.head(&name)?;
         recall_object(self, &name, &object)?;
 
-        // The data matters more than the layout, which the restore can do without.
+        // A restore can succeed without the saved layout, so a failed recall of the layout is only a warning.
         if metadata::side_fields(&object.headers).any(|field| field == LAYOUT)
             && let Err(error) = recall_if_cold(self, &key.side_object(LAYOUT))
         {

@@ -48,7 +48,8 @@ pub enum FileError {
     Unreadable(#[from] io::Error),
     #[error("line {line}: expected NAME = VALUE")]
     Syntax { line: usize },
-    /// A file has the names of the variables in lower case.
+    /// The message is in lower case, because a credentials file spells the names of the variables in lower
+    /// case.
     #[error("profile {profile}: {}", source.to_string().to_lowercase())]
     Profile { profile: String, source: VariableError },
 }

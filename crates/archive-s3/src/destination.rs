@@ -109,9 +109,9 @@ impl S3 {
     /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there
     /// was one.
     fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
-        // List the trash before the objects. If the trash holds the copy of a first archive request, the
-        // listing of the objects then includes the `displaced` marks that were written before that copy went
-        // to the trash.
+        // List the trash before the objects. The `displaced` marks are written before the copy of a first
+        // archive request goes to the trash. So if the first listing shows that copy in the trash, the second
+        // listing includes the marks.
         let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.client, fid))?;
         let copies = outside_trash(&self.objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
@@ -135,8 +135,8 @@ impl S3 {
     /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
     /// the content if `expected_size` is at most `MAX_PREFETCHED_BYTES`.
     ///
-    /// An object that has lost its headers needs a second request, which shows whether it is that of a sparse
-    /// file. If it is also cold, this fails with [`Error::Cold`], unless `expected_size` is that of the file.
+    /// If the object has lost its headers, a second request checks whether it holds a sparse file. If such an
+    /// object is also cold, this fails with [`Error::Cold`], unless `expected_size` is `OfFile`.
     fn describe_and_prefetch(
         &self,
         key: Key,
@@ -330,9 +330,9 @@ impl Destination for S3 {
             return Ok(Some(copy));
         }
 
-        // The key that the reference names does not exist. A rebind or an older mover has written the copy,
-        // or the copy has another generation than in the other destination. A displaced copy counts only if
-        // it has the referenced content.
+        // No object has the key that the reference names. There are two usual causes: a rebind or an older
+        // mover wrote the copy, or the two destinations have different generations. So list the file's
+        // copies. A displaced copy counts only if it has the checksum of the reference.
         let is_referenced = |key: Key| reference.is_some_and(|reference| reference.checksum == key.checksum);
         let usable =
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);

@@ -17,7 +17,8 @@ use crate::parts::{self, CHUNK_BYTES, MIN_PART_BYTES};
 use crate::session::Session;
 use crate::sparse::{Packing, SUMMARY_BYTES, Summary};
 
-/// Hashes the file that an object holds, and writes it to the target if there is one.
+/// Downloads an object and computes the checksum of the file's data. Also writes the data to `target`, if
+/// there is one.
 pub(crate) struct Download<'a> {
     packing: Packing,
     target: Option<&'a File>,
@@ -69,7 +70,8 @@ impl<'a> Download<'a> {
     }
 
     fn read_plain(&self, client: &Client, key: &str) -> Result<Checksum> {
-        // The response for the first range has the length. The other ranges may be beyond the object's end.
+        // A small object is read as one range, and the response includes the object's length. For a larger
+        // object, check the length first, because later ranges could lie beyond its end.
         let size = self.packing.file_size();
         if size > MIN_PART_BYTES {
             let object =

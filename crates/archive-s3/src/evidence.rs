@@ -56,7 +56,7 @@ impl Digester {
 pub(crate) struct Receipt {
     /// Usually derived from the MD5 of the data, but not if the object is encrypted with a KMS key.
     pub etag: String,
-    /// In base64. Servers report it only if the request had the header [`SHA256_HEADER`].
+    /// The SHA-256 in base64. Servers report it only if the request had the header [`SHA256_HEADER`].
     pub sha256: Option<String>,
 }
 
@@ -66,7 +66,7 @@ impl Receipt {
         Some(Self { etag: header("etag")?, sha256: header(SHA256_HEADER) })
     }
 
-    /// Reads the response to the completion of an upload, or to the copy of a part.
+    /// Parses the XML response to `CompleteMultipartUpload` or `UploadPartCopy`.
     pub(crate) fn from_document(body: &[u8]) -> Option<Self> {
         Some(Self { etag: xml::element(body, "ETag")?, sha256: xml::element(body, "ChecksumSHA256") })
     }
@@ -85,8 +85,8 @@ impl Receipt {
         }
     }
 
-    /// Returns the right receipt for a copy within the server, if the MD5s that the server reported for the
-    /// copied parts are those of the source.
+    /// Returns the receipt to expect after an object was copied in `parts` within the server. Returns `None`
+    /// unless the ETag that is computed from the MD5s of the parts equals `source_etag`.
     pub(crate) fn expected_for_copy(source_etag: &str, parts: &[Self]) -> Option<Self> {
         let md5s = parts.iter().map(Self::md5).collect::<Option<Vec<_>>>()?;
         let expected = Self { etag: multipart_etag(md5s.into_iter()), sha256: None };

@@ -11,13 +11,13 @@ pub(crate) const MARKER: &str = "coordinatool-archive";
 pub(crate) const OWNER: &str = "coordinatool-file-system-id";
 /// Exists if the owner has given the archive to a successor.
 pub(crate) const HANDED_OVER: &str = "coordinatool-handed-over";
-/// The start of the entries of the trash. The key of the copy follows.
+/// The key prefix of trash entries. The key of the copy follows the prefix.
 pub(crate) const TRASH: &str = "trash/";
-/// The start of the files of the policy engine's catalogs.
+/// The key prefix of the policy engine's catalog files.
 pub(crate) const CATALOG: &str = "catalog/";
-/// The start of all keys of copies.
+/// The prefix that the key of every copy has.
 pub(crate) const COPIES: &str = "0x";
-/// The start of the records of unfinished uploads. The key of the copy follows.
+/// The key prefix of the objects that record unfinished uploads. The key of the copy follows the prefix.
 pub(crate) const UPLOADS: &str = "uploads/";
 
 /// `FID/GENERATION-CHECKSUM-NONCE`. The copies of a file sort by generation.
@@ -28,8 +28,8 @@ pub struct Key {
     pub fid: Fid,
     pub generation: Generation,
     pub checksum: Checksum,
-    /// Zero after an archive, so that the file's reference gives the whole key. Rebinds and movers without
-    /// references choose it at random.
+    /// An archive request uses zero, so that the whole key can be derived from the file's reference. Rebinds,
+    /// and older movers that store no references, use a random number.
     nonce: u32,
 }
 
@@ -38,9 +38,9 @@ impl Key {
         Self { fid, generation, checksum, nonce: 0 }
     }
 
-    /// Returns the key for a duplicate of this copy. It has never been used, because the deletion of an
-    /// earlier object with the same key could still be on its way. The generation stays, because it orders
-    /// the copy against the other destination's.
+    /// Returns a new key for a duplicate of this copy. The nonce is random, because a delayed request to
+    /// delete an earlier object would destroy a duplicate with the same key. The generation is kept, because
+    /// it shows whether this copy is newer than the copy in the other destination.
     pub(crate) fn for_duplicate(self, fid: Fid) -> Self {
         Self { fid, nonce: random().max(1), ..self }
     }

@@ -13,13 +13,14 @@ use crate::sparse::Packing;
 
 pub(crate) const LAYOUT: &str = "layout";
 pub(crate) const PATH: &str = "path";
-/// The size of the file, if its object is packed.
+/// The field with the size of a sparse file whose object omits the holes.
 const SPARSE_SIZE: &str = "sparse-size";
 /// Present if the file had never been archived, so that older objects of its FID belong to another file.
 const FIRST_ARCHIVE: &str = "first";
 /// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
 const MAX_FIELD_BYTES: usize = 800;
-/// The value of a field that is stored in a side object. Neither encoding produces it.
+/// The header value of a field whose real value is in a side object. No encoded path or layout can equal this
+/// value.
 const IN_SIDE_OBJECT: &str = "@";
 const PATH_ESCAPES: &AsciiSet = &NON_ALPHANUMERIC.remove(b'/').remove(b'.').remove(b'_').remove(b'-');
 
@@ -40,9 +41,9 @@ pub(crate) fn encode(
     let Attributes { size, mode, uid, gid, atime, mtime } = metadata.attributes;
     let mut fields = vec![
         ("checksum", checksum.to_string()),
-        // The object of a sparse file is packed: it omits the holes. This field is the length of the object.
-        // With the file's size here, an older mover that cannot unpack it could take it for the rewritten
-        // copy of another tool, and skip the checksum.
+        // The field `size` is the length of the object, which is less than the size of the file if holes are
+        // omitted. Older movers cannot unpack such an object. If the field held the file's size, they could
+        // conclude that another tool had rewritten the copy, and would not verify the checksum.
         ("size", packing.object_length().to_string()),
         ("mode", format!("{mode:o}")),
         ("uid", uid.to_string()),
@@ -53,7 +54,8 @@ pub(crate) fn encode(
     if packing.is_packed() {
         fields.push((SPARSE_SIZE, size.to_string()));
     }
-    // Older objects of this FID then belong to another file, and must not go to the trash.
+    // If the file was never archived, older objects with this FID belong to another file. This field keeps
+    // them out of the trash.
     if metadata.is_first_archive() {
         fields.push((FIRST_ARCHIVE, "1".to_owned()));
     }
@@ -107,7 +109,8 @@ pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -
         location,
         attributes,
         version: Some(version),
-        // These three are the traces of other copytools, which write only to directories.
+        // The next three fields help to detect the copies of other copytools. Those tools write only to
+        // directories, so the fields do not apply to S3.
         mtime_was_reset: false,
         has_mover_mtime_mark: false,
         copied_reference: None,

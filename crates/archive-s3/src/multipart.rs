@@ -30,15 +30,15 @@ use crate::xml;
 
 /// The record of an active upload is written again at this interval, so that it does not appear abandoned.
 const RECORD_INTERVAL: Duration = Duration::from_secs(600);
-/// A server may need this many times the `timeout` to assemble the parts, plus the time that it takes to copy
-/// them.
+/// The mover waits for the server to assemble the parts for this number times the option `timeout`. It adds
+/// the time that copying the parts takes at `COMPLETION_BYTES_PER_SECOND`.
 const COMPLETION_TIMEOUTS: u32 = 20;
 const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
 /// The object that an upload must result in.
 pub(crate) struct Intended {
     pub length: u64,
-    /// Differs from `length` if the object is packed.
+    /// The size of the file. It differs from `length` if the object omits the file's holes.
     pub file_size: u64,
     /// The checksum of the file.
     pub checksum: Checksum,
@@ -137,7 +137,7 @@ impl<'a> Upload<'a> {
                 let feed_body = async move {
                     while let Some(chunk) = session.blocking(|| chunks.next()) {
                         if sender.send(Ok::<_, Infallible>(Frame::data(chunk?))).await.is_err() {
-                            // The connection is closed, and the request reports the cause.
+                            // The connection is closed. `send` below returns the cause.
                             break;
                         }
                     }
@@ -197,7 +197,7 @@ impl<'a> Upload<'a> {
         let request = S3Request::to_object(&client.settings, Method::POST, &name, &query)
             .with_body(body.len() as u64, &Digests::of([&body]));
 
-        // The wait still has a limit, which grows with the length of the object.
+        // The mover waits until a deadline, which is later for a longer object.
         let copy_time = Duration::from_secs(intended.length / COMPLETION_BYTES_PER_SECOND);
         let deadline = Instant::now() + client.settings.timeout * COMPLETION_TIMEOUTS + copy_time;
         let mut back_off = BackOff::default();
@@ -216,8 +216,8 @@ impl<'a> Upload<'a> {
                 Err(failure) => failure,
             };
 
-            // After an earlier request, "not found" is no failure: some servers forget the upload's id before
-            // the object appears.
+            // If an earlier attempt has already requested the completion, "not found" is not a failure. Some
+            // servers forget the id of the upload before the object appears.
             let may_be_completing = self.state == State::Completing && failure.is_not_found();
             if !failure.is_transient() && !may_be_completing {
                 return Err(failure.into_error(&operation));
@@ -252,9 +252,9 @@ impl<'a> Upload<'a> {
         (document + "</CompleteMultipartUpload>").into()
     }
 
-    /// Returns whether the key holds the intended object. Reads the object unless `receipt` proves its
-    /// content. The ETag of a lookup cannot do that: it may belong to a damaged object that this upload is to
-    /// replace.
+    /// Returns whether the key holds the intended object. Downloads the object unless `receipt` proves its
+    /// content. The ETag from a HEAD request is no proof: it may belong to an older, damaged object that this
+    /// upload should replace.
     fn verify_stored_object(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
         let name = self.key.to_string();
         let found = self.client.call_with_retries(
@@ -284,8 +284,8 @@ impl Drop for Upload<'_> {
     fn drop(&mut self) {
         let result = match self.state {
             State::Open => abort(self.client, self.key, &self.id),
-            // An abort could delete parts that the server is assembling. The record stays for a later
-            // cleanup.
+            // An abort could delete parts that the server is assembling. Keep the object that records this
+            // upload, so that a later cleanup finds the upload.
             State::Completing => Ok(()),
             State::Completed => self.client.delete(&record(self.key)),
         };
@@ -303,7 +303,8 @@ pub(crate) fn abort_abandoned(client: &Client, min_age: Duration) -> Result<u64>
         let object = object?;
         if object.modified <= cutoff.as_secs() as i64
             && let Some(key) = object.key.strip_prefix(UPLOADS).and_then(Key::parse)
-            // Without an id, a server could take the request for the deletion of the copy itself.
+            // Skip an empty upload id. A server could treat an abort without an id as a request to delete the
+            // copy itself.
             && let Some(id) = client.content(&object.key)?.filter(|id| !id.is_empty())
         {
             abort(client, key, &String::from_utf8_lossy(&id))?;

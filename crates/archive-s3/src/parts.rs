@@ -94,7 +94,7 @@ impl<T, Work: Fn(usize, Range<u64>) -> Result<T>> PartQueue<'_, T, Work> {
         self.parts.len().saturating_sub(self.next_index.load(Ordering::Relaxed))
     }
 
-    /// Breaks if no part is left, or if another part has failed.
+    /// Processes the next part. Returns `Break` if no part is left, or if any part has failed.
     fn process_next(&self) -> ControlFlow<()> {
         let index = self.next_index.fetch_add(1, Ordering::Relaxed);
         if index >= self.parts.len() || self.first_error.get().is_some() {
@@ -108,7 +108,8 @@ impl<T, Work: Fn(usize, Range<u64>) -> Result<T>> PartQueue<'_, T, Work> {
         if is_stored { ControlFlow::Continue(()) } else { ControlFlow::Break(()) }
     }
 
-    /// Reserves its memory for each part anew, and ends if none is free.
+    /// Processes parts in a helper thread. The thread reserves memory again for each part, and ends if the
+    /// reservation fails.
     fn run_helper(&self, control: &Control) {
         while let Some(_memory) = control.try_reserve(STREAM_MEMORY_BYTES) {
             if self.process_next().is_break() {

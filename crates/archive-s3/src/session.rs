@@ -79,8 +79,9 @@ impl Session {
     pub(crate) async fn head(&self, path: &Path) -> AttemptResult<GetResult> {
         let options = GetOptions { head: true, ..Default::default() };
         match self.store.get_opts(path, options).await.map_err(Failure::from) {
-            // The response to HEAD has no error document. Only that of a GET tells a missing object from a
-            // missing bucket or a gateway's error, and an expired token from denied access.
+            // A response to HEAD has no error document, so repeat the request as a GET. The document
+            // distinguishes a missing object from a missing bucket or a gateway's error. It also
+            // distinguishes an expired token from denied access.
             Err(failure) if !failure.is_transient() => Ok(self.store.get(path).await?),
             result => result,
         }
@@ -93,7 +94,8 @@ impl Session {
         result
     }
 
-    /// Unlike a drop, this does not wait for a DNS lookup that has timed out.
+    /// Closes the session at once. Dropping the session would wait for a DNS lookup that has timed out but is
+    /// still running.
     pub(crate) fn close(self) {
         self.runtime.shutdown_background();
     }

@@ -33,7 +33,8 @@ const OPTIONS: [&str; 16] = [
 /// Servers other than AWS usually expect this region in signatures.
 const DEFAULT_REGION: &str = "us-east-1";
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(30);
-/// A key has at most 1024 bytes, of which the mover needs about 100 and the name of the file system.
+/// An S3 key has at most 1024 bytes. Besides the prefix, a key contains the name of the file system and about
+/// 100 bytes that the mover adds.
 const MAX_PREFIX_BYTES: usize = 600;
 const DEFAULT_RECALL_LIMIT_BYTES: u64 = 1 << 40;
 const COLD_STORAGE_CLASSES: [&str; 2] = ["GLACIER", "DEEP_ARCHIVE"];
@@ -108,7 +109,7 @@ pub struct Settings {
     pub(crate) encryption: Encryption,
     pub(crate) old_versions: OldVersions,
     pub(crate) recall_tier: RecallTier,
-    /// Per day, for all movers together.
+    /// How many bytes all movers together may recall per day.
     pub(crate) recall_limit_bytes: u64,
     pub(crate) timeout: Duration,
 }

@@ -15,7 +15,8 @@ const EXTENT_BYTES: u64 = 16;
 /// Limits the memory for one file to less than 3 MiB.
 const MAX_EXTENTS: usize = 1 << 16;
 const MIN_HOLE_BYTES: u64 = 64 << 10;
-/// Any tool can read a plain object, so a file is packed only if that saves this much, and half of its size.
+/// The holes of a file are omitted only if that saves at least this many bytes and at least half of the
+/// file's size. Otherwise a plain object is better, because any tool can read it.
 pub const MIN_SAVED_BYTES: u64 = 1 << 20;
 
 /// The start of a packed object.
@@ -58,7 +59,7 @@ pub struct Packing {
 }
 
 impl Packing {
-    /// The object has the file's unchanged bytes.
+    /// Returns the mapping for a plain object, which holds all bytes of the file unchanged.
     pub fn plain(file_size: u64) -> Self {
         Self {
             file_size,

@@ -71,7 +71,7 @@ impl ServerTrust for Verifier {
         let algorithms = self.algorithms.all;
         match verify_server_cert_signed_by_trust_anchor(&parsed, &self.roots, intermediates, now, algorithms)
         {
-            // webpki checks the dates first, so this error implies that they are valid.
+            // webpki checks the certificate's dates before it reports this error, so the dates are valid.
             Err(error) if is_authority_on_server(&error) => {
                 if !self.trusted.contains(certificate) {
                     return Err(CertificateError::UnknownIssuer.into());

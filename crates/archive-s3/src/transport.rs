@@ -78,7 +78,8 @@ pub(crate) struct Transport {
 }
 
 impl Transport {
-    /// For consecutive requests on one runtime, which share a connection.
+    /// Creates a transport to the S3 server. Its requests share one connection, so they must run one after
+    /// another on one runtime.
     pub(crate) fn to_s3(settings: &Settings, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::S3,
@@ -90,8 +91,8 @@ impl Transport {
         }
     }
 
-    /// Keeps no connection, because it is used on several runtimes. A connection works only while the runtime
-    /// that opened it is running.
+    /// Creates a transport to the instance metadata service. This transport is used on several runtimes, so
+    /// it keeps no connection open. A connection works only while the runtime that opened it is running.
     pub(crate) fn to_instance_metadata(origin: &str, tls: &Arc<ClientConfig>) -> Self {
         Self {
             service: Service::InstanceMetadata,

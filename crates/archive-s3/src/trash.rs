@@ -18,7 +18,7 @@ pub(crate) fn add(client: &Client, key: Key) -> Result<()> {
     client.put(Retry::Briefly, &format!("{TRASH}{key}"), b"")
 }
 
-/// Makes a copy an ordinary one again, or forgets one that was deleted.
+/// Deletes the trash entry of a copy. If the copy still exists, it is then no longer in the trash.
 pub(crate) fn remove(client: &Client, key: Key) -> Result<()> {
     client.delete(&format!("{TRASH}{key}"))
 }

@@ -101,8 +101,8 @@ pub(crate) fn duplicate(client: &Client, source: Key, key: Key, control: &Contro
     let upload = Upload::begin(client, key, &encoded.headers, Parts::CopiedInServer, control)?;
     let parts = parts::in_parallel(&ranges, control, |index, part| upload.copy_part(index, source, part))?;
 
-    // The parts are known to be right if their ETags add up to that of the source. Otherwise check the source
-    // first: if it is damaged, no retry can succeed.
+    // The parts are known to be right if the ETag that is computed from their MD5s equals the ETag of the
+    // source. Otherwise verify the source first, because no retry can succeed if the source is damaged.
     let receipt = Receipt::expected_for_copy(&object.meta.e_tag.unwrap_or_default(), &parts);
     if receipt.is_none() {
         verify_source(client, source, || Download::new(file_size, None, control).read_object(client, &name))?;

@@ -25,7 +25,7 @@ pub(crate) fn delete_all(client: &Client, key: &str) -> Result<Versions> {
             return Err(Error::Unavailable(format!("the server still lists deleted versions of {location}")));
         }
 
-        // The current version goes last, so that the object is found again after an interruption.
+        // Delete the current version last, so that a listing still shows the object after an interruption.
         for id in page.iter().rev() {
             match delete(client, key, id) {
                 Err(error @ Error::Other { .. }) => return Ok(Versions::Protected(error)),

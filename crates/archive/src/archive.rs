@@ -76,8 +76,8 @@ impl Archive {
         &self.old_destinations
     }
 
-    /// Turns off the checks of the owner. This is for the archive of another file system, whose destinations
-    /// the caller has chosen by their owner.
+    /// Turns off the check that the destinations belong to this file system. Use this for the archive of
+    /// another file system, after selecting its destinations by their recorded owner.
     pub(crate) fn without_owner_checks(self) -> Self {
         Self { ownership: [Ownership::verified(), Ownership::verified()], ..self }
     }
@@ -151,9 +151,9 @@ impl Archive {
         check_unchanged: &(dyn Fn() -> Result<()> + Sync),
         control: &Control,
     ) -> Result<Version> {
-        // Both checks record the file system as the owner of a destination that has none. A first archive
-        // replaces no copy of its file, so it can skip the extra request that checks whether the destination
-        // was handed over.
+        // Both branches record this file system as the owner of a destination that has no owner.
+        // `check_writable` also queries whether a destination was handed over to another file system. The
+        // first archive of a file replaces none of its copies, so it can skip that query.
         if metadata.is_first_archive() {
             self.check_all_are_own()?;
         } else {
@@ -185,7 +185,8 @@ impl Archive {
         Ok(Version { generation, size: metadata.attributes.size, checksum, mtime: metadata.attributes.mtime })
     }
 
-    /// Returns a generation above all that the file has had, even if a clock was wrong.
+    /// Returns a generation that is higher than every earlier generation of the file, even if a clock was
+    /// wrong.
     fn choose_generation(&self, fid: Fid, metadata: &Metadata) -> Result<Generation> {
         // Without a reference, only the earlier copies can tell which generations the file has had.
         let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
@@ -195,7 +196,7 @@ impl Archive {
         Ok(Generation::of_archive(Generation::newest(&previous, metadata), self.now()))
     }
 
-    /// A full destination empties its trash before it refuses a copy.
+    /// Stores a copy in one destination. If the destination is full, empties its trash and tries once more.
     pub(crate) fn store_in(&self, index: usize, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         self.require_owner(index, RecordOwner::IfCopiesMatch)?;
         let destination = &self.destinations[index];
@@ -232,7 +233,8 @@ impl Archive {
         emptied.deleted > 0
     }
 
-    /// Finds the copies to restore from. Fails if none can be right, or if all that can are cold.
+    /// Finds the copies to restore from. Fails if no copy can hold the file's current version, or if all such
+    /// copies are in cold storage.
     pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
         let search = || match self.origin_in_use(fid, expected)? {
             Some(origin) => self.find_sources_of_origin(&origin),
@@ -250,9 +252,9 @@ impl Archive {
         self.findings(self.stat_all(fid))
     }
 
-    /// Checks the copy of each destination by the rules of a restore. A copy that has lost its record gets
-    /// the `version` of the file's reference. For a recovered file without a copy of its own, the findings
-    /// are those of the old destinations.
+    /// Checks the copy in each destination as a restore would. If a copy has lost its checksum record, its
+    /// finding shows the `version` from the file's reference. If a recovered file has no copy of its own, the
+    /// findings describe the old destinations.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
         self.verify_origin(fid, expected, depth, control).unwrap_or_else(|| {
             self.verify_copies(self.find_all(fid, expected, Purpose::Inspect), expected, depth, control)
@@ -297,8 +299,8 @@ impl Archive {
         (trash.emptied, result)
     }
 
-    /// Like [`Self::empty_trash`], for one file in all destinations and however briefly the copies have been
-    /// in the trash.
+    /// Like [`Self::empty_trash`], but for one file in all destinations. It does not matter how long the
+    /// copies have been in the trash.
     pub fn empty_trash_of(&self, fid: Fid) -> Result<()> {
         for index in self.indexes() {
             self.probe_destination(index, Adopt::IfItHoldsCopies)?;
@@ -318,14 +320,16 @@ impl Archive {
         }
     }
 
-    /// Like [`Self::check_all_are_own`], and also notices a hand-over since the last probe.
+    /// Like [`Self::check_all_are_own`], but also fails if a destination was handed over to another file
+    /// system after the last probe.
     pub(crate) fn check_writable(&self) -> Result<()> {
         self.check_all_are_own()?;
         self.destinations.iter().try_for_each(|destination| check_not_handed_over(&**destination))
     }
 
-    /// Checks that all destinations are available and belong to this file system, and records it as the owner
-    /// of those that have none. A change must reach all destinations, so do not start one that cannot finish.
+    /// Checks that all destinations are available and belong to this file system. If a destination has no
+    /// owner, records this file system as its owner. A change must reach all destinations, so call this
+    /// before starting a change.
     fn check_all_are_own(&self) -> Result<()> {
         self.require_owner(0, RecordOwner::IfCopiesMatch)?;
         for index in self.indexes().skip(1) {
@@ -362,8 +366,8 @@ impl Archive {
         copies
     }
 
-    /// Returns the best copy that a destination has, which can be in its trash. `None` is
-    /// [`InTrash::Undecided`].
+    /// Returns the best copy in a destination, which can be a copy in the trash. Returns `None` if the search
+    /// in the trash ends with [`InTrash::Undecided`].
     fn find(
         &self,
         index: usize,
@@ -401,7 +405,7 @@ fn undecided(fid: Fid, destination: &dyn Destination) -> Error {
     ))
 }
 
-/// Fails unless each destination has a copy, or is known to have no usable one.
+/// Fails if the result for any destination is unknown. A missing or damaged copy is a known result.
 pub(crate) fn check_reachable<T>(results: &[Result<T>]) -> Result<()> {
     let is_unknown = |result: &Result<T>| result.as_ref().is_err_and(|error| !error.is_missing_or_damaged());
     if results.iter().any(is_unknown) { Err(overall_error(results)) } else { Ok(()) }

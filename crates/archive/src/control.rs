@@ -112,7 +112,8 @@ impl Control {
         while bytes > 0 {
             let slice = bytes.min(rate.get().div_ceil(SLICES_PER_SECOND));
             let now = Instant::now();
-            // Credit the time that the caller spent on I/O, or a single stream would stay below the limit.
+            // The time that the caller has spent on I/O counts as waiting, up to one time slice. Otherwise a
+            // single stream would never reach the bandwidth limit.
             let earliest = now.checked_sub(Duration::from_millis(1000 / SLICES_PER_SECOND)).unwrap_or(now);
             let mut until = self.limits.bandwidth_granted_until.lock();
             *until = earliest.max(*until) + Duration::from_secs_f64(slice as f64 / rate.get() as f64);
@@ -169,7 +170,8 @@ impl Control {
         Some(self.take_memory(&mut memory, bytes))
     }
 
-    /// Returns all reservations of this request to the budget, although their buffers still exist.
+    /// Returns all memory that this request has reserved to the budget, even if its buffers are still
+    /// allocated. This keeps a stuck request from blocking the others.
     pub fn write_off_memory(&self) {
         self.release_memory(usize::MAX);
     }
@@ -182,7 +184,7 @@ impl Control {
 
     fn release_memory(&self, bytes: usize) {
         let mut memory = self.limits.memory.lock();
-        // Bytes that were written off are already back in the budget.
+        // After `write_off_memory`, the bytes are already back in the budget. Do not return them twice.
         let bytes = bytes.min(self.reserved_bytes.load(Ordering::Relaxed));
         self.reserved_bytes.fetch_sub(bytes, Ordering::Relaxed);
         memory.free_bytes += bytes;

@@ -22,8 +22,8 @@ impl Generation {
     /// references on files.
     const SUFFIX: u64 = 0xc001;
     const STEP: u64 = 1 << 16;
-    /// The most steps by which a new generation is raised above the newest known one. Together they are about
-    /// one second.
+    /// A new generation may have to be raised above the newest known generation. This is the limit for that
+    /// increase, in units of `STEP`. It equals about one second.
     const MAX_EXTRA_STEPS: u64 = 1 << 14;
 
     pub(crate) fn now() -> Self {
@@ -36,9 +36,9 @@ impl Generation {
 
     /// Returns the generation of an archive request that starts at `time`.
     ///
-    /// It differs from the generation of an earlier, failed request even if `newest` is in the future. A
-    /// bucket would otherwise give both copies one key, and the delayed deletion of the first would destroy
-    /// the second.
+    /// The result differs from the generation of an earlier, failed request, even if `newest` is in the
+    /// future. Otherwise both copies would have the same key in a bucket, and a delayed deletion of the first
+    /// copy would destroy the second.
     pub(crate) fn of_archive(newest: Option<Self>, time: SystemTime) -> Self {
         let now = Self::at(time);
         match newest {
@@ -47,7 +47,8 @@ impl Generation {
         }
     }
 
-    /// Returns the highest generation of a file's copies, stamp and reference.
+    /// Returns the highest generation among a file's copies, its reference and its `Stamp` (the xattr that
+    /// older movers set instead of a reference).
     pub(crate) fn newest(copies: &[crate::Result<CopyInfo>], metadata: &Metadata) -> Option<Self> {
         let versions = copies.iter().flatten().filter_map(|copy| copy.version).chain(metadata.reference);
         let stamped = metadata.stamp.map(|stamp| stamp.generation);
@@ -141,7 +142,8 @@ pub struct Metadata {
 }
 
 impl Metadata {
-    /// Returns whether a copy that exists under the file's FID must belong to another file.
+    /// Returns whether the file was never archived. If so, any existing copy with its FID belongs to another
+    /// file.
     pub fn is_first_archive(&self) -> bool {
         !self.was_archived && self.stamp.is_none() && self.reference.is_none()
     }
@@ -168,12 +170,13 @@ pub struct CopyInfo {
     pub readiness: Readiness,
 }
 
-/// The properties of the Lustre file that its copy must match. The default suits a deleted or dirty file.
+/// The properties of the Lustre file that its copy must match. Use the default value for a deleted or dirty
+/// file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Expected {
     pub size: Option<u64>,
-    /// The file's mtime. It only decides between conflicting copies, because users can change it on a
-    /// released file.
+    /// The file's mtime. Users can change the mtime of a released file, so it is used only to choose between
+    /// conflicting copies.
     pub mtime: Option<i64>,
     pub stamp: Option<Stamp>,
     pub reference: Option<Version>,
@@ -182,7 +185,8 @@ pub struct Expected {
 }
 
 impl Expected {
-    /// Returns the reference, unless the file itself shows that it was archived again without a new one.
+    /// Returns the file's reference, unless it is outdated. Another size or a later `stamp` shows that the
+    /// file was archived again by a tool that did not update the reference.
     pub fn reference_unless_outdated(&self) -> Option<Version> {
         let reference = self.reference?;
         let has_other_size = self.size.is_some_and(|size| size != reference.size);

@@ -130,7 +130,7 @@ pub trait Destination: Send + Sync {
     /// result ends the list. The trash is not listed.
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>>;
 
-    /// Makes a copy also the current one of the FID `new`, whose earlier copies go to the trash.
+    /// Duplicates `copy` as the current copy of the FID `new`. The earlier copies of `new` go to the trash.
     fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
 
     /// Passes each FID that has copies in the trash to `visit`, and stops at its first error.

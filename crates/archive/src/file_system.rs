@@ -66,7 +66,8 @@ pub trait FileSystem: Send + Sync {
     /// it.
     fn ensure_id(&self) -> Result<Option<FileSystemId>>;
 
-    /// Returns `None` if the file is deleted. Reads the flags before the reference.
+    /// Returns `None` if the file has been deleted. An implementation must read the file's HSM flags before
+    /// its reference xattr.
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>>;
 
     /// Returns `None` if the file is deleted.
@@ -76,6 +77,7 @@ pub trait FileSystem: Send + Sync {
     /// that.
     fn has_request(&self, fid: Fid) -> Result<bool>;
 
-    /// Replaces the reference and the stamp of a file that gets another file's copy.
+    /// Stores `version` as the file's reference, or removes the reference for `None`. Also removes the stamp,
+    /// which is the xattr of older movers. A rebind calls this for the file that gets another file's copy.
     fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()>;
 }

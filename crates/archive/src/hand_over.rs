@@ -1,9 +1,10 @@
-//! The mark with which a file system gives its archive to a successor, whose recovered files use the copies.
+//! A file system hands its archive over to a successor by storing a mark in each destination. The recovered
+//! files of the successor then use the copies.
 //!
 //! The owner can still read a destination that has the mark, but changes nothing in it. A request that has
-//! not seen the mark yet can only move a copy to the trash or displace it, and never destroys one: the trash
-//! reads the mark after it has decided on a deletion, so every deletion rests on the files from before the
-//! hand-over.
+//! not seen the mark yet can move a copy to the trash or displace it, but cannot destroy it. Only emptying
+//! the trash destroys copies, and that code checks the mark after it has decided to delete a copy. Every
+//! deletion is therefore based on the state of the files before the hand-over.
 
 use rustix::io::Errno;
 
@@ -13,8 +14,8 @@ impl Archive {
     /// Marks a destination of this file system as handed over. Only an administrator's command may cause
     /// this.
     pub fn hand_over(&self, index: usize) -> Result<()> {
-        // Recovered files record whether the destination has an owner, so this probe must not record an
-        // owner.
+        // This probe must not give the destination an owner. The origin xattr of a recovered file stores
+        // whether the destination has an owner, so that must not change.
         self.probe_destination(index, Adopt::Never)?;
 
         // A directory stores the hand-over mark inside `.coordinatool`. The archive of another copytool lacks
@@ -25,7 +26,7 @@ impl Archive {
     }
 }
 
-/// Reads the mark, and fails if the destination has it.
+/// Fails if the destination has the mark of a hand-over. Reads the mark on every call.
 pub fn check_not_handed_over(destination: &dyn Destination) -> Result<()> {
     if destination.is_handed_over()? { Err(handed_over(destination)) } else { Ok(()) }
 }

@@ -17,14 +17,16 @@ pub(crate) struct KnownDamage(Mutex<BTreeMap<Fid, DamagedCopy>>);
 
 #[derive(Debug, Clone)]
 pub(crate) struct DamagedCopy {
-    /// The index of the destination. The good copy in the other destination can have an equal description.
+    /// The index of the destination with the damaged copy. `copy` alone is not enough, because the good copy
+    /// in the other destination can have an equal `CopyInfo`.
     pub destination: usize,
     pub copy: CopyInfo,
     pub error: Error,
 }
 
 impl KnownDamage {
-    /// Replaces the candidate that is known to be damaged with its error, unless it is the only one.
+    /// If one of two usable candidates is known to be damaged, replaces that candidate with the error that
+    /// was remembered for it. Does nothing if there is only one usable candidate.
     pub(crate) fn rule_out(&self, candidates: &mut [Result<Candidate>]) {
         let [Ok(first), Ok(_)] = candidates else { return };
         let Some(damaged) = self.0.lock().get(&first.copy.fid).cloned() else { return };

@@ -35,7 +35,8 @@ impl ModelFileSystem {
         self.files.lock().remove(&fid);
     }
 
-    /// Without this call, a file is released if it has a current copy, and empty if it expects no size.
+    /// Overrides where a file's data is. By default, a file counts as released if it has a current copy, and
+    /// as empty if its `expected.size` is `None`.
     pub fn set_residence(&self, fid: Fid, residence: Residence) {
         self.residences.lock().insert(fid, residence);
     }

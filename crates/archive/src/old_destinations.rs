@@ -20,21 +20,23 @@ use crate::{
 #[derive(Default)]
 pub struct OldDestinations {
     destinations: Vec<ReadOnly>,
-    /// An archive for each pair of indexes into `destinations`, in which equal indexes stand for a single
-    /// destination. All pairs are needed: two destinations belong together if they have the same owner, and a
-    /// destination's owner is unknown while it is unavailable.
+    /// An archive for each pair of indexes into `destinations`. A pair of equal indexes stands for a single
+    /// destination. Two destinations form one archive if they have the same owner. The owner of an
+    /// unavailable destination is unknown, so all pairs are built in advance.
     archives: BTreeMap<(usize, usize), Archive>,
 }
 
 /// The available destinations of one file system.
 pub(crate) struct OldArchive<'a> {
     pub archive: &'a Archive,
-    /// The error of a destination that may belong to the file system too.
+    /// The error of an unavailable destination. Its owner is unknown, so it may also belong to this file
+    /// system.
     pub unreachable: Option<Error>,
 }
 
 impl OldDestinations {
-    /// The destinations need not be available. Of those that have the same owner, the first two are used.
+    /// The destinations need not be available yet. If more than two belong to the same file system, only the
+    /// first two are used.
     pub fn new(destinations: Vec<Box<dyn Destination>>) -> Self {
         let destinations: Vec<_> = destinations.into_iter().map(ReadOnly::new).collect();
         let boxed = |index: usize| -> Box<dyn Destination> { Box::new(destinations[index].clone()) };
@@ -95,8 +97,9 @@ impl OldDestinations {
         first_usable(&judge_copies(copies, &Expected::default()))
     }
 
-    /// Returns the copy that a restore of a file of `file_system` would have used, and the owner of its
-    /// destination. That is an earlier file system if the file had itself been recovered.
+    /// Returns the copy that a restore would have used for a file of `file_system`, and the file system that
+    /// owns the destination of that copy. If the file was itself a recovered file, that owner is an earlier
+    /// file system.
     pub fn restorable_copy(
         &self,
         file_system: Option<FileSystemId>,
@@ -134,8 +137,8 @@ impl OldArchive<'_> {
     }
 }
 
-/// Returns whether a restore would accept a copy only if it equals the other one. An origin cannot record
-/// that.
+/// Returns whether a restore would accept this copy only if it has the checksum of the other destination's
+/// copy. An origin xattr cannot store that condition.
 fn is_conditional(candidate: &Candidate) -> bool {
     candidate.version.is_none() && candidate.other_copy_checksum.is_some()
 }
@@ -219,7 +222,7 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
-    /// A restore needs no catalog.
+    /// Returns `None`, because old destinations only serve restores, which need no catalog.
     fn catalog_files(&self) -> Option<&dyn CatalogFiles> {
         None
     }
@@ -256,7 +259,8 @@ impl Destination for ReadOnly {
         self.inner.read(copy, target, control)
     }
 
-    /// The recall that a cold copy then needs changes neither the object nor its key.
+    /// This call is allowed although it can lead to the recall of a cold copy. A recall changes neither the
+    /// object nor its key.
     fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
         self.inner.check_readable(copy)
     }

@@ -83,9 +83,9 @@ impl Origin {
         }
     }
 
-    /// Prepares a copy of the origin's FID for the rules of a restore. Those rules would accept a later copy
-    /// from another copytool. This function rejects it, because it holds data that the recovered file never
-    /// had.
+    /// Prepares a copy that is stored under the origin's FID for `judge_copies`. That function would accept a
+    /// copy that another copytool wrote after the recovery. Such a copy holds data that the recovered file
+    /// never had, so this function rejects it.
     pub(crate) fn reject_later_copy(&self, copy: CopyInfo) -> Result<CopyInfo> {
         if self.record.is_none() && copy.attributes.mtime != self.mtime {
             return Err(Error::Missing(format!(

@@ -13,13 +13,13 @@ use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, Livi
 const MAX_SAMPLED_COPIES: usize = 10_000;
 const SAMPLE_PAGE_SIZE: usize = 100;
 
-/// When a destination without a recorded owner becomes the property of the file system.
+/// Whether to record this file system as the owner of a destination that has no owner.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum RecordOwner {
-    /// The caller only reads, and may do that without an owner.
+    /// Record no owner. The caller only reads, and reading needs no owner.
     Never,
     IfCopiesMatch,
-    /// An administrator has decided it.
+    /// Record the owner whatever the destination holds, because an administrator has requested it.
     Always,
 }
 
@@ -27,8 +27,8 @@ pub(crate) enum RecordOwner {
 #[derive(Debug, Default)]
 pub(crate) struct Ownership {
     is_verified: AtomicBool,
-    /// Whether the destination was handed over at the last verification, which a mover repeats with each
-    /// probe.
+    /// Whether the last verification found the mark of a hand-over. A mover repeats the verification with
+    /// each probe.
     is_handed_over: AtomicBool,
 }
 
@@ -37,8 +37,8 @@ impl Ownership {
         Self { is_verified: AtomicBool::new(true), ..Self::default() }
     }
 
-    /// Like [`Self::verify`], but costs nothing after a success. Unless the caller only reads, this also
-    /// fails if the destination is known to be handed over.
+    /// Like [`Self::verify`], but skips the verification if the last one succeeded. Unless `when` is `Never`,
+    /// this also fails if the destination is known to be handed over.
     pub(crate) fn require(
         &self,
         destination: &dyn Destination,
@@ -80,7 +80,8 @@ impl Ownership {
                  read the file system's id; run as root",
                 destination.name()
             ))),
-            // The caller may not read the file system's id, so it is not root and cannot record an owner.
+            // The caller has no permission to read the file system's id. So it is not root, and cannot record
+            // an owner.
             (None, None) => Ok(()),
         };
 
@@ -123,8 +124,8 @@ fn record_owner(
         )));
     }
 
-    // A destination that was handed over must stay without an owner, because the origin xattrs of the
-    // successor's files record that it has none.
+    // Do not give an owner to a destination that was handed over without one. The recovered files of the
+    // successor have origin xattrs that name a destination without an owner.
     if destination.is_handed_over()? {
         return Ok(());
     }
@@ -156,7 +157,8 @@ fn has_copies_but_none_matches(destination: &dyn Destination, files: &dyn FileSy
         last_listed = Some(*last);
 
         for fid in fids {
-            // The copy of a deleted file is no evidence, and neither is a damaged one.
+            // Skip the copies of deleted files, and damaged copies. They cannot show who owns the
+            // destination.
             let Some(file) = files.inspect(fid)? else { continue };
             let copy = match destination.stat(fid) {
                 Ok(Some(copy)) => copy,
@@ -176,7 +178,8 @@ fn has_copies_but_none_matches(destination: &dyn Destination, files: &dyn FileSy
 
 /// Returns whether `copy` is from `file`, and not from a file of another file system with the same FID.
 fn belongs_to(copy: &CopyInfo, file: &LivingFile) -> bool {
-    // A recovered file resembles the files of the old archive, and can even have got its former FID again.
+    // A recovered file would match a copy in the old file system's archive, because it has the same content
+    // and can even have its former FID. That match does not show that this file system wrote the copy.
     if file.expected.origin.is_some() {
         return false;
     }

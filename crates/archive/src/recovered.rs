@@ -9,7 +9,7 @@ use crate::{
     Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result, Version,
 };
 
-/// The name in a [`Finding`] if no destination has been found for an origin.
+/// The destination name in a [`Finding`] for a recovered file whose old destination was not found.
 const UNKNOWN_DESTINATION: &str = "old_destination";
 
 impl Archive {
@@ -17,13 +17,15 @@ impl Archive {
     pub(crate) fn origin_in_use(&self, fid: Fid, expected: &Expected) -> Result<Option<Origin>> {
         let Some(origin) = expected.origin_unless_superseded() else { return Ok(None) };
 
-        // Another copytool stores no reference. Only its copy shows that it has archived the file since.
+        // Another copytool stores no reference. If it has archived the file after the recovery, only its copy
+        // shows that. So look for such a copy.
         for index in 0..self.destinations().len() {
             match self.has_own_copy_in(index, fid, &origin, expected) {
                 Ok(true) => return Ok(None),
                 Ok(false) => {}
-                // The destination is unavailable. But the file still has the size and the mtime of its
-                // origin, so it has not been written to, and the origin is still valid.
+                // The destination is unavailable. But the file still has the size and the mtime that its
+                // origin xattr records. So nobody has written to the file, and a restore may use the origin's
+                // copy.
                 Err(Error::Unavailable(_)) if expected.mtime == Some(origin.mtime) => {}
                 Err(error) => return Err(error),
             }
@@ -40,7 +42,9 @@ impl Archive {
         for copy in self.copies_in(index, fid)? {
             let Some(copy) = copy else { return Ok(!is_unchanged) };
 
-            // If our mover had archived other content, the file would have a reference to it.
+            // Our mover wrote this copy. It belongs to the recovered file only if it has the origin's
+            // content: if our mover had archived other content for this file, the file would have a reference
+            // to that content.
             if let Some(record) = copy.version
                 && !copy.mtime_was_reset
             {
@@ -51,10 +55,10 @@ impl Archive {
                 continue;
             }
 
-            // A matching mtime is no evidence that the copy belongs to this file: the outputs of one job have
-            // neighboring FIDs and equal mtimes, and users can set any mtime. After a recovery from the file
-            // system's own archive, the copy must be this file's, because such a recovery accepts no FID that
-            // already has a copy.
+            // A matching mtime does not show that the copy belongs to this file. The output files of one job
+            // have neighboring FIDs and equal mtimes, and users can set any mtime. But if the file was
+            // recovered from this file system's own archive, the copy does belong to it: such a recovery
+            // never uses a FID that already has a copy.
             if expected.mtime.is_none()
                 || self.is_own(origin)?
                 || self.has_copied_origin(index, &copy, origin)?
@@ -104,7 +108,8 @@ impl Archive {
         }
     }
 
-    /// The origin of a file in a rehearsal is in the file system's own archive.
+    /// Returns the archive that holds the copy which `origin` names. That is `self` if the file was recovered
+    /// from this file system's own archive, as in a trial recovery.
     fn archive_of(&self, origin: &Origin) -> Result<OldArchive<'_>> {
         if self.is_own(origin)? {
             return Ok(OldArchive { archive: self, unreachable: None });

@@ -98,8 +98,8 @@ impl References {
         self.current
     }
 
-    /// Makes `version` the current reference. The caller must have checked that the file holds this version,
-    /// after it has read `self`.
+    /// Makes `version` the current reference. The caller must first read `self`, and then check that the file
+    /// holds this version.
     pub fn replace(&self, file: &(impl Xattrs + ?Sized), fid: Fid, version: Version) -> Result<Replacement> {
         let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));
         match file.create(&xattr_name(number), encode(fid, version).as_bytes()) {
@@ -111,7 +111,7 @@ impl References {
             Err(error) => return Err(Error::lustre("store the file's reference", error)),
         }
 
-        // The lower numbers only waste space now.
+        // The references with lower numbers are now obsolete, and only waste space.
         if let Err(error) = self.remove(file) {
             tracing::warn!("{fid} keeps an obsolete reference: {error}");
         }
@@ -138,8 +138,8 @@ impl References {
             return Err(Error::Lustre { errno: libc::EPERM, message: message.to_owned() });
         }
 
-        // Without any conflicting reference, restores still work. Warn only once, because a mover that does
-        // not run as root gets here for every file.
+        // The file has no reference that conflicts with the new copy, so restores still work. Warn only once,
+        // because a mover that does not run as root gets here for every file.
         static WARNING: Once = Once::new();
         WARNING.call_once(|| {
             tracing::warn!(
@@ -160,8 +160,9 @@ impl References {
     }
 }
 
-/// Archives a file with `store`, and makes the file refer to the result, which it also returns. `store` gets
-/// the current reference, and must check that the file holds the version that it returns.
+/// Archives a file by calling `store`, saves the resulting version as the file's reference, and returns that
+/// version. `store` gets the current reference. It must check that the file still holds the version that it
+/// returns.
 pub fn store_and_refer(
     file: &(impl Xattrs + ?Sized),
     fid: Fid,

@@ -23,7 +23,7 @@ pub struct RestoreSources<'a> {
 }
 
 impl<'a> RestoreSources<'a> {
-    /// Fails if none of the copies can be right, or if all that can are cold.
+    /// Fails if no copy can hold the file's current version, or if all such copies are in cold storage.
     pub(crate) fn new(
         archive: &'a Archive,
         copies: Vec<Result<CopyInfo>>,
@@ -68,8 +68,8 @@ impl<'a> RestoreSources<'a> {
     /// Writes the first good copy to the empty file `target`, which the caller then syncs. A cold copy is
     /// tried last. After an error, `target` can hold wrong data.
     ///
-    /// If no copy is good, this tries the trash with `restore_from_trash`. A cancel or an error of Lustre
-    /// ends it at once.
+    /// If no copy is good, this tries the trash with `restore_from_trash`. If the request is cancelled or
+    /// Lustre returns an error, the restore ends at once.
     pub fn restore(self, target: &File, control: &Control) -> Result<Restored<'a>> {
         let classify_error = self.classify_error;
         self.restore_first_good_copy(target, control).map_err(classify_error)
@@ -77,8 +77,9 @@ impl<'a> RestoreSources<'a> {
 
     /// Does the work of [`Self::restore`].
     fn restore_first_good_copy(mut self, target: &File, control: &Control) -> Result<Restored<'a>> {
-        // Sometimes either copy could be the current one, and only one has a recorded checksum. Then only the
-        // other one may be used, because reading it shows whether the two agree.
+        // Sometimes either copy could be current, and only one copy has a recorded checksum. The restore must
+        // then use the copy without a checksum, because reading that copy shows whether the two copies are
+        // equal.
         let only_allowed_index = self
             .candidates
             .iter()
@@ -105,8 +106,8 @@ impl<'a> RestoreSources<'a> {
                 // The error is kept, so that `Restored::repair` can replace this copy.
                 Err(error) => {
                     if matches!(error, Error::Damaged(_)) {
-                        // A copy that was remembered as damaged may be better than this one after all. Forget
-                        // that, so that the next attempt reads both.
+                        // This copy is damaged too, so the other copy may be the better one even if it is in
+                        // `known_damage`. Clear that entry, so that the next attempt reads both copies.
                         self.archive.known_damage.forget(candidate.copy.fid);
                         let copy = candidate.copy.clone();
                         damage = Some(DamagedCopy { destination: index, copy, error: error.clone() });
@@ -177,8 +178,8 @@ impl<'a> RestoreSources<'a> {
     }
 }
 
-/// Fails unless one of the candidates can be read now. A restore that waits for a recall is tried many times,
-/// and this spares it the creation of a temporary file in Lustre each time.
+/// Fails unless one of the candidates can be read now. A restore that waits for a recall is tried many times.
+/// Without this check, each attempt would create a temporary file in Lustre.
 fn check_one_is_readable(archive: &Archive, candidates: &[Result<Candidate>]) -> Result<()> {
     if candidates.iter().flatten().any(|candidate| candidate.copy.readiness == Readiness::Online) {
         return Ok(());
@@ -302,18 +303,18 @@ impl Restored<'_> {
             return Ok(());
         };
 
-        // An S3 destination looks a copy up by the generation in the file's reference, so the new copy must
-        // get that one. Without a reference, it takes the highest generation, so the new copy must outrank
-        // the bad one.
+        // An S3 destination finds a copy by the generation in the file's reference, so the new copy needs
+        // that generation. If the file has no reference, the destination uses the copy with the highest
+        // generation. The new copy then needs a higher generation than the bad copy.
         let version = self.version(metadata);
         let generation = match metadata.reference {
             Some(_) => version.generation,
             None => self.next_generation(metadata),
         };
 
-        // The copy gets the mtime of the archived version, not the file's present one. If it had a later
-        // mtime and then lost its checksum record, it would pass for a later archive by another tool, and be
-        // restored unchecked.
+        // The copy gets the mtime of the archived version, not the present mtime of the file. A copy with a
+        // later mtime that lost its checksum record would look like a later copy from another tool. A restore
+        // would use it without verifying it.
         let mut metadata = metadata.clone();
         metadata.attributes.mtime = version.mtime;
 
@@ -323,7 +324,8 @@ impl Restored<'_> {
             metadata: &metadata,
             generation,
             checksum: Some(self.checksum),
-            // The copy is published only if it has the restored data, and the restore has not ended.
+            // Publish the new copy only if it has the checksum of the restored data, and the restore request
+            // is still active.
             approve: &|written| {
                 if written == self.checksum { check_request_active() } else { Err(Error::Changed) }
             },

@@ -24,7 +24,8 @@ pub(crate) struct Candidate {
 }
 
 impl Candidate {
-    /// Returns the copy with the version that it must hold, even if its record is lost or damaged.
+    /// Returns the description of the copy. If the copy's checksum record is lost or damaged, the result has
+    /// the version that the copy is expected to hold.
     pub(crate) fn described_copy(&self) -> CopyInfo {
         let version = if self.has_matching_record() { self.copy.version } else { self.version };
         CopyInfo { version, ..self.copy.clone() }
@@ -63,14 +64,14 @@ pub(crate) fn judge_copies(mut copies: Vec<Result<CopyInfo>>, expected: &Expecte
 
 /// Returns whether the trash could hold a better copy than the current one.
 pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -> bool {
-    // Without an expected mtime, the file is deleted. This search skips the trash for a deleted file.
+    // A file without an expected mtime is treated as deleted. The trash is not searched for such a file.
     if expected.mtime.is_none() {
         return false;
     }
     let Some(current) = current else { return true };
 
-    // Another tool's current copy is later than all in the trash, even if nothing shows that it is the
-    // file's.
+    // Skip the trash if another tool may have written the current copy. Such a copy is newer than all copies
+    // in the trash, even if nothing proves that it belongs to this file.
     let may_be_later = expected.reference.is_some_and(|reference| {
         may_be_later_version(current, reference) || is_newer_than_reference(current, expected)
     });
@@ -82,7 +83,7 @@ pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -
 pub(crate) struct TrashCandidates<'a> {
     /// The copy to restore comes first. It may be used only if all these copies have the same content.
     pub copies: Vec<&'a CopyInfo>,
-    /// Whether anything shows that one of them is the file's version.
+    /// Whether a reference or an mtime shows that one of `copies` holds the file's current version.
     pub is_identified: bool,
 }
 
@@ -107,14 +108,15 @@ pub(crate) fn candidates_in_trash<'a>(trashed: &'a [Trashed], expected: &Expecte
         })
         .collect();
 
-    // Without a reference, nothing but the mtime tells the file's version from one that was removed long ago.
+    // Without a reference, only the mtime distinguishes the file's current version from a version that was
+    // removed long ago.
     let has_mtime_match = possible.iter().any(|copy| rules.has_mtime_of_file(copy));
     if has_mtime_match {
         rules.narrow_by_mtime(&mut possible);
     }
 
-    // The restore judges only the first copy again. That one must therefore show that the reference is
-    // outdated, if any does, and otherwise have the latest record.
+    // The restore checks only the first copy again. If a copy shows that the reference is outdated, put that
+    // copy first. Otherwise put the copy with the highest generation first.
     possible.sort_by_key(|copy| {
         Reverse((is_newer_than_reference(copy, expected), copy.version.map(|record| record.generation)))
     });
@@ -147,15 +149,16 @@ pub(crate) fn fallbacks_in_trash(
         .collect()
 }
 
-/// Returns whether only a read can show that `copy` does not have the content of `version`.
+/// Returns whether `copy` may have the content of `version`, judged by its length and its checksum record.
+/// Only reading the copy can confirm that.
 pub(crate) fn may_hold(copy: &CopyInfo, version: Version) -> bool {
     copy.attributes.size == version.size && copy.version.is_none_or(|own| may_describe(own, version))
 }
 
 /// Returns whether a copy's record may describe the content of `reference`.
 ///
-/// Each archive request has its own generation. A record with that generation and another checksum is
-/// therefore damaged, and only a read shows whether the data is too.
+/// Each archive request has its own generation. If a record has the generation of the reference but another
+/// checksum, the record is damaged. The data may still be intact, which only a read can show.
 pub(crate) fn may_describe(record: Version, reference: Version) -> bool {
     record.checksum == reference.checksum || record.generation == reference.generation
 }
@@ -176,8 +179,9 @@ fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     }
 }
 
-/// Drops the record of a copy that another tool has rewritten in place. Damage never gives a copy the new
-/// mtime or size of the Lustre file. A rewrite in place does.
+/// Drops the checksum record of a copy that another tool has rewritten in place. Such a copy has the present
+/// mtime or size of the Lustre file, and differs from its record in that value. Damage does not cause such a
+/// match.
 fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
     let Attributes { size, mtime, .. } = copy.attributes;
     let resized = copy.version.is_some_and(|version| version.size != size);
@@ -190,7 +194,8 @@ fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
 fn is_newer_than_reference(copy: &CopyInfo, expected: &Expected) -> bool {
     let Some(reference) = expected.reference else { return false };
 
-    // Other copytools copy all extended attributes of the file (`ct_copy_xattr` in lhsmtool_posix.c).
+    // Other copytools copy all extended attributes of the file (`ct_copy_xattr` in lhsmtool_posix.c). So a
+    // copy that has the current reference as an xattr was written after that reference.
     if copy.version.is_none() && copy.copied_reference == Some(reference) {
         return true;
     }
@@ -252,7 +257,8 @@ impl Rules<'_> {
         }
     }
 
-    /// Compares a version with the stamp or the outdated reference, whichever is later.
+    /// Returns whether the file's xattrs show that `version` is outdated. Uses the stamp of an older mover or
+    /// the outdated reference, whichever has the higher generation.
     fn is_known_to_be_old(&self, version: Version) -> bool {
         let Expected { stamp, reference, .. } = *self.expected;
         match (stamp, reference) {
@@ -272,7 +278,7 @@ impl Rules<'_> {
     }
 
     /// Keeps the copies that have the file's mtime. Users can set the mtime back, so this also keeps a copy
-    /// whose record shows that it is later than these.
+    /// whose record shows that an older mover wrote it after those copies, with other content.
     fn narrow_by_mtime(&self, copies: &mut Vec<&CopyInfo>) {
         let with_mtime = copies.iter().filter(|copy| self.has_mtime_of_file(copy));
         let latest = with_mtime.filter_map(|copy| copy.version).max_by_key(|record| record.generation);
@@ -291,10 +297,11 @@ impl Rules<'_> {
             return Ok(Usable::Yes);
         }
 
-        // A copy has a `version` if it has a checksum record. The records decide where they can.
+        // A copy has a `version` if it has a checksum record. Compare the records if possible, and otherwise
+        // the mtimes.
         let other_is_usable = self.check_against_file(other).is_ok();
         match (copy.version, other.version) {
-            // The reference has ruled out the other copy.
+            // The other copy does not match the file's reference or size, so that copy is ruled out.
             (_, Some(_)) if self.reference.is_some() && !other_is_usable => Ok(Usable::Yes),
             (None, Some(theirs)) if self.reference.is_none() && self.is_known_to_be_old(theirs) => {
                 Ok(Usable::Yes)
@@ -336,7 +343,8 @@ impl Rules<'_> {
         }
 
         match self.reference {
-            // Both have lost their records. This one is right if it has the referenced content.
+            // Neither copy has a checksum record. `copy` is right if its data has the checksum of the
+            // reference.
             Some(reference) if other_is_usable => Ok(Usable::IfChecksumIs(reference.checksum)),
             _ => Err(conflict(copy)),
         }

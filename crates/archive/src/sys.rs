@@ -19,8 +19,8 @@ const LUSTRE_MAGIC: u32 = 0x0bd0_0bd0;
 /// What is known about the cost and the strength of a file system's syncs.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum FileSystemKind {
-    /// Direct I/O is fast, and `syncfs` is as strong as `fsync`. FUSE, for example, does not pass `syncfs` to
-    /// its server.
+    /// A local disk. Direct I/O is fast here, and `syncfs` makes data as durable as `fsync` does. Not all
+    /// file systems guarantee that: FUSE, for example, does not pass `syncfs` to its server.
     LocalDisk,
     /// The server makes each change of a directory durable before it replies, so Linux does nothing for the
     /// `fsync` of a directory (`nfs_fsync_dir` in fs/nfs/dir.c).

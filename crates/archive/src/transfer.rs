@@ -192,7 +192,8 @@ impl Source<'_> {
             Ok(())
         });
 
-        // The caller does not expect direct I/O, not even after an error.
+        // Turn direct I/O off again, also after an error, because the caller expects buffered I/O on
+        // `target`.
         if is_direct {
             sys::disable_direct_io(target).map_err(write_error)?;
         }
@@ -353,7 +354,8 @@ impl<'a> Reader<'a> {
             // A direct read needs an aligned length, even at the end of the file.
             match self.file.read_at(&mut buffer[..length.next_multiple_of(ALIGNMENT)], range.start) {
                 Ok(count) if count >= length => return Ok(&buffer[..length]),
-                // The pages may be larger than `ALIGNMENT`. A buffered read also reports a real error.
+                // Fall back to a buffered read. The direct read may have failed because the pages are larger
+                // than `ALIGNMENT`. If the error has another cause, the buffered read reports it too.
                 Ok(_) | Err(_) => sys::disable_direct_io(self.file)?,
             }
         }
@@ -401,7 +403,7 @@ impl<'a> Chunks<'a> {
                 offset.max(start - start % alignment)..end
             }
             Err(Errno::NXIO) => self.size..self.size,
-            // Reading everything is always correct.
+            // If the search for holes fails, treat the rest of the file as data. That is always correct.
             Err(_) => offset..self.size,
         }
     }

@@ -1,8 +1,8 @@
 //! Empties the trash of a destination. This is the only place that destroys a copy.
 //!
-//! A decision to delete must stay right however long the deletion is delayed. It does, because each archive
-//! request writes a copy of its own: a file that does not need a copy in the trash, and has no request, can
-//! never need it.
+//! The deletion of a copy can be delayed for any time, so the decision to delete must never become wrong.
+//! This holds because each archive request writes a new copy. If a file has no HSM request and does not need
+//! a copy in the trash now, it will never need that copy.
 
 use std::time::{Duration, SystemTime};
 
@@ -44,13 +44,14 @@ pub(crate) fn search<'a>(
         return Ok(InTrash::Copy(best));
     }
 
-    // Only another tool, whose copies have no record, can have written a version that the other destination
+    // The trash has no clear best copy. That blocks the restore only if a copy has no record. Such a copy can
+    // come from another tool, and only another tool can have written a version that the other destination
     // lacks.
     let has_unrecorded = copies.iter().any(|copy| copy.version.is_none());
     Ok(if has_unrecorded { InTrash::Undecided } else { InTrash::NothingBetter })
 }
 
-/// Reads the copies that have no record.
+/// Returns whether all copies have the same checksum. Reads each copy that has no checksum record.
 fn have_same_content(
     destination: &dyn Destination,
     copies: &[&CopyInfo],
@@ -82,8 +83,9 @@ pub(crate) struct Trash<'a> {
 struct NeededCopy {
     needed: selection::Candidate,
     was_found_in_trash: bool,
-    /// True if no other copy is current. Otherwise the needed copy must stay in the trash. In a bucket, a
-    /// damaged current copy that the reference names would hide it from restores once it has left the trash.
+    /// Whether the needed copy may be moved out of the trash. This is true only if no other copy is current.
+    /// In a bucket, the reference can name a damaged current copy. Restores would then no longer find the
+    /// needed copy outside the trash.
     may_leave_trash: bool,
 }
 
@@ -108,8 +110,8 @@ impl Trash<'_> {
     /// them. A needed copy can be moved back out of the trash. While the file has an HSM request, only copies
     /// that are older than its reference and have other content are deleted.
     pub(crate) fn empty_file(&mut self, fid: Fid) -> Result<()> {
-        // List the trash before querying Lustre. The file's state says nothing about a copy that reaches the
-        // trash later.
+        // List the trash before querying Lustre. The file's state must not be used to judge a copy that
+        // reaches the trash after the query.
         let trashed = self.destination.trashed(fid)?;
         let mut expired: Vec<&Trashed> = trashed.iter().filter(|entry| self.is_expired(entry)).collect();
         if expired.is_empty() {
@@ -120,7 +122,8 @@ impl Trash<'_> {
         let Some(file) = self.files.inspect(fid)? else { return self.delete_all(&expired) };
 
         // No request can need a copy that is older than the file's reference and has other content. This is
-        // the common case, and it spares the MDT the search for requests below.
+        // the common case. Delete these copies first, so that the MDT usually need not search for requests
+        // below.
         if let Some(reference) = file.expected.reference {
             let (superseded, others) =
                 expired.into_iter().partition(|entry| is_superseded(&entry.copy, reference));
@@ -128,8 +131,8 @@ impl Trash<'_> {
             self.delete_all(&superseded)?;
         }
 
-        // A running archive can have written one of these copies, and Lustre accepts it when the request
-        // ends.
+        // A running archive request may have written one of these copies. When that request ends, Lustre
+        // marks the file as archived, and the file needs the copy.
         if expired.is_empty() || self.files.has_request(fid)? {
             return Ok(());
         }
@@ -163,9 +166,9 @@ impl Trash<'_> {
         let is_outside_trash = !was_found_in_trash && trash_entry.is_none();
         expired.retain(|entry| entry.copy.location != needed.copy.location);
 
-        // A duplicate may have the same content as the needed copy. Two movers must not each delete the
-        // duplicate that the other one keeps, so a duplicate is deleted only if the needed copy is outside
-        // the trash and is not older.
+        // A *duplicate* is a copy that may have the same content as the needed copy. Two movers could each
+        // keep a different duplicate and delete the other one. To prevent that, delete a duplicate only if
+        // the needed copy is outside the trash and is not older than the duplicate.
         let has_duplicates = expired.iter().any(|entry| is_duplicate(&entry.copy, &needed));
         expired.retain(|entry| {
             !is_duplicate(&entry.copy, &needed) || (is_outside_trash && !is_later(&entry.copy, &needed.copy))
@@ -176,8 +179,9 @@ impl Trash<'_> {
             return Ok(());
         }
 
-        // Verify the needed copy first if it could be worse than a duplicate, or if its own record does not
-        // have the required checksum. Without a `version`, there is no checksum to verify.
+        // Read and verify the needed copy first in two cases. If there are duplicates, a duplicate could be
+        // intact while the needed copy is damaged. If the copy's own record lacks the required checksum, the
+        // copy may be wrong. Without a `version`, there is no checksum to verify.
         if needed.version.is_some() && (has_duplicates || !needed.has_matching_record()) {
             match needed.read(self.destination, None, &Control::default()) {
                 Ok(_checksum) => {}
@@ -193,8 +197,8 @@ impl Trash<'_> {
         self.delete_all(&expired)
     }
 
-    /// Returns the copy that a restore would use, or `None` if there is no clear and good one. An
-    /// administrator may then want any of the copies.
+    /// Returns the copy that a restore would use. Returns `None` if no copy is usable, or if it is unclear
+    /// which copy is right. An administrator may then need any of the copies.
     fn find_needed_copy(&self, fid: Fid, expected: &Expected) -> Result<Option<NeededCopy>> {
         let current = self.destination.find(fid, expected.reference_unless_outdated(), Purpose::Inspect)?;
         let listed_again;
@@ -225,8 +229,9 @@ impl Trash<'_> {
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
-        // Check for a hand-over only now, after the file's state was read. Deleting or changing a file after
-        // a hand-over can then never delete a copy that the successor file system needs.
+        // Check for a hand-over only now, after the file's state was read. The successor file system needs
+        // the copies even if the files are deleted or changed after the hand-over. With this order, such a
+        // change never leads to the deletion of a copy.
         if !copies.is_empty() {
             check_not_handed_over(self.destination)?;
         }
@@ -251,8 +256,9 @@ fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
     copy.version.zip(other.version).is_some_and(|(own, theirs)| own.generation > theirs.generation)
 }
 
-/// Returns whether no later reference can name `copy`. An archive that starts after `reference` was written
-/// gets a higher generation, and one that started earlier can no longer write the current reference.
+/// Returns whether the file's reference can never name `copy` again. An archive request that starts after
+/// `reference` was written gets a higher generation. A request that started earlier can no longer replace the
+/// reference.
 fn is_superseded(copy: &CopyInfo, reference: Version) -> bool {
     let Some(own) = copy.version else { return false };
 

@@ -26,8 +26,8 @@ use crate::transfer::lustre_read_error;
 use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version};
 
 const NEW: &str = ".new";
-/// The suffix under which older movers, which have no trash, stage the earlier copy. They may move that copy
-/// back until this name is deleted.
+/// Older movers have no trash, and keep the earlier copy in the staging directory under this suffix. As long
+/// as that staged file exists, such a mover may move it back to roll back its attempt.
 const PREVIOUS: &str = ".old";
 
 pub(super) struct Attempt<'a> {
@@ -42,7 +42,8 @@ pub(super) struct Attempt<'a> {
 /// What happens to the path of a copy that is set aside.
 #[derive(Clone, Copy)]
 enum OldName {
-    /// Restores still find the copy there, if the archive has hard links.
+    /// The copy stays at its path until the new copy replaces it, so restores still find it. This needs hard
+    /// links.
     KeepUntilReplaced,
     Remove,
 }
@@ -55,9 +56,9 @@ impl<'a> Attempt<'a> {
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
 
-        // The copy is written in a staging directory. If that is missing, check that the archive is mounted
-        // before creating it. In an archive that has copies, that check also creates a missing
-        // `.coordinatool`.
+        // The copy is written in a staging directory. If that directory is missing, probe that the archive is
+        // mounted, and then create the directory. If the archive has copies but no `.coordinatool`, the probe
+        // creates `.coordinatool`.
         let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
@@ -82,8 +83,8 @@ impl<'a> Attempt<'a> {
         attempt.make_current(version, new.metadata).map_err(failed)
     }
 
-    /// Makes the staged copy the file's current one, durably. An archive can have copies in two directory
-    /// formats, and this sets the earlier copy of either aside.
+    /// Makes the staged copy the file's current copy, durably. An earlier copy is set aside, in whichever of
+    /// the two directory formats it is stored.
     fn make_current(&mut self, version: Version, metadata: &Metadata) -> io::Result<()> {
         let Self { posix, fid, .. } = *self;
 
@@ -160,9 +161,9 @@ impl<'a> Attempt<'a> {
         };
         self.warn_on_error("copy the times", futimens(data, &times).map_err(io::Error::from));
 
-        // Without setuid and setgid: the copy belongs to root until the next call, which can fail. If it
-        // does, as with root squash, the mover stays the owner and needs the owner's permission to read the
-        // copy.
+        // Drop setuid and setgid, because the copy belongs to root until `fchown` succeeds. Add read
+        // permission for the owner, because `fchown` can fail, for example with root squash. The mover then
+        // stays the owner, and must be able to read the copy.
         let mode = (attributes.mode & 0o1777) | OWNER_READ;
         self.warn_on_error("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
         self.warn_on_error("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
@@ -189,8 +190,8 @@ impl<'a> Attempt<'a> {
     /// Moves the staged parts to `path`, after saving the earlier copy there with `set_aside`. Fails if
     /// another attempt has aborted this one. The caller syncs the directories of `path` afterwards.
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
-        // Another attempt aborts this one by deleting its staged files. The layout or the record can have
-        // been staged after that, and must not be published without the data.
+        // Another attempt aborts this attempt by deleting its staged files. This attempt may have staged the
+        // layout or the checksum record after that deletion. They must not be published without the data.
         if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
             let message =
                 "the staged copy has vanished: another mover took over, or the archive was unmounted";
@@ -201,8 +202,9 @@ impl<'a> Attempt<'a> {
         let is_replacement = self.set_aside(path, version, metadata, OldName::KeepUntilReplaced)?;
         let is_local = *self.posix.shared.syncer.kind.lock() == FileSystemKind::LocalDisk;
 
-        // The checksum record moves after the data. Otherwise a crash during a repair could leave the old,
-        // damaged data without its own record, and it would be restored unchecked like another tool's copy.
+        // Move the checksum record after the data. In the opposite order, a crash during a repair could leave
+        // the old, damaged data without its own record. A restore would treat that data as another tool's
+        // copy, and would not verify it.
         for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.staged_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(path, part);
@@ -231,11 +233,13 @@ impl<'a> Attempt<'a> {
         let earlier_version = match inspect(self.fid, path, DamagedRecord::Ignore) {
             Ok(None) => return Ok(false),
             Ok(Some(copy)) => copy.version,
-            // An unreadable copy is set aside too. If the whole archive is at fault, that fails below.
+            // An unreadable copy is set aside too. If the whole archive has a fault, moving the copy fails
+            // below.
             Err(_) => None,
         };
 
-        // A copy with the same content is not that of an earlier file, but from an interrupted attempt.
+        // If the earlier copy has the same content, an interrupted attempt wrote it. It does not belong to an
+        // earlier file with this FID.
         let has_same_content = earlier_version.is_some_and(|earlier| earlier.checksum == new.checksum);
         let bin = if metadata.is_first_archive() && !has_same_content { Bin::Displaced } else { Bin::Trash };
 

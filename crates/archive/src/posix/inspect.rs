@@ -48,8 +48,8 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
         }
     };
 
-    // A record in a separate file stays behind when another tool replaces the data. It therefore identifies
-    // its data file, and is ignored if that is not this one.
+    // A record in a separate file stays behind when another tool replaces the data. Such a record therefore
+    // names the data file that it was written for. Ignore the record if the data file has been replaced.
     let version = record
         .filter(|record| record.identity.is_none_or(|identity| identity.describes(&Identity::of(&stat))))
         .map(|record| record.version);
@@ -59,8 +59,9 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
     let mtime_was_reset =
         stat.mtime_nsec() == 0 && version.is_some_and(|version| version.mtime != stat.mtime());
 
-    // Other tools copy all xattrs of the Lustre file, including its reference. That shows that they archived
-    // the file after our mover. Our own copies never have one, and one that cannot be read is no evidence.
+    // Other tools copy all xattrs of the Lustre file, including its reference, and our mover never copies a
+    // reference. A reference on a copy therefore shows that another tool archived the file after our mover
+    // did. An unreadable reference is ignored.
     let copied_reference = if version.is_none() || mtime_was_reset {
         References::read(path, fid).ok().and_then(|references| references.current())
     } else {

@@ -84,7 +84,8 @@ impl Default for Options {
     }
 }
 
-/// Keeps no descriptor open, so the archive can be unmounted and mounted while the mover runs.
+/// A destination in a directory. It keeps no file descriptor open, so the archive can be unmounted and
+/// mounted while the mover runs.
 #[derive(Debug, Clone)]
 pub struct Posix {
     root: PathBuf,
@@ -105,7 +106,7 @@ struct Shared {
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
 }
 
-/// The name of the file system that an archive's marker holds.
+/// Whether the directory `.coordinatool` of an archive records the name of our file system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum RecordedName {
     Ours,
@@ -214,7 +215,8 @@ impl Posix {
 
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
-        // The new file gets the length of the copy, which would hide that the copy is truncated.
+        // Reject a copy whose length differs from its checksum record. The imported file gets the length of
+        // the copy, so the damage could not be detected later.
         if let Some(CopyInfo { version: Some(version), mtime_was_reset: false, attributes, location, .. }) =
             inspect(fid, source, DamagedRecord::Ignore)?
             && version.size != attributes.size
@@ -275,7 +277,8 @@ impl Posix {
         }
         self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
 
-        // Remove the directories that are now empty. The first one that is not ends the loop.
+        // Remove the parent directories that are now empty. Stop at the first directory that cannot be
+        // removed.
         for directory in tree::parents(&self.root, &old) {
             if directory == self.root || fs::remove_dir(directory).is_err() {
                 break;
@@ -284,7 +287,7 @@ impl Posix {
         Ok(true)
     }
 
-    /// Fails if the root belongs to a file system of another name.
+    /// Fails if the archive records the name of another Lustre file system.
     fn check_name(&self) -> Result<()> {
         let Some(fsname) = &self.fsname else { return Ok(()) };
         if self.shared.name_is_verified.load(Ordering::Relaxed) {
@@ -305,7 +308,8 @@ impl Posix {
         // A full or read-only archive can still serve restores.
         self.warn_on_error("record the name", fsname, written);
 
-        // If two movers append at once, the first line wins.
+        // Check again, because another mover may have appended another name at the same time. Only the first
+        // line of the file counts.
         self.check_name()
     }
 
@@ -360,7 +364,8 @@ impl Posix {
     }
 
     fn path_of(&self, copy: &CopyInfo) -> PathBuf {
-        // The location is for messages, so it has lost the bytes of the root that are not UTF-8.
+        // `location` is text for messages, in which the root's bytes that are not UTF-8 were replaced. So
+        // take only the part below the root from it.
         let below_root = copy.location.strip_prefix(&self.name).unwrap_or(&copy.location);
         self.root.join(below_root.trim_start_matches('/'))
     }
@@ -522,7 +527,7 @@ impl Destination for Posix {
     fn set_owner(&self, owner: FileSystemId) -> Result<()> {
         let path = self.owner_path();
         let write = || {
-            // If two movers append at once, the first line wins.
+            // Two movers can append an owner at the same time. Only the first line of the file counts.
             let mut file = File::options().create(true).append(true).open(&path)?;
             file.write_all(format!("{owner}\n").as_bytes())?;
             self.shared.syncer.sync_files(&[file])?;
@@ -572,9 +577,9 @@ impl Destination for Posix {
         let Some(reference) = reference else { return self.stat(fid) };
         let current = self.current_copy(fid, DamagedRecord::Ignore)?;
 
-        // The referenced copy can be among the displaced ones. A mover that was frozen during a file's first
-        // archive request, and resumes late, mistakes the copy of a later request for that of an earlier
-        // file.
+        // The referenced copy can be among the displaced copies. This happens if a mover freezes during the
+        // first archive request of a file, and resumes after a later request has written a copy. The mover
+        // then displaces that copy, as if it belonged to an earlier file with this FID.
         let is_other_version = |copy: &CopyInfo| {
             let own = copy.version.filter(|own| own.generation.is_from_mover_with_references());
             own.is_some_and(|own| own.checksum != reference.checksum)

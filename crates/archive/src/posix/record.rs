@@ -16,8 +16,9 @@ const NANOS_PER_MILLISECOND: i64 = 1_000_000;
 /// nanoseconds.
 const MARK_NANOS: i64 = 1000;
 
-/// Returns the fraction of a second for the mtime of a new copy. It marks the copy as ours even if the record
-/// is lost. The milliseconds tell the copies of one file apart for [`Identity::describes`].
+/// Returns the nanoseconds for the mtime of a new copy. They mark the copy as ours, even if its checksum
+/// record is lost. The milliseconds depend on the generation, so that [`Identity::describes`] can distinguish
+/// the copies of one file.
 pub fn marked_fraction(generation: Generation) -> i64 {
     (generation.0 % 997) as i64 * NANOS_PER_MILLISECOND + MARK_NANOS
 }
@@ -102,9 +103,12 @@ impl Identity {
         Self { inode: stat.ino(), birth_nanos, mtime: stat.mtime(), mtime_nanos: stat.mtime_nsec() }
     }
 
-    /// Returns whether `current` is still the file for which the record was written. Our copies have a
-    /// fraction of a second in their mtime, which `rsync -a` keeps. `lhsmtool_posix` sets whole seconds
-    /// (`ct_copy_attr`). A damaged copy keeps its inode or its mtime.
+    /// Returns whether `current` is still the data file for which the record was written.
+    ///
+    /// The same mtime is usually enough: our mtimes have a fraction of a second, which `rsync -a` keeps. The
+    /// same inode is enough too, unless the mtime has become a whole second. `lhsmtool_posix` sets such an
+    /// mtime when it rewrites a copy (`ct_copy_attr`). A damaged copy still matches, because it keeps its
+    /// inode or its mtime.
     pub fn describes(&self, current: &Self) -> bool {
         let same_inode = (self.inode, self.birth_nanos) == (current.inode, current.birth_nanos);
         let same_mtime = (self.mtime, self.mtime_nanos) == (current.mtime, current.mtime_nanos);

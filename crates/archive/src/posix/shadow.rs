@@ -49,7 +49,8 @@ fn fid_of(link_target: &Path) -> Option<Fid> {
 pub(super) fn xattrs(copy: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     let mut xattrs = Vec::new();
     for name in crate::reference::Xattrs::names(copy)? {
-        // The archive's own file system gives each copy a security label.
+        // Skip security labels too. They come from the file system that stores the archive, not from the
+        // Lustre file.
         if name == record::XATTR || name.as_encoded_bytes().starts_with(b"security.") {
             continue;
         }

@@ -13,8 +13,8 @@ use rustix::io::Errno;
 use super::tree;
 use crate::sys::{self, FileSystemKind};
 
-/// The number of concurrent requests from which they share one `syncfs`. With fewer, `fsync` is better,
-/// because it does not wait for other programs' data.
+/// If at least this many requests sync at the same time, they share one `syncfs`. For fewer requests, `fsync`
+/// is better, because it does not wait for other programs' data.
 const MIN_GROUP_SIZE: usize = 4;
 
 /// Syncs the files below one root.
@@ -24,7 +24,8 @@ pub(super) struct Syncer {
     callers: AtomicUsize,
     file_system_syncs: Group,
     root_syncs: Group,
-    /// The directories in the root that existed before one of its syncs. The formats have 65,536 of them.
+    /// The directories directly below the root that are durable, because the root was synced after their
+    /// creation. The directory formats use at most 65,536 such directories.
     durable_top_directories: Mutex<HashSet<PathBuf>>,
 }
 
@@ -58,7 +59,8 @@ impl Syncer {
         })
     }
 
-    /// Must be called after directories were created for `path`: one that was durable may have been deleted.
+    /// Call this after creating directories for `path`. The top directory may have been deleted and created
+    /// again, so it no longer counts as durable.
     pub(super) fn note_new_parents(&self, root: &Path, path: &Path) {
         if let [.., top_directory, _root] = tree::parents(root, path)[..] {
             self.durable_top_directories.lock().remove(top_directory);
@@ -102,8 +104,9 @@ impl Syncer {
 
 fn sync_file_system(file: &File) -> Result<(), Errno> {
     rustix::fs::syncfs(file)?;
-    // This reports a failed journal on old kernels. It also flushes the disk's cache after the last metadata
-    // write, which `syncfs` does not on ext4 without a journal (`sync_filesystem` in fs/sync.c).
+    // Call `fsync` too, for two reasons. On old kernels, only `fsync` reports a failed journal. And on ext4
+    // without a journal, `syncfs` does not flush the disk's cache after the last metadata write
+    // (`sync_filesystem` in fs/sync.c).
     rustix::fs::fsync(file)
 }
 

@@ -19,11 +19,11 @@ const GROUPS: u32 = 256;
 /// the bin, which it does when it finds the directory empty.
 const MAX_DIRECTORY_ATTEMPTS: usize = 10;
 
-/// Where a copy goes that is no longer current.
+/// The place for a copy that is no longer current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Bin {
     Trash,
-    /// For the copy of an earlier file with the same FID. Only an administrator deletes from here.
+    /// Holds the copies of earlier files with the same FID. Only an administrator deletes these copies.
     Displaced,
 }
 
@@ -65,8 +65,8 @@ impl Posix {
         path: &Path,
         rename_or_link: fn(&Path, &Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
-        // The entry's name holds the present time, from which `archive_trash_sec` counts until the copy may
-        // be deleted from the trash. A random number makes the name unique among all movers.
+        // The name of the entry starts with the present time. The copy may be deleted from the trash
+        // `archive_trash_sec` after that time. A random number makes the name unique among all movers.
         let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
 
@@ -77,8 +77,8 @@ impl Posix {
                 return Ok(None);
             }
 
-            // The directory is synced first. Otherwise a power loss could leave the copy in an unreachable
-            // one.
+            // Sync the directory before adding the copy. Otherwise a power loss could leave the copy in an
+            // unreachable directory.
             let added = tree::create_parents(&self.root.join(MARKER), &entry)
                 .and_then(|_| self.sync_parents(&entry))
                 .and_then(|()| rename_or_link(path, &entry));
@@ -144,8 +144,8 @@ impl Posix {
             return Ok(());
         }
 
-        // Unlike a rename, a link never replaces a copy. If it is not possible, restores go on using the
-        // trash.
+        // Use a link, because a rename could replace a current copy. If a copy is already there, or the file
+        // system has no hard links, this copy stays in the trash, where restores can still find it.
         let entry = self.path_of(copy);
         self.create_parents(&path)?;
         match fs::hard_link(&entry, &path) {

@@ -124,7 +124,8 @@ pub(super) fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
     }
 }
 
-/// Runs `read`, and again with read permission for the owner if it was refused for lack of that.
+/// Runs `read`. If access is denied and the file's owner has no read permission, adds that permission and
+/// runs `read` again.
 ///
 /// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and
 /// earlier movers give a copy the exact mode of its file, even if that forbids reading.

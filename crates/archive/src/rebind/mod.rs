@@ -1,8 +1,9 @@
 //! Gives the copy of one file to another file.
 //!
 //! A FID does not identify a file, because a new file system repeats the FIDs of the old one. A rebind
-//! therefore works on one version: it finds out which one is meant, checks that the new file has no data, and
-//! makes that file refer to the version. Copies with other data stay outside the trash.
+//! therefore works on one archived version. It selects that version, checks that the new file has no data,
+//! and stores the version as the new file's reference. It does not move copies of the old FID that have other
+//! data to the trash.
 //!
 //! The *generation* of a copy is a number that grows with each archive request of its file. Its *record*
 //! holds its generation and checksum, and is missing if another tool wrote the copy.
@@ -20,10 +21,11 @@ use crate::{
 /// What the caller of a rebind knows about the two files.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RebindMode {
-    /// The old file was the last one with its FID. The new file is empty, and the caller will turn it into a
-    /// released one with the mtime of the copy.
+    /// No other file has had the old FID since the old file was deleted. The new file is empty. The caller
+    /// will turn it into a released file with the mtime of the copy.
     Undelete,
-    /// An administrator has named the FIDs. Any file that has ever had the old FID can be meant.
+    /// An administrator has named the FIDs. The wanted copy can belong to any file that has ever had the old
+    /// FID.
     Command,
 }
 
@@ -32,9 +34,10 @@ pub struct Rebind<'a> {
     archive: &'a Archive,
     old: Fid,
     new: Fid,
-    /// The copies to bind, at most one per destination.
+    /// The copies that the new file gets, at most one per destination.
     sources: Vec<FoundCopy>,
-    /// The destinations that have only the copy of the placeholder.
+    /// The destinations in which the new FID has an earlier copy that no source replaces. The rebind moves
+    /// that copy to the trash.
     destinations_to_clear: Vec<usize>,
     reference: Option<Version>,
     /// The old FID has no copies with other content.
@@ -42,9 +45,9 @@ pub struct Rebind<'a> {
 }
 
 impl Archive {
-    /// Plans and runs a rebind in [`RebindMode::Undelete`]. If the copies alone do not show which one is
-    /// right, and the deleted file had a reference, this takes the copies that a restore of that file would
-    /// have tried.
+    /// Plans and runs a rebind in [`RebindMode::Undelete`]. The copies alone may not show which version is
+    /// right. If the deleted file had a reference, the rebind then takes the copies that a restore of that
+    /// file would have tried.
     pub fn rebind_deleted_file(
         &self,
         old: Fid,
@@ -52,8 +55,8 @@ impl Archive {
         last_state: &Expected,
         control: &Control,
     ) -> Result<()> {
-        // The copy that a recovered file's origin xattr names is not moved. The caller passes that xattr on
-        // to the new file.
+        // If the deleted file was a recovered file that still used its origin, no copy is moved. The caller
+        // gives the origin xattr to the new file instead.
         if self.origin_in_use(old, last_state)?.is_some() {
             return Ok(());
         }
@@ -67,9 +70,9 @@ impl Archive {
         rebind?.run(control)
     }
 
-    /// Makes the copies that `origin` names also those of the empty file `new`, which then no longer depends
-    /// on the origin's FID. That FID keeps its copies. Does nothing if they are in an old destination, from
-    /// which no request can remove them.
+    /// Duplicates the copies that `origin` names as copies of the empty file `new`. That file then no longer
+    /// depends on the origin's FID, which keeps its copies. Does nothing if the copies are in an old
+    /// destination, because no request can remove them there.
     pub fn duplicate_origin(&self, origin: &Origin, new: Fid, control: &Control) -> Result<()> {
         if !self.is_own(origin)? {
             return Ok(());
@@ -118,8 +121,8 @@ impl Archive {
                     let copy = CopyInfo { version: candidate.version, ..candidate.copy.clone() };
                     sources.push(FoundCopy::current(index, copy));
                 }
-                // A restore would accept this copy although it is another version, so the reference does not
-                // decide.
+                // A restore would accept this copy although it is not the referenced version. So the
+                // reference does not identify the right copy.
                 Ok(candidate) => {
                     let message = format!(
                         "the copy {} may be newer than the version that the file's reference xattr names",
@@ -127,7 +130,7 @@ impl Archive {
                     );
                     return Err(Error::Damaged(message));
                 }
-                // This destination has no usable copy, and the other one is enough.
+                // Skip a destination without a usable copy. One copy in the other destination is enough.
                 Err(_) => {}
             }
         }
@@ -157,8 +160,8 @@ impl Archive {
         let mut copies = self.without_damaged_records(copies, control)?;
         let target = self.inspect_target(new, control)?;
 
-        // Another tool's copy has no recorded checksum, and reading it can recall it from tape. It is read
-        // only if it has to be told from another copy of the old or the new FID.
+        // Another tool's copy has no recorded checksum, and reading it can recall it from tape. So read such
+        // a copy only if it must be compared with another copy of the old or the new FID.
         if copies.len() > 1 || target.has_copy_or_reference() || self.has_copy_in_trash(new)? {
             for found in &mut copies {
                 self.read_checksum_if_unrecorded(found, control)?;
@@ -248,7 +251,8 @@ impl Archive {
         candidate.read(&*self.destinations()[found.destination_index], None, control).map(drop)
     }
 
-    /// Can read the copies of `new`, to get their checksums.
+    /// Returns the state of the file `new` and its current copies. Reads each copy that has no checksum
+    /// record, to compute its checksum.
     fn inspect_target(&self, new: Fid, control: &Control) -> Result<Target> {
         let mut copies = Vec::new();
         for (index, copy) in self.stat_all(new).into_iter().enumerate() {
@@ -293,8 +297,8 @@ impl Rebind<'_> {
         let destinations = archive.destinations();
         archive.check_writable()?;
 
-        // Set the reference before creating the copies. No HSM request is running for the new file, so only
-        // the reference keeps a new copy that lands in the trash from being deleted.
+        // Set the reference before creating the copies. The new file has no running HSM request. So if a new
+        // copy lands in the trash, only the reference protects that copy from deletion.
         archive.files().set_reference(new, self.reference)?;
         for source in &self.sources {
             let is_in_place = old == new && source.is_current;
@@ -306,7 +310,8 @@ impl Rebind<'_> {
             destinations[*index].remove(new)?;
         }
 
-        // A remove takes all copies of the old FID, so skip it if one of them could belong to another file.
+        // `remove` moves all copies of the old FID to the trash. Skip it if one of the copies could belong to
+        // another file.
         if old != new && self.old_fid_has_one_version && !self.is_needed_by_old_fid()? {
             archive.remove(old)?;
         }
@@ -320,8 +325,9 @@ impl Rebind<'_> {
             return Ok(false);
         }
 
-        // A file without a known size or reference would accept any copy. If it was imported, it does need
-        // its copy. If it is an empty placeholder, the copy is left over from an earlier file with its FID.
+        // A file without a known size or reference would accept any copy, so check whether the file is empty.
+        // An imported file is not empty, and needs its copy. An empty file does not: the copy is left over
+        // from an earlier file with the same FID.
         let expects_nothing = file.expected.size.is_none() && file.expected.reference.is_none();
         if expects_nothing && files.residence(self.old)?.is_none_or(|residence| residence.is_empty) {
             return Ok(false);

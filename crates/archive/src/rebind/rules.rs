@@ -1,4 +1,6 @@
-//! Decides which version a rebind means, and whether the new file may get it. Pure: no I/O.
+//! Selects the version for a rebind, and checks that the new file may get it. Pure: no I/O.
+//!
+//! A *placeholder* is a file that was created only to receive a copy. It is empty or holds only zeros.
 
 use std::time::SystemTime;
 
@@ -57,7 +59,7 @@ impl FoundCopy {
     }
 }
 
-/// The state of the new FID.
+/// The file that gets the copies in a rebind, and the copies that its FID already has.
 #[derive(Debug)]
 pub(super) struct Target {
     pub file: Option<LivingFile>,
@@ -67,7 +69,8 @@ pub(super) struct Target {
 }
 
 impl Target {
-    /// Returns whether a restore could find a copy of the placeholder, now or later in the trash.
+    /// Returns whether the new file already has a copy or a reference. In both cases a restore could find the
+    /// file's earlier copy, possibly in the trash.
     pub(super) fn has_copy_or_reference(&self) -> bool {
         !self.copies.is_empty() || self.expected().reference.is_some()
     }
@@ -85,8 +88,8 @@ pub(super) fn choose_version<'a>(
     old_file: Option<&LivingFile>,
     target: &Target,
 ) -> Result<Vec<&'a FoundCopy>> {
-    // A placeholder is a file that was created only to receive a copy. If the old FID now belongs to one, its
-    // own copy holds only zeros, and is never the right one.
+    // A placeholder is a file that was created only to receive a copy. If a placeholder has the old FID now,
+    // the placeholder's own copy holds only zeros, and is never the right copy.
     let (of_placeholder, candidates): (Vec<_>, Vec<_>) =
         copies.iter().partition(|found| old_file.is_some_and(|file| belongs_to_placeholder(found, file)));
     if candidates.is_empty() {
@@ -97,9 +100,9 @@ pub(super) fn choose_version<'a>(
         ));
     }
 
-    // Copies that agree are the right ones if they are the latest data of the FID: they are current, or only
-    // a placeholder's copy has replaced them. Otherwise they can be leftovers of an earlier file, after the
-    // right copy was removed.
+    // Accept copies with equal content only if they are the latest data of the FID. That is the case if one
+    // of them is current, or if only a placeholder's copy has replaced them. Otherwise the right copy may
+    // have been removed, and these copies may be left over from an earlier file.
     let are_latest_data = !of_placeholder.is_empty() || candidates.iter().any(|found| found.is_current);
     if are_latest_data && have_same_content(&candidates) {
         return Ok(candidates);
@@ -122,7 +125,7 @@ fn choose_by_target<'a>(candidates: &[&'a FoundCopy], target: &Target) -> Result
     }
 }
 
-/// Returns whether `file` is a placeholder, and `found` its copy.
+/// Returns whether `found` is the own copy of the archived `file`, and holds only zeros.
 fn belongs_to_placeholder(found: &FoundCopy, file: &LivingFile) -> bool {
     let is_own_copy =
         file.expected.reference.map_or(found.is_current, |reference| found.has_content_of(reference));
@@ -157,8 +160,8 @@ pub(super) fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy
     if sources.is_empty() { Err(overall_error(&judgements)) } else { Ok(sources) }
 }
 
-/// Fails if the old file suggests that another tool's copy is damaged, and the new file cannot show its right
-/// length.
+/// Fails if a current copy without a checksum record differs in length from the old file, because the copy
+/// may be damaged. The check is skipped if the new file has a known size.
 pub(super) fn check_length(
     sources: &[FoundCopy],
     old_file: Option<&LivingFile>,
@@ -183,16 +186,17 @@ pub(super) fn check_length(
 
 /// Fails if the rebind, or the new file's next archive, would discard data.
 ///
-/// `sources` are the copies that the new file, `target`, is to get. A version that it already has may be
-/// discarded if it holds only zeros, or the same content as one of them.
+/// `sources` are the copies that the new file, `target`, will get. An earlier version of the new file may be
+/// discarded in two cases: it holds only zeros, or it has the same content as one of the sources.
 pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindMode) -> Result<()> {
     let may_be_discarded = |version: Version| {
         version.is_only_zeros() || sources.iter().any(|source| source.has_content_of(version))
     };
 
     if let Some(LivingFile { copy_state, expected }) = target.file {
-        // Unless the file is released, no restore would read the copy, and the file's next archive would
-        // replace it. An undelete releases its empty file right after the rebind.
+        // The new file must be released. Otherwise no restore would read the copy, and the next archive
+        // request would replace the copy. An undelete may use an empty file, because it releases that file
+        // right after the rebind.
         let will_be_released = target.residence.is_some_and(|residence| {
             residence.is_released || (residence.is_empty && mode == RebindMode::Undelete)
         });
@@ -220,7 +224,8 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
         }
     }
 
-    // The rebind moves the copies that the new FID already has to the trash.
+    // If the new FID already has copies, the rebind moves them to the trash. Reject the rebind if that would
+    // lose data.
     match target.copies.iter().find(|found| !found.version.is_some_and(may_be_discarded)) {
         Some(FoundCopy { copy, .. }) => Err(refusal(format!(
             "the new FID already has the copy {}, which would be lost; rebind that copy to another FID \
@@ -231,13 +236,13 @@ pub(super) fn check_target(sources: &[FoundCopy], target: &Target, mode: RebindM
     }
 }
 
-/// Returns the destinations in which nothing would replace the copy of the placeholder.
+/// Returns the destinations in which the new FID has an earlier copy that none of the `sources` replaces.
 pub(super) fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> Vec<usize> {
     let mut indexes = Vec::new();
     for found in &target.copies {
         let is_replaced = sources.iter().any(|source| source.destination_index == found.destination_index);
-        // A copy with the content of a source was written by an interrupted rebind, and is not the
-        // placeholder's.
+        // Keep a copy that has the same content as one of the `sources`. An interrupted rebind wrote it, so
+        // it is not an earlier copy of the new file.
         let is_bound =
             sources.iter().any(|source| source.version.is_some_and(|own| found.has_content_of(own)));
         if !is_replaced && !is_bound {
@@ -247,13 +252,14 @@ pub(super) fn destinations_to_clear(sources: &[FoundCopy], target: &Target) -> V
     indexes
 }
 
-/// Returns the reference for the new file. Another tool's copy that was not read gives none.
+/// Returns the reference for the new file. Returns `None` if no checksum is known, because the copy comes
+/// from another tool and was not read.
 pub(super) fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemTime) -> Option<Version> {
     let recorded = sources.iter().filter_map(|source| source.copy.version).max_by_key(|own| own.generation);
     let version = match recorded {
         Some(version) => version,
-        // The copy has no record. As in an archive request, choose a generation above all versions of the
-        // placeholder.
+        // The copy has no checksum record. Like an archive request, choose a generation that is higher than
+        // all earlier generations of the new file.
         None => {
             let own =
                 target.copies.iter().filter_map(|found| found.version).chain(target.expected().reference);
@@ -262,8 +268,9 @@ pub(super) fn new_reference(sources: &[FoundCopy], target: &Target, now: SystemT
         }
     };
 
-    // A reference needs the mtime that the released file has. With any other one, a copy that has the file's
-    // mtime and no record would pass for a later archive by another tool, and be restored unchecked.
+    // The reference must have the mtime of the released file. Otherwise a copy that has the file's mtime and
+    // no record would look like a later copy from another tool. A restore would use that copy without
+    // verifying it.
     let mtime = match target.file {
         Some(file) if file.copy_state == CopyState::Current => file.expected.mtime.unwrap_or(version.mtime),
         _ => version.mtime,
