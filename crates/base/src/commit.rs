@@ -16,7 +16,8 @@ pub struct Gate<T> {
     held: VecDeque<(u64, T)>,
 }
 
-/// An effect that can be queued either in the gate or in the outbox of one of the peers `P`.
+/// An effect, such as a message, for one of the peers `P`. It is queued either in the [`Gate`], to wait for
+/// its commit, or directly in the peer's outgoing queue.
 pub trait Route<P>: Sized {
     /// The value that is returned if the effect's peer has disconnected.
     type Undelivered;

@@ -17,7 +17,7 @@ use crate::services::server_option;
 
 /// Timeout for the TCP connection and the TLS handshake together.
 const CONNECT_TIMEOUT: Duration = Duration::from_secs(15);
-/// The same timeout for a host that has peers.
+/// Replaces `CONNECT_TIMEOUT` if the service can run on several hosts.
 const PEER_CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
 const HEADING: &str = "Remote access";
 

@@ -21,7 +21,8 @@ pub fn relative_to(mount: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
     let absolute = std::path::absolute(path)
         .map_err(|error| io::Error::new(error.kind(), format!("{error}; give an absolute path")))?;
 
-    // A link outside the file system is followed in any case, because it can lead into the file system.
+    // A symbolic link outside the Lustre file system is followed even without a slash, because it can lead
+    // into Lustre.
     let kept_names = if path.as_os_str().as_bytes().ends_with(b"/") { 0 } else { 1 };
     Ok(resolve_below(&root, &absolute, kept_names).or_else(|| resolve_below(&root, &absolute, 0)))
 }

@@ -214,7 +214,7 @@ impl<'a> Reader<'a> {
         let mut combinations = vec![Vec::new()];
         loop {
             let text = self.take_while(|c| c.is_alphabetic() || "-_./+:".contains(c));
-            // Only the first number of a name needs no text before it.
+            // A name may start with a number. Every later number must follow some text.
             let numbers =
                 if text.is_empty() && !pattern.texts.is_empty() { Vec::new() } else { self.numbers()? };
             if !text.is_empty() || !numbers.is_empty() {

@@ -17,7 +17,7 @@ pub enum Verbosity {
     Error,
     /// Errors and warnings.
     Warn,
-    /// Also important one-time notices.
+    /// Errors, warnings and important one-time notices.
     #[default]
     Normal,
     /// Also the progress of requests.

@@ -257,8 +257,8 @@ impl Daemons {
             Err(obstacle) => obstacle,
         };
 
-        // A standby's response lacks the active daemon's address also during a takeover, when waiting helps.
-        // To detect that case, ask the standby whether any daemon is active.
+        // The standby gave no usable address of the active daemon. That also happens during a takeover, and
+        // then the caller should wait. To detect a takeover, ask the standby whether any daemon is active.
         match probe(standby).await {
             Some(Ok(FailoverStatus { name, active: Some(active), .. })) if active != name => {
                 Err(ActiveDaemonUnreachable { active, obstacle })

@@ -132,7 +132,7 @@ async fn confirm_and_load_files(
     submit_and_wait(api, &[request], &change_options).await
 }
 
-/// Submits a reload as a dry run. Returns the response both as it was received and parsed.
+/// Submits a reload as a dry run. Returns the raw JSON response and the parsed preview.
 async fn preview(api: &Api, request: &CommandRequest) -> Result<(Value, ReloadPreview), Failure> {
     let json: Value = request.clone().with("dry_run", true).post(api).await?;
     let preview = ReloadPreview::deserialize(&json).map_err(|error| ApiError::Strange(error.to_string()))?;

@@ -331,7 +331,8 @@ pub async fn wait(
             last_activity = Some(activity);
         }
 
-        // A long poll paces this loop, but a failed connection returns at once.
+        // Normally the long poll delays each iteration. A failed connection returns at once, so sleep before
+        // the next attempt.
         if unreachable_since.is_some() {
             sleep(RECONNECT_DELAY).await;
         }

@@ -297,7 +297,8 @@ fn ldev_line(line: &str) -> Result<(LdevLine, Vec<LdevProblem>), LdevProblem> {
         _ => (None, device),
     };
 
-    // The target needs its array or its journal to be mounted, but no resource is generated for them.
+    // A target on an md array or with an external journal cannot be mounted without that array or journal. No
+    // resource is generated for either, so report them.
     let mut unsupported = Vec::new();
     if backend == Some("md") {
         unsupported.push(LdevProblem::MdArray);

@@ -28,7 +28,8 @@ pub(super) fn import(text: &str, mountpoints: &str, report: &mut Report) -> Opti
     let (groups, warnings) = layout::groups(no_probed_hosts, &ldev.lines, mountpoints.trim_end_matches('/'));
     warnings.into_iter().for_each(|warning| report.warn(warning));
 
-    // Lines with the same label or pool were merged, which can change the device or the hosts of one of them.
+    // `layout::groups` merges lines that have the same label or pool. Report each line whose device or hosts
+    // were changed by that merge.
     for line in &ldev.lines {
         if groups.iter().any(|group| matches_device_and_hosts(group, line)) {
             continue;

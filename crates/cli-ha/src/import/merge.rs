@@ -167,7 +167,8 @@ fn covers(first: &Group, later: &Group) -> bool {
     has_no_other_host && has_rules && has_resources && has_order && has_shared_dependents
 }
 
-/// Returns the dependents that have parents in several groups, and are listed in another group.
+/// Returns the dependents of this group's resources that are not members of this group. Such a dependent has
+/// parents in several groups, and another group lists it.
 fn shared_dependents(group: &Group) -> Vec<&String> {
     let dependents = group.resources.iter().flat_map(|resource| &resource.dependents);
     dependents.filter(|name| group.resources.iter().all(|member| member.name != **name)).collect()

@@ -33,7 +33,8 @@ pub(crate) enum ImportError {
          is treated as a hactl file"
     )]
     SeveralHactls(String),
-    /// The file has none of the other formats, and has these problems as a file of HALO.
+    /// The file is in none of the other formats, so it was loaded as a HALO configuration. The loader found
+    /// these problems.
     #[error("the file is not a valid HALO configuration")]
     InvalidConfiguration(Vec<Problem>),
 }

@@ -251,7 +251,7 @@ pub struct HsmOptions {
     /// Socket of a local HSM coordinator outside /run/coordinatool (repeatable)
     #[arg(long, value_name = "PATH", help_heading = HSM_HEADING)]
     pub hsm_socket: Vec<PathBuf>,
-    /// How long to wait for running HSM requests; unfinished requests continue after the start
+    /// How long to wait for running HSM requests; unfinished ones continue when the file system runs again
     #[arg(
         long,
         value_name = "TIME",

@@ -145,12 +145,13 @@ async fn drain_hsm_and_stop(
             outcome
         }
 
-        // `resume` ends the holds only if the command is known to have succeeded. Otherwise it warns that the
-        // holds stay.
+        // `resume` lets the HSM daemons dispatch requests again only if the command is known to have
+        // succeeded. Otherwise it warns that they still dispatch none.
         _ if afterwards == Afterwards::Restarted => hsm.resume(api, fsname, change_options, outcome).await,
-        // The holds stay until the file system is started.
+        // The HSM daemons dispatch no requests until the file system is started again.
         Outcome::Done => Outcome::Done,
-        // After Ctrl-C the command continues on the manager, so the holds stay too.
+        // After Ctrl-C the command continues on the manager, so the HSM daemons must still dispatch no
+        // requests.
         Outcome::Interrupted | Outcome::Usage => hsm.warn_if_held(api, fsname, change_options, outcome).await,
     }
 }

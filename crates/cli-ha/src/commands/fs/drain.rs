@@ -32,7 +32,8 @@ const STATUS_PATH: &str = "/api/v1/hsm/status";
 const POLL_INTERVAL: Duration = Duration::from_millis(500);
 /// How long the daemon may wait for running requests before it responds.
 const LONG_POLL_TIMEOUT: Duration = Duration::from_secs(10);
-/// If the connection to a daemon with standbys fails, the request that sets a hold is retried for this long.
+/// How long the request to stop dispatching is retried after a connection failure, if the daemon has
+/// standbys.
 const TAKEOVER_TIMEOUT: Duration = Duration::from_secs(15);
 
 fn print_notice(change_options: &ChangeOptions, text: &str) {
@@ -74,7 +75,7 @@ async fn end_holds(daemons: &[(Api, Status)], change_options: &ChangeOptions) ->
 }
 
 async fn end_hold(daemon: &Api, status: &Status, change_options: &ChangeOptions) -> Result<(), ApiError> {
-    // There is no request to send if no stop holds the daemon.
+    // Send nothing unless dispatching was suspended for a stop of the file system.
     let Some((path, body)) = status.release_after_stop() else { return Ok(()) };
     if !change_options.dry_run {
         daemon.post::<Value>(path, &body).await?;
@@ -86,7 +87,8 @@ async fn end_hold(daemon: &Api, status: &Status, change_options: &ChangeOptions)
     Ok(())
 }
 
-/// An operator's lock is independent of the hold, and only the operator ends it.
+/// Warns if an operator has locked the daemon. Starting the file system does not end that lock; only the
+/// operator can.
 fn warn_if_locked_by_operator(status: &Status) {
     let is_locked = status.alerts.iter().any(|alert| AlertKind::from_name(&alert.kind) == AlertKind::Locked);
     if is_locked && supports_holds(status) {
@@ -98,8 +100,8 @@ fn warn_if_locked_by_operator(status: &Status) {
     }
 }
 
-/// Returns false for a daemon of an earlier release, which has no holds. Before a file system stops, such a
-/// daemon is locked instead.
+/// Returns whether the daemon supports holds, which are named reasons to dispatch no requests. A daemon of an
+/// earlier release does not, and is locked instead before a file system stops.
 fn supports_holds(status: &Status) -> bool {
     status.holds.is_some()
 }
@@ -111,7 +113,8 @@ async fn set_hold(daemon: &Api, before: &Status, wait: Duration) -> Result<u64> 
     let operation = format!("cannot drain the HSM coordinator of {}", before.fsname);
     let (path, mut body) = before.hold_for_stop();
 
-    // For a daemon of an earlier release, the request is a lock, which cannot wait for running requests.
+    // A daemon of an earlier release is locked instead. The lock request cannot wait for running HSM
+    // requests.
     if !supports_holds(before) {
         if !before.is_held_for_stop() {
             daemon.post::<Value>(path, &body).await.context(operation)?;
@@ -127,7 +130,7 @@ async fn set_hold(daemon: &Api, before: &Status, wait: Duration) -> Result<u64> 
             Err(error) => error,
         };
 
-        // Setting a hold is idempotent, so it can be repeated on the daemon that takes over.
+        // The request to stop dispatching is idempotent, so it can be repeated on the daemon that takes over.
         let has_standbys = before.failover.is_some();
         let first_error_at = *lost_since.get_or_insert_with(Instant::now);
         if !error.is_temporary() || !has_standbys || first_error_at.elapsed() >= TAKEOVER_TIMEOUT {
@@ -150,7 +153,7 @@ pub(crate) struct NewHolds {
 }
 
 impl NewHolds {
-    /// Ends the holds, after the command has failed.
+    /// Lets the daemons dispatch requests again, after the command has failed.
     pub(crate) async fn end(self, change_options: &ChangeOptions) {
         let work = async {
             for daemon in self.daemons {
@@ -207,7 +210,7 @@ impl HsmOptions {
         {
             return Err(query_failed(error));
         }
-        // If some daemon was found, a standby whose active daemon is out of reach is only a warning.
+        // At least one daemon was found. So only warn about each standby whose active daemon is unreachable.
         if found.len() < wanted_fsnames.len() {
             for error in &standby_errors {
                 print_error(&format!("skipping an HSM daemon: {error}"));
@@ -236,11 +239,12 @@ impl HsmOptions {
         Ok(candidates)
     }
 
-    /// Drains HSM work before `request` is submitted. A dry run before and after the drain checks that the
-    /// manager would accept the command. On failure or Ctrl-C, the holds that this call set are ended.
+    /// Drains HSM work before `request` is submitted, by setting a hold on each daemon. A hold stops a daemon
+    /// from dispatching requests. A dry run before and after the drain checks that the manager would accept
+    /// the command. On failure or Ctrl-C, this call ends the holds that it has set.
     ///
-    /// Returns the new holds, so that the caller can end them if the command fails. An error has already been
-    /// printed.
+    /// Returns the new holds, so that the caller can end them if the command fails. If the call fails, it has
+    /// already printed the error.
     pub(crate) async fn drain_before(
         &self,
         manager: &Api,
@@ -288,7 +292,7 @@ impl HsmOptions {
             );
         }
 
-        // Hold all daemons before waiting for any, so that they drain at the same time.
+        // Stop the dispatching on all daemons before waiting for any, so that they drain at the same time.
         for (daemon, status) in &daemons {
             let notice = format!(
                 "the HSM work of {} is held (no more requests are dispatched); waiting up to {} for {} \
@@ -299,7 +303,8 @@ impl HsmOptions {
             );
             print_notice(change_options, &notice);
             if !change_options.dry_run && !status.is_held_for_stop() {
-                // Record the hold first, because the request may take effect even if its response is lost.
+                // Add the daemon to `new_holds` first, because the request may take effect even if its
+                // response is lost.
                 new_holds.daemons.push(daemon.clone());
                 let no_wait = Duration::ZERO;
                 set_hold(daemon, status, no_wait).await?;
@@ -309,7 +314,8 @@ impl HsmOptions {
             return Ok(());
         }
 
-        // Requests that outlast `--hsm-wait` do not prevent the stop. They continue after the start.
+        // Requests that still run after `--hsm-wait` do not prevent the stop. They continue when the file
+        // system is started again.
         let start = Instant::now();
         for (daemon, status) in &daemons {
             let running = self.wait_until_idle(daemon, status, start).await?;
@@ -344,7 +350,7 @@ impl HsmOptions {
         change_options: &ChangeOptions,
         outcome: Outcome,
     ) -> Outcome {
-        // Requests that are dispatched before the targets run would only fail.
+        // Resume only if the targets are known to be running. Otherwise the dispatched requests would fail.
         if outcome != Outcome::Done || change_options.no_wait {
             return self.warn_if_held(manager, fsname, change_options, outcome).await;
         }
@@ -371,15 +377,15 @@ impl HsmOptions {
             }
         };
 
-        // The user needs a notice if no daemon was found: the daemon may be down because it could not mount
-        // the file system yet, and its hold survives a restart.
+        // Print a notice if no daemon was found. The daemon may be down because it could not mount the file
+        // system yet. After its restart, it would still dispatch no requests.
         if daemons.is_empty() && !self.no_hsm {
             print_notice(change_options, &format!("HSM: {NO_COORDINATOR}; {hint}"));
         }
         end_holds(&daemons, change_options).await
     }
 
-    /// Warns about the coordinators that stay held, and returns `outcome`.
+    /// Warns about each HSM daemon whose dispatching is still suspended for the stop, and returns `outcome`.
     pub(crate) async fn warn_if_held(
         &self,
         manager: &Api,

@@ -296,8 +296,8 @@ fn listed_nodes<'a>(
 
     let host_map = primitive.parameter("pcmk_host_map").unwrap_or_default().split([';', ' ', '\t']);
     for entry in host_map.filter(|entry| !entry.is_empty()) {
-        // An entry is `NODE:PLUG` or `NODE=PLUG`. In `a:1,b:2`, Pacemaker takes `1,b:2` for the plugs of `a`,
-        // which is surely a mistake. Escapes with a backslash are not translated. Both are rejected.
+        // An entry is `NODE:PLUG` or `NODE=PLUG`. Reject `a:1,b:2`: Pacemaker reads `1,b:2` as the plugs of
+        // `a`, which is surely a mistake. Also reject backslash escapes, which are not translated.
         match entry.split_once([':', '=']) {
             Some((name, plug)) if !plug.is_empty() && !plug.contains(['\\', ':', '=']) => {
                 listed.push((name, Some(plug)));
@@ -362,7 +362,7 @@ fn is_for_agent(name: &str, value: &str) -> bool {
 fn add_plug(device: &mut Device, source: &NodeDevice<'_>, node: &Node, object: &str, report: &mut Report) {
     let (names, plug) = match (source.primitive.parameter("pcmk_host_argument"), source.plug) {
         (Some("none"), _) => return,
-        // Without a plug in the map, agents take the plug from `nodename`.
+        // If `pcmk_host_map` has no plug for the node, the fence agent uses `nodename` as the plug.
         (None | Some("plug" | "port"), None) => return,
         (None | Some("plug" | "port"), Some(plug)) => (PLUG_PARAMETERS.to_vec(), plug),
         (Some(name), plug) => (vec![name], plug.unwrap_or(&node.name)),

@@ -228,7 +228,7 @@ fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut 
     match value.as_str() {
         "restart" => FailureReaction::Restart,
         "stop" => FailureReaction::StayStopped,
-        // Both make Pacemaker move the resources off the host, so a move is the closest reaction.
+        // With both values, Pacemaker moves the resources off the host, so a move is the closest reaction.
         "fence" | "standby" => {
             report.error(format!(
                 "{setting} is not supported and was imported as `retries: 0`: after a failure, the group \

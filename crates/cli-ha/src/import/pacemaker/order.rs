@@ -73,7 +73,7 @@ fn sort_topologically(predecessors: &[BTreeSet<usize>], successors: &[Vec<usize>
     let mut ready: BTreeSet<usize> =
         unsorted.iter().copied().filter(|member| predecessors[*member].is_empty()).collect();
 
-    // If no resource is ready, the remaining ones wait for a cycle, and the first is taken anyway.
+    // If no resource is ready, the remaining resources contain a cycle. Take the first of them anyway.
     let mut sorted = Vec::new();
     while let Some(member) = ready.pop_first().or_else(|| unsorted.first().copied()) {
         if !unsorted.remove(&member) {
@@ -111,7 +111,8 @@ fn parents(sorted: &[usize], predecessors: &[BTreeSet<usize>]) -> Option<Vec<(us
             return None;
         }
 
-        // Walk up from the parent until all predecessors have been seen. Passing the root ends the search.
+        // Check that all predecessors are ancestors, by walking up from the parent. If a predecessor is still
+        // unseen at the root, no tree is possible.
         let mut unseen = predecessors[*member].clone();
         let mut ancestor = parent;
         unseen.remove(&ancestor);

@@ -68,7 +68,8 @@ fn score_and_check_node<'a>(
     let clone = cluster.clones.iter().find(|clone| primitive.ancestors.contains(&clone.id));
     let mut is_banned = false;
     for id in primitive.ids() {
-        // A constraint on a resource inside a clone does not enable a node for the clone.
+        // For a cloned resource, only a constraint on the clone itself can make a node eligible. A constraint
+        // on a resource inside the clone cannot.
         let can_enable = clone.is_none_or(|clone| clone.id == id);
 
         let mut total = 0;

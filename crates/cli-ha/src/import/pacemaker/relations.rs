@@ -56,7 +56,8 @@ impl<'a> Relations<'a> {
         let mut orders: Vec<&OrderConstraint> =
             cluster.orders.iter().filter(|order| !cluster.is_fence_device(&order.then)).collect();
 
-        // Mandatory colocations complete the groups, which the translation of all other constraints needs.
+        // First merge the groups of resources with a mandatory colocation. All other constraints can be
+        // translated only when the groups are final.
         let mut colocated = Vec::new();
         for colocation in colocations.iter().filter(|colocation| colocation.score >= INFINITY) {
             if let Some((primary, dependent)) =

@@ -48,8 +48,8 @@ pub(super) enum Operator {
     GreaterOrEqual,
 }
 
-/// A cloned agent that publishes the health of its node in a node attribute: 0 if it is down, else a positive
-/// number.
+/// A cloned agent that publishes the health of its node in a node attribute. The value is 0 if the check
+/// fails, and otherwise a positive number.
 #[derive(Debug)]
 pub(super) struct HealthCheck {
     /// The name of the clone in the result.
@@ -223,7 +223,8 @@ impl Context<'_> {
             return Ok(local.map(|check| check.minimum).min().map_or(Value::Undefined, Value::AtLeast));
         }
 
-        // An attribute that no node has in the configuration can only come from a resource agent or a script.
+        // If the configuration sets an attribute on no node, only a resource agent or a script can set it, at
+        // run time. Such an attribute has no fixed value.
         let is_permanent = !self.cluster.transient_attributes.contains(name)
             && self.cluster.nodes.iter().any(|node| node.attributes.contains_key(name));
         match (name, &self.node.id) {

@@ -25,7 +25,8 @@ impl<'a> ResourceSet<'a> {
     fn action(&self) -> &'a str {
         self.element.read("action").unwrap_or("start")
     }
-    /// Returns the members that are constrained when another set is linked to the start of this set.
+    /// Returns the members that a constraint with another set applies to at the start of this set: the first
+    /// member if the set is sequential, and otherwise all members.
     fn first_members(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.first_chunk::<1>().map_or(&[], |first| first)
@@ -34,7 +35,8 @@ impl<'a> ResourceSet<'a> {
         }
     }
 
-    /// Returns the members that are constrained when another set is linked to the end of this set.
+    /// Returns the members that a constraint with another set applies to at the end of this set: the last
+    /// member if the set is sequential, and otherwise all members.
     fn last_members(&self) -> &[&'a str] {
         if self.is_sequential {
             self.members.last_chunk::<1>().map_or(&[], |last| last)
@@ -219,7 +221,8 @@ impl<'a> Reader<'a> {
             return Ok(());
         }
 
-        // Resources stop in the reverse order of their starts, so an order of stops is stored turned around.
+        // Only start orders are stored. Resources stop in the reverse of their start order, so a stop order
+        // is stored with `first` and `then` swapped.
         let pairs = match (first.action, then.action) {
             ("start", "start") => self.all_pairs(first.resources, then.resources)?,
             ("stop", "stop") => self.all_pairs(then.resources, first.resources)?,

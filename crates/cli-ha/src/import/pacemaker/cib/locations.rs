@@ -132,7 +132,8 @@ fn expression(element: &Element) -> Result<Condition, Rejection> {
     let value = element.read("value");
     let value_type = element.read("type");
 
-    // With another source, `value` names a parameter of the resource, in place of the value to compare with.
+    // Unless `value-source` is `literal`, `value` is not the value to compare with. It is the name of a
+    // parameter of the resource.
     if element.read("value-source").is_some_and(|source| source != "literal") {
         element.mark_all_read();
         return Ok(Condition::Unsupported("a parameter of the resource".to_owned()));

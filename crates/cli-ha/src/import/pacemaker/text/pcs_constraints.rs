@@ -57,7 +57,8 @@ fn pair(name: &str, line: &Line, separator: &str, sides: [(&str, &str); 2]) -> R
 /// Parses `[ROLE] resource [pattern] 'a' [prefers|avoids node 'b' with score 1]` and the options and rules
 /// below it.
 fn location_sentence(line: &Line) -> Result<Element, Unparsed> {
-    // pcs wraps a long sentence, so all lines below it except the rules continue it.
+    // pcs wraps a long sentence over several lines. Join the nested lines to the sentence, except for the
+    // `Rules` section.
     let mut element = line.element("rsc_location");
     let mut text = line.text.clone();
     for part in &line.below {

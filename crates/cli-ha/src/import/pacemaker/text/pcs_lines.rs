@@ -132,7 +132,8 @@ fn pair(name: &str, value: &str) -> Token {
 /// Nests lines by their indentation.
 pub(super) fn tree(text: &str) -> Vec<Line> {
     let mut top_level = Vec::new();
-    // The lines that can still get lines below them, with their indentation, from the outermost.
+    // The stack of lines that can still get nested lines, each with its indentation. The outermost line is
+    // first.
     let mut open: Vec<(usize, Line)> = Vec::new();
 
     for (number, line) in (1..).zip(text.lines()).filter(|(_, line)| !line.trim().is_empty()) {
