@@ -81,9 +81,12 @@ pub(super) async fn call_within_lease(
     answer
 }
 
-/// Finds the fence agent, reads the device's secrets and runs `action`. The caller must enforce `timeout`,
-/// which here only limits the life of the fence agent if the manager is killed. `lease_end` is the end of the
-/// manager's etcd lease, if it has one. No power is switched after it, because another manager may lead.
+/// Finds the fence agent, reads the device's secrets and runs `action`.
+///
+/// The caller must enforce `timeout`. This function uses `timeout` only to limit how long the fence agent
+/// keeps running if the manager is killed. `lease_end` is the end of the manager's etcd lease, if there is a
+/// lease. After `lease_end`, this function does not switch the power, because another manager may be the
+/// leader.
 async fn prepare_and_call(
     lease_end: Option<Instant>,
     path: &AgentPath,
@@ -100,9 +103,9 @@ async fn prepare_and_call(
     });
     let (program, parameters) = match reading.await {
         Ok(Ok(found)) => found,
-        // Without the fence agent's metadata, it is unknown whether the host needs unfencing. If it does,
-        // starting a resource there will fail anyway. That is better than excluding a host because its power
-        // switch is misconfigured.
+        // The fence agent cannot be called, so its metadata cannot show whether the host needs unfencing.
+        // Admit the host, so that a misconfigured power switch does not exclude it. If the host does need
+        // unfencing, the start of a resource there will fail.
         Ok(Err(_)) if action == DeviceAction::Unfence => return DeviceAnswer::Unsupported,
         Ok(Err(error)) => return DeviceAnswer::Failed(error.to_string()),
         Err(error) => return DeviceAnswer::Failed(error.to_string()),
@@ -153,7 +156,8 @@ impl FenceAgent<'_> {
             None => (self.parameters.lines(self.host, action, &BTreeMap::new()), &[][..]),
         };
 
-        // After the lease, another manager may lead and may have started resources on the host.
+        // After the etcd lease has expired, another manager may be the leader, and may have started resources
+        // on the host.
         let changes_state = matches!(action, "off" | "on");
         if changes_state && self.lease_end.is_some_and(|lease_end| Instant::now() >= lease_end) {
             return Err(CallError::LeaseExpired);

@@ -138,7 +138,8 @@ impl Manager {
         Self { versions: Some(Arc::new(versions)), ..self }
     }
 
-    /// Returns the record of the configuration in force, through which every reload must pass.
+    /// Returns the object that tracks the versions of the configuration. Every reload must be applied through
+    /// this object.
     pub(crate) fn versions(&self) -> Result<Arc<ConfigVersions>, Stopping> {
         self.versions.clone().ok_or(Stopping)
     }

@@ -25,7 +25,8 @@ const CALL_TIMEOUT: Duration = Duration::from_secs(5);
 const MAX_RESPONSE_BYTES: usize = 1 << 20;
 /// The length to which a daemon's error message is truncated, because it is stored in the history.
 const MAX_ERROR_CHARS: usize = 300;
-/// The name of the manager's hold. All managers use the same one, so a new leader continues it.
+/// The name of the manager's hold. All managers use the same name, so a new leader renews the hold of the
+/// previous leader.
 const OWN_HOLD: &str = "ha-manager";
 /// The name of the hold that `ctool` and the web UI set before they stop a file system.
 const STOP_HOLD: &str = "stop";
@@ -73,7 +74,8 @@ struct DaemonFailure {
     error: HsmError,
 }
 
-/// Lists the daemons' errors in the configured order, under the kind of error that has precedence.
+/// Combines the errors of all daemons into one error. Its message lists them in the configured order of the
+/// daemons. Its kind is the highest of their kinds.
 fn combine_failures(mut failures: Vec<DaemonFailure>) -> HsmError {
     failures.sort_by_key(|failure| failure.position);
     let kind = failures.iter().map(|failure| failure.error.kind).max().unwrap_or(HsmErrorKind::Unavailable);
@@ -181,7 +183,8 @@ fn rejection(request: HsmRequest, status: StatusCode, body: &[u8]) -> HsmError {
     }
 
     let kind = match status {
-        // The daemon has no source for the MDTs' listings.
+        // The daemon cannot start a reconciliation, because it has no configured source from which to read
+        // the MDTs' request lists.
         StatusCode::CONFLICT if request == HsmRequest::Reconcile => HsmErrorKind::Unsupported,
         // A conflict in a drain means that an operator ended the hold during the call.
         StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE => HsmErrorKind::Unavailable,

@@ -66,7 +66,7 @@ pub(crate) enum Report {
 pub(crate) struct Journal {
     file: RecordsFile,
     compact_at: u64,
-    /// The details that the file had when it was opened, until they are taken.
+    /// The event details that were read when the file was opened. The caller takes them out later.
     event_details: EventDetails,
     _lock: File,
 }
@@ -177,7 +177,8 @@ impl Journal {
                     records.extend(later_records);
                     details.extend(later_details);
                 }
-                // The new content lacks the commits that follow it, so those must be appended afterwards.
+                // `whole` contains only the commits up to here. End the batch, so that later commits are
+                // appended after the compaction.
                 Job::Compact(whole) => {
                     self.append(commit, &records, &details, report);
                     return self.compact(&whole);

@@ -142,15 +142,16 @@ async fn run_connection(
         never = follow_renewal(request, endpoint, certificate_expiry) => match never {},
     };
 
-    // There is no error if the manager has closed the connection itself, and it then needs no event.
+    // If the manager has closed the connection itself, there is no error, and the engine needs no event.
     if let Some(error) = error {
         tracing::debug!(host = %request.host, ?error, "disconnected");
         let _ = events.send(Event::Disconnected { link, error }).await;
     }
 }
 
-/// Notices when an expiring certificate is renewed. That takes another handshake, because a connection can
-/// last for months.
+/// Updates `expiry` when the agent gets a new certificate. Only a TLS handshake shows the certificate, and a
+/// connection can last for months. So while the expiry is near, this function regularly opens an extra
+/// connection.
 async fn follow_renewal(
     request: &ConnectRequest,
     endpoint: Option<Endpoint>,

@@ -35,7 +35,8 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
         }
         events_seen = events_recorded;
 
-        // Without receivers, only wait for the state to change. The reload that adds one changes it.
+        // Without receivers, only wait for the state to change. A reload that adds a receiver also changes
+        // the state.
         if receivers.is_empty() {
             changes.changed().await.map_err(|_| Stopping)?;
             tokio::time::sleep(MIN_POLL_INTERVAL).await;
@@ -53,7 +54,8 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
                 .await;
         }
 
-        // Poll again after a change, or after the timeout, because alerts can also come and go without one.
+        // Poll again when the state changes. Also poll after a timeout, because alerts can appear and clear
+        // while the state stays the same.
         tokio::time::sleep(MIN_POLL_INTERVAL).await;
         let _ = tokio::time::timeout(MAX_POLL_INTERVAL - MIN_POLL_INTERVAL, changes.changed()).await;
     }
@@ -65,7 +67,8 @@ fn events_after(count: u64) -> EventFilter {
 }
 
 /// Returns the receivers of the active configuration. Unchanged receivers keep their record of the
-/// notifications already sent. New ones replay the history until the event counter was `events_seen`.
+/// notifications already sent. A new receiver replays the history, to find the planned work that is in
+/// progress. The replay ends with the event that brought the event counter to `events_seen`.
 async fn configured_receivers(
     manager: &Manager,
     mut old: Vec<Receiver>,
@@ -89,7 +92,8 @@ async fn configured_receivers(
     Ok(receivers)
 }
 
-/// Returns the stored events, including those of earlier managers, up to the first `count` of this manager.
+/// Returns the stored events of earlier managers, followed by the first `count` events that this manager has
+/// recorded.
 async fn history_until(manager: &Manager, count: u64) -> Result<Vec<Event>, Stopping> {
     let all = EventFilter { since: Some(i64::MIN), limit: usize::MAX, ..EventFilter::default() };
     let (mut history, recorded) = manager.events(all).await?;

@@ -65,8 +65,8 @@ pub fn main(arguments: impl Iterator<Item = std::ffi::OsString>) -> ExitCode {
 /// # Errors
 /// Fails if the manager cannot start or cannot continue.
 pub fn run(options: &HaOptions) -> Result<(), Failure> {
-    // The manager needs a file descriptor for each server. It has the passwords of their fence devices in its
-    // memory, which must not be dumped.
+    // The manager needs one file descriptor for each server, so raise the limit. The manager's memory holds
+    // the passwords of fence devices, so prevent memory dumps.
     coordinatool_system::file_limit::raise_file_limit();
     coordinatool_system::keep_secrets();
 
@@ -87,8 +87,8 @@ pub fn run(options: &HaOptions) -> Result<(), Failure> {
         .map_err(start_failure)?;
     runtime.spawn(feed_systemd_watchdog());
 
-    // Every manager first reads its files. If they configure etcd, it restarts to release the memory that the
-    // reading took, and passes itself a summary of them.
+    // Every manager first reads its configuration and state files. With etcd, the manager then restarts, to
+    // release the memory that it used for reading. It passes a summary of the files across the restart.
     let exit = match StandbySummary::passed_across_restart() {
         Some(summary) => runtime.block_on(process.run_with_etcd(summary)),
         None => runtime.block_on(process.run_from_files()),
@@ -123,7 +123,8 @@ enum Exit {
     Restart(Option<StandbySummary>),
 }
 
-/// What a manager with etcd uses first as a standby, and then as the leader.
+/// The settings and connections of a manager with etcd. The manager uses them first as a standby, and then as
+/// the leader.
 struct Candidate<'a> {
     cluster: String,
     etcd: Etcd,
@@ -163,7 +164,8 @@ impl Process<'_> {
                 let without_etcd = None;
                 self.active_config(&state, without_etcd)?
             }
-            // A standby needs only a summary. The restart releases the memory of the configuration and state.
+            // A standby needs only the `StandbySummary`. The restart releases the memory that the full
+            // configuration and state use.
             Some(etcd) => {
                 let Settings { cluster, etcd_user, .. } = config.settings;
                 let summary = StandbySummary { cluster, etcd, etcd_user, copy: LocalCopy::of(&state) };
@@ -218,7 +220,8 @@ impl Process<'_> {
 
         let exit = self
             .until_signal_or_etcd_switch(async {
-                // The standby's tasks have their own set, so that they end with the election.
+                // The standby's tasks run in a separate `LocalSet`, so that they end when this manager is
+                // elected.
                 let stored_state = LocalSet::new().run_until(self.stand_by(&mut candidate)).await;
                 self.lead_with_etcd(candidate, stored_state.map_err(start_failure)?).await
             })
@@ -264,7 +267,7 @@ impl Process<'_> {
             .await
     }
 
-    /// Leads from the state `stored` in etcd, until the leadership is lost.
+    /// Runs as the leader until the leadership is lost. `stored` is the state that was read from etcd.
     async fn lead_with_etcd(&self, candidate: Candidate<'_>, stored: Vec<u8>) -> Result<Exit, Failure> {
         let Candidate { etcd, member, standby, client, copy, endpoint, listeners, .. } = candidate;
         let (local_state, mut event_details) = copy.read().map_err(start_failure)?;
@@ -345,9 +348,9 @@ impl Process<'_> {
         })
     }
 
-    /// Runs the engine and its API, and returns the reason why they had to stop. It also starts the
-    /// notifications and the reload on SIGHUP. A manager that was just detached from etcd submits a takeover
-    /// by itself.
+    /// Runs the engine and its API, and returns the reason why they had to stop. Also starts the tasks that
+    /// send notifications and that reload on SIGHUP. If the manager was just detached from etcd, this
+    /// function submits the command `Takeover` automatically.
     async fn lead(
         &self,
         mut start: Start,

@@ -80,8 +80,8 @@ pub(crate) async fn reload_files(
         versions.apply(manager.clone(), proposal, change, |config| Command::Reload { config }).await?;
     let mut accepted = answer.map_err(|refusal| invalid(vec![refusal.denied.message]))?;
 
-    // Put the note about the files used where the operator sees it. After a reload that is not a dry run,
-    // that is the list of consequences, because `ctool ha reload -y` prints nothing else.
+    // `source_note` names the files that the reload has used, and the operator must see it. Except in a dry
+    // run, add the note to the consequences, because `ctool ha reload -y` prints nothing else.
     let notes = if accepted.command.is_some() { &mut accepted.consequences } else { &mut warnings };
     notes.extend(source_note);
     Ok(Reloaded { difference, warnings, command: accepted.command, consequences: accepted.consequences })

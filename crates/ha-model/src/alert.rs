@@ -12,18 +12,18 @@ use crate::suggestion::SuggestedCommand;
 
 const NANOSECONDS_PER_MILLISECOND: i64 = 1_000_000;
 
-/// The common alert, with the kinds and the suggested commands of the HA manager.
+/// The alert type that all services share, with the alert kinds and the suggested commands of the HA manager.
 pub type CommonAlert = common::Alert<AlertKind, SuggestedCommand>;
 
-/// An alert as the API sends it: the common fields, and those of the released [`Alert`]. It dereferences to
-/// the common alert.
+/// An alert as the API sends it. It has the fields that the alerts of all services share, and the fields of
+/// the older type [`Alert`]. It dereferences to `common`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "ReceivedAlert")]
 #[schemars(rename = "Alert", !from)]
 pub struct DetailedAlert {
     #[serde(flatten)]
     pub common: CommonAlert,
-    /// The released form of the common severity.
+    /// The severity of the alert, in the form that older clients read.
     pub severity: Severity,
     /// The affected host, group or resource, or `cluster`.
     pub object: String,
@@ -34,7 +34,7 @@ pub struct DetailedAlert {
 }
 
 impl DetailedAlert {
-    /// The `object` of an alert that concerns the whole cluster. Its common `subject` is empty.
+    /// The `object` of an alert that concerns the whole cluster. In such an alert, `common.subject` is empty.
     pub const CLUSTER: &str = "cluster";
 
     /// Creates an alert with the severity of its kind and no suggested command. Its kind and its object
@@ -43,8 +43,8 @@ impl DetailedAlert {
         Alert::new(kind, object, text, since).into()
     }
 
-    /// Extends the identity, for a kind of which one object can have several alerts at a time. `detail` must
-    /// not change while the alert lasts.
+    /// Adds `detail` to the alert's id. This is needed if one object can have several alerts of the same kind
+    /// at a time. `detail` must not change while the alert lasts.
     #[must_use]
     pub fn with_detail(mut self, detail: &str) -> Self {
         self.common.id = self.common.id.with_detail(detail);
@@ -79,7 +79,7 @@ impl DetailedAlert {
         }
     }
 
-    /// Sorts alerts in the order of the released [`Alert`]: the most urgent first, then by object and text.
+    /// Sorts alerts in the same order as values of [`Alert`]: the most urgent first, then by object and text.
     pub fn sort(alerts: &mut [Self]) {
         alerts.sort_by(|one, other| one.sort_key().cmp(&other.sort_key()));
     }
@@ -131,7 +131,7 @@ impl From<Severity> for common::Severity {
     }
 }
 
-/// An alert from a manager of any version. Older managers send only the released fields.
+/// An alert from a manager of any version. Older managers send only the fields of [`Alert`].
 #[derive(Deserialize)]
 struct ReceivedAlert {
     #[serde(flatten)]

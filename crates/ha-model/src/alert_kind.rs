@@ -46,8 +46,9 @@ macro_rules! alert_kinds {
     };
 }
 
-/// The released OpenAPI document lists the kinds in `Alert.properties.kind.enum`. A derived schema would have
-/// a reference there, and one alternative for each kind.
+/// The schema is written by hand, because earlier releases list the kinds directly in
+/// `Alert.properties.kind.enum` of the OpenAPI document. A derived schema would put a `$ref` there, to a
+/// schema with one alternative for each kind.
 impl JsonSchema for AlertKind {
     fn inline_schema() -> bool {
         true
@@ -95,7 +96,7 @@ alert_kinds! {
     HostHasOtherManager = "host_has_other_manager", Critical;
     /// A resource cannot be stopped on the host, or an operation does not finish.
     HostMustBeFenced = "host_must_be_fenced", Critical;
-    /// The host was fenced and has not been reset.
+    /// The host was fenced, and no operator has run `ctool ha reset` for it since.
     HostFenced = "host_fenced", Warning;
     /// Fencing the host was attempted and has not succeeded.
     FencingFailed = "fencing_failed", Warning;
@@ -130,7 +131,7 @@ alert_kinds! {
     GroupDown = "group_down", Critical;
     /// A start, stop or move of the group is delayed.
     GroupWaiting = "group_waiting", Warning;
-    /// A move that a restart of the manager interrupted cannot be completed.
+    /// A restart of the manager has interrupted a move, and the move cannot be completed.
     MoveAbandoned = "move_abandoned", Warning;
     /// The configuration has the same resource under two names.
     DuplicateResource = "duplicate_resource", Critical;
@@ -138,7 +139,7 @@ alert_kinds! {
     TargetUnreachable = "target_unreachable", Critical;
     /// Configured targets have not been formatted and registered.
     TargetNotInService = "target_not_in_service", Warning;
-    /// The manager holds HSM work for a planned stop of an MDT.
+    /// The manager keeps the HSM daemon from dispatching requests, because of a planned stop of an MDT.
     HsmHeld = "hsm_held", Warning;
     /// An MDT was recently stopped without a complete drain of HSM work.
     HsmNotDrained = "hsm_not_drained", Warning;

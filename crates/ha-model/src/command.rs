@@ -69,7 +69,7 @@ pub enum Command {
     Power { host: HostId, action: PowerCommand },
     /// The operator confirms that a host is off. This counts as proof in place of fencing.
     ConfirmOff { host: HostId },
-    /// Replace the manager that the agents are registered with by this manager.
+    /// Register this manager with the agents, even if they are registered with another manager.
     Takeover,
     /// Switch to a new configuration.
     Reload { config: Box<Config> },
@@ -131,11 +131,13 @@ pub struct Denied {
     pub message: String,
 }
 
-/// A rejected request with the parts of its message, which the released [`Denied`] has only as one text.
+/// A rejected request. Unlike [`Denied`], which has a single message, this type keeps the operation and the
+/// reason apart.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Denial {
     pub kind: DeniedKind,
-    /// Set if the message begins with HALO's words for this operation. Without it, `halo` adds those words.
+    /// If set, the message begins with the words that HALO uses to reject this operation. If `None`, the
+    /// program `halo` adds those words itself.
     pub operation: Option<DeniedOperation>,
     /// The explanation for the operator.
     pub reason: String,
@@ -249,7 +251,8 @@ pub enum Goal {
     Up { group: GroupId, resource: ResourceId },
     /// The resource and its dependents are stopped.
     Down { group: GroupId, resource: ResourceId },
-    /// The change of the host's power has finished. The power change itself reports the result.
+    /// The attempt to change the host's power has finished. The engine does not poll this goal: the end of
+    /// the attempt gives the command its result.
     Power(HostId),
     /// All of these goals are reached.
     All(Vec<Goal>),

@@ -1,4 +1,5 @@
-//! The status together with the structured fields that the released [`Status`] cannot gain.
+//! The status with additional structured fields. [`Status`] cannot get these fields, because it is part of
+//! the stable Rust API.
 
 use std::collections::BTreeMap;
 
@@ -10,8 +11,8 @@ use crate::ids::{Epoch, GroupId};
 use crate::reasons::WaitReason;
 use crate::status::{Alert, CommandStatus, GroupStatus, HostStatus, ManagerStatus, Status};
 
-/// The status as the API sends it. [`Status`] describes the fields that both types have, and each type can be
-/// read from the JSON of the other.
+/// The status as the API sends it. The fields that also exist in [`Status`] are described there. The JSON of
+/// this type can be read as a [`Status`], and the other way round.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedStatus {
     pub cluster: String,

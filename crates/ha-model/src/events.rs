@@ -1,7 +1,7 @@
 //! The kinds and the structured details of the events in the manager's history.
 //!
-//! The released [`Event`] stores its kind as a name and its details as a comment for people. Programs use
-//! [`Event::kind`] and [`DetailedEvent`] instead.
+//! [`Event`] is part of the stable Rust API. It stores its kind as a string, and its details as a comment for
+//! people. Programs use [`Event::kind`] and [`DetailedEvent`] instead.
 
 use std::fmt;
 use std::ops::Deref;
@@ -111,7 +111,7 @@ event_kinds! {
     GaveUp = "gave_up",
     TestFailed = "test_failed",
     TestPassed = "test_passed",
-    /// A move that a restart of the manager interrupted cannot be completed.
+    /// A restart of the manager has interrupted a move, and the move cannot be completed.
     MoveGivenUp = "move_given_up",
 
     // HSM work around the stop and start of an MDT.
@@ -199,18 +199,19 @@ pub enum EventDetail {
     Fence { reason: FenceReason },
     /// For [`EventKind::JobFailed`]: why the job with the index `job` in its command has failed.
     JobFailure { command: CommandId, job: usize, reason: JobFailure },
-    /// A detail of a newer manager.
+    /// A kind of detail that only a newer manager has.
     #[serde(other)]
     Unknown,
 }
 
-/// An event as the API sends it. It dereferences to the stored event, and each type can be read from the JSON
-/// of the other.
+/// An event as the API sends it. It dereferences to the stored [`Event`]. The JSON of this type can be read
+/// as an [`Event`], and the other way round.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedEvent {
     #[serde(flatten)]
     pub stored: Event,
-    /// An older manager stores no details, and drops those of earlier events when it starts.
+    /// The structured details of the event. An older manager stores no details. When such a manager starts,
+    /// it also drops the details of earlier events.
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub detail: Option<EventDetail>,
 }
@@ -227,8 +228,9 @@ impl DetailedEvent {
     }
 }
 
-/// Decodes the silence from the comment of a [`EventKind::Lost`] event. The events that an older manager has
-/// stored or sent have it nowhere else. This version stores and sends [`EventDetail::Silence`].
+/// Parses the comment of a [`EventKind::Lost`] event, and returns how long the host had been silent. An older
+/// manager stores and sends this duration only in the comment. This version stores and sends it as
+/// [`EventDetail::Silence`].
 fn decode_silence_of_older_manager(event: &Event) -> Option<Duration> {
     if event.kind() != EventKind::Lost {
         return None;

@@ -30,7 +30,8 @@ impl fmt::Display for HsmAddress {
     }
 }
 
-/// How long the manager's hold lasts without a renewal. It covers a takeover by a standby manager.
+/// How long the manager's hold lasts without a renewal. This is long enough for a standby manager to take
+/// over and renew the hold.
 pub const HOLD_TIME: Duration = Duration::from_secs(30);
 
 /// A request to the active HSM daemon.
@@ -49,7 +50,7 @@ pub enum HsmRequest {
 pub struct HsmAnswer {
     /// The number of running HSM requests.
     pub running: u64,
-    /// `ctool` or the web UI has set its hold for a stop of the file system.
+    /// `ctool` or the web UI is stopping the file system, and has told the daemon not to dispatch requests.
     pub is_held_for_stop: bool,
 }
 

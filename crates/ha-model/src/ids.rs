@@ -71,8 +71,8 @@ name! {
     Identity
 }
 name! {
-    /// The storage behind a resource as its hosts name it, independent of the resource's kind: `pool tank`,
-    /// `device /dev/sdb`.
+    /// The name of the storage that a resource uses, such as `pool tank` or `device /dev/sdb`. This is the
+    /// name on the resource's hosts, and it does not depend on the resource's kind.
     StorageName
 }
 name! {

@@ -3,7 +3,7 @@
 //! `coordinatool-ha-core`.
 //!
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
-//! has the stable names.
+//! exports the stable Rust API.
 
 #![warn(unreachable_pub)]
 

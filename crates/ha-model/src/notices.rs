@@ -64,7 +64,8 @@ pub struct Message {
 /// The changes since the last delivered message.
 #[derive(Debug, Default)]
 struct Changes {
-    /// Alerts that the receiver lacks, or has with another severity or command. The most urgent is first.
+    /// Alerts that were not delivered yet, or whose severity or command has changed since the delivery. The
+    /// most urgent is first.
     raised: Vec<DetailedAlert>,
     cleared: Vec<DetailedAlert>,
     happened: Vec<NotifiedEvent>,
@@ -233,7 +234,7 @@ impl Notices {
         self.failures = 0;
         self.since = None;
 
-        // An alert that replaces its earlier form is in both lists.
+        // A changed alert can be in both `cleared` and `raised`, so remove the cleared alerts first.
         for alert in &changes.cleared {
             self.delivered_alerts.remove(&alert.id);
         }
@@ -259,8 +260,8 @@ impl Notices {
         self.queue(NotifiedEvent { topic: Topic::Fencing, object: event.object.clone(), text, at: event.at });
     }
 
-    /// Queues the failure of a resource during planned work. If the group then returns to its host, there is
-    /// neither a failover nor an alert that would report it.
+    /// Queues a notification that a resource has failed during planned work. Without it, the failure could go
+    /// unreported: if the group returns to its host, there is neither a failover nor an alert.
     fn queue_failure_of_work(&mut self, event: &Event) {
         let place = event.host.as_ref().map(|host| format!(" on {host}")).unwrap_or_default();
         let text =
@@ -326,8 +327,8 @@ impl Notices {
             current.into_iter().filter(|alert| self.is_new_or_changed(alert)).collect();
         DetailedAlert::sort(&mut raised);
 
-        // The receiver of a webhook tells alerts apart by their severity and text. It would keep the earlier
-        // form of a changed alert open forever.
+        // The receiver of a webhook tells alerts apart by their severity and text. So clear the earlier form
+        // of a changed alert, or the receiver would keep that form open forever.
         for alert in &raised {
             if let Some(earlier) = self.delivered_alerts.get(&alert.id)
                 && (earlier.severity != alert.severity || earlier.text != alert.text)
@@ -345,8 +346,8 @@ impl Notices {
         }
     }
 
-    /// Returns true if the receiver lacks an alert, or must now act differently on it. A changed text alone
-    /// does not count, because the text may contain a duration or a count.
+    /// Returns true if `alert` was not delivered yet, or if its severity or suggested command has changed
+    /// since. A changed text alone does not count, because the text may contain a duration or a count.
     fn is_new_or_changed(&self, alert: &DetailedAlert) -> bool {
         self.delivered_alerts
             .get(&alert.id)

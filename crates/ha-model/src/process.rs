@@ -123,9 +123,9 @@ pub fn group_of(spec: &ResourceSpec) -> Option<&str> {
     spec.parameters.get("group").map(String::as_str)
 }
 
-/// Returns the resource whose stop kills the processes that the start of `spec` left behind. Except in
-/// `respawn` mode this is the group's root, because a daemon started by `wait` or `once` must live until the
-/// `stop` level has run.
+/// The start of `spec` can leave processes behind. Returns the resource whose stop kills those processes. In
+/// `respawn` mode, that resource is `spec` itself. In the other modes it is the group's root, because a
+/// daemon started by `wait` or `once` must live until the `stop` level has run.
 pub fn owner(spec: &ResourceSpec) -> ResourceId {
     let respawns = spec.parameters.get("mode").is_some_and(|mode| mode == Mode::Respawn.name());
     match group_of(spec) {

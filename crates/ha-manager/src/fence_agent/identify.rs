@@ -104,7 +104,8 @@ fn ipmitool_arguments(
     let mut arguments = vec!["-I", interface];
     for (option, names) in IPMITOOL_OPTIONS {
         let Some((value, is_secret)) = parameters.get(names) else { continue };
-        // Every user can read a command line, and ipmitool would mistake a value with `-` for an option.
+        // A secret must not be on the command line, which every user can read. A value that starts with `-`
+        // would look like an option to ipmitool.
         if is_secret || value.starts_with('-') {
             return None;
         }

@@ -48,7 +48,8 @@ impl DeviceParameters {
                 Parameter::File(file) => Value { text: read_secret_of(name, file)?, secret: true },
             };
 
-            // The input has one `NAME=VALUE` per line, so a line break could add an `action` of its own.
+            // The input has one `NAME=VALUE` per line. A line break in a name or value could therefore inject
+            // a line such as `action=off`.
             if name.is_empty() || name.contains(['=', '\n', '\r', '\0']) {
                 return Err(ParameterError::InvalidName(name.clone()));
             }
@@ -113,8 +114,8 @@ impl DeviceParameters {
 
         let mut text = output.text();
         if output.is_cut() {
-            // Truncation may have split a secret, and the remainder would not be matched below. Drop enough
-            // text to remove it.
+            // The output has lost its beginning, so it may start with the end of a secret. The replacement
+            // below finds only whole secrets, so drop as many bytes as the longest secret has.
             let longest = secrets.first().map_or(0, |secret| secret.len());
             text = text
                 .char_indices()

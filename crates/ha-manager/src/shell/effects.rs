@@ -99,8 +99,9 @@ impl Shell {
         });
     }
 
-    /// Executes an effect that the commit gate has released, unless it comes too late or etcd must confirm
-    /// it.
+    /// Executes an effect that no longer waits for the store. There are two exceptions. An effect that comes
+    /// too late, for example after the etcd lease has expired, is dropped. A heartbeat acknowledgement that
+    /// extends a watchdog lease waits until etcd confirms the leadership.
     pub(super) fn execute_if_still_valid(&mut self, released: Released) {
         let released = match (released, &mut self.store) {
             (Released::InTime(effect), Store::Etcd(etcd)) => etcd.leader.admit(self.clock.now().mono, effect),

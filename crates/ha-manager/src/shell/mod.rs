@@ -96,7 +96,7 @@ pub(crate) enum StopReason {
 pub(crate) struct Parts {
     /// The engine's initial configuration and state.
     pub start: Start,
-    /// The stored details of the events in that state.
+    /// The stored details of the events in the initial state.
     pub event_details: EventDetails,
     /// The TLS endpoint for connections to agents. Without it, connections are unencrypted and limited to
     /// loopback addresses.
@@ -166,8 +166,9 @@ impl Shell {
     ) -> StopReason {
         let mut request_batch = Vec::new();
         loop {
-            // While new connections wait for the store, no message of those hosts can arrive. Suspend the
-            // engine's timers, so that it does not declare them lost.
+            // While the connections to agents are held back until the store has written a commit, no
+            // heartbeat can arrive. Suspend the engine's timers, so that the engine does not declare the
+            // hosts lost.
             let engine_deadline =
                 if self.commit_gate.holds_connections() { Mono::MAX } else { self.engine.next_deadline() };
             let wake_at = match &mut self.store {
@@ -194,8 +195,8 @@ impl Shell {
                 // timer expired.
                 Some(event) = events.recv() => self.handle(event),
                 () = self.clock.sleep_until(wake_at) => {
-                    // If the timer was set for a request to etcd instead, the next iteration sends that
-                    // request.
+                    // The timer was set either for the engine or for a request to etcd. In the second case,
+                    // the next iteration sends the request.
                     if wake_at == engine_deadline {
                         self.handle(Event::Tick);
                     }
@@ -245,8 +246,8 @@ impl Shell {
         let Effects { records, effects } = effects;
         self.count_and_log_events(&records);
 
-        // In a large cluster, the event loop sleeps briefly when it is idle, so that heartbeats accumulate,
-        // which saves CPU time. That sleep would only delay a commit, so a commit suspends it.
+        // In a large cluster, the idle event loop sleeps briefly, because handling several heartbeats
+        // together saves CPU time. A commit suspends this sleeping, so that the commit is not delayed.
         self.batching.pause_if_large_and_idle(
             now.mono,
             self.links.len(),
@@ -279,8 +280,8 @@ impl Shell {
         }
     }
 
-    /// Handles a report from the store. Fails if this manager must stop. Then executes the effects that were
-    /// waiting for the store.
+    /// Handles a report from the store, and then executes the effects that were waiting for the store. Fails
+    /// if this manager must stop.
     fn handle_report(&mut self, report: Report) -> Result<(), StopReason> {
         let now = self.clock.now();
         match (report, &mut self.store) {
@@ -300,8 +301,8 @@ impl Shell {
                     let _ = journal.send(Job::Compact(whole));
                 }
             }
-            // These reports belong to the other kind of store (etcd or the state file), and never arrive
-            // here.
+            // These cases cannot occur: only etcd sends the first two reports, and only the state file sends
+            // the third.
             (Report::EtcdWarnings(_) | Report::StandbyReadiness(_) | Report::NeedsCompaction, _) => {}
         }
 
@@ -321,7 +322,8 @@ impl Shell {
     ) -> Result<(), StopReason> {
         let Store::Etcd(store) = &mut self.store else { return Ok(()) };
 
-        // A handover helps only if this manager is trying to reach the agents, and etcd can elect a standby.
+        // A leader that cannot reach the agents hands the leadership over to a standby. A handover helps only
+        // if the leader is really trying to connect, and if etcd is able to elect the standby.
         if self.commit_gate.holds_connections() {
             store.standbys.monitor.postpone_handover(now.mono);
         } else if response.is_ok() && store.should_hand_over(now, &self.engine) {

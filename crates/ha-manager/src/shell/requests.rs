@@ -89,8 +89,9 @@ impl Shell {
         let mut effects = Effects::default();
         self.engine.handle(self.clock.now(), Event::Request(request), &mut effects);
 
-        // If the engine refuses, the reply also names the refused operation, which the engine keeps only
-        // until its next request. Register the reply before the effects run, because one of them may send it.
+        // If the engine has refused the command, the reply names the refused operation. Read that operation
+        // now, because the engine keeps it only until the next request. Register the reply before the effects
+        // run, because an effect may send the reply.
         let denied_operation = self.engine.last_denial().and_then(|denial| denial.operation.clone());
         self.command_replies.insert(token, PendingReply { sender: reply, denied_operation });
         self.commit_effects(effects);
@@ -141,8 +142,8 @@ impl Shell {
         alerts
     }
 
-    /// Returns the newest events that match, oldest first. Without `since` and `after`, the events from
-    /// before the last clearing of the list are left out.
+    /// Returns the newest events that match, oldest first. If `filter` has neither `since` nor `after`, the
+    /// events that an operator has cleared from the event list are left out.
     fn select_events(&self, filter: &EventFilter) -> Vec<DetailedEvent> {
         let state = self.engine.state();
         let since = match filter.since {
@@ -152,8 +153,8 @@ impl Shell {
             None => state.events_cleared,
         };
 
-        // `after` is an earlier value of the event counter. Events have no number, but the difference to its
-        // current value shows how many at the end of the list are new.
+        // Events have no number. But `after` is an earlier value of the event counter, so the counter's
+        // increase since then is the number of new events at the end of the list.
         let max_scanned = match filter.after {
             Some(after) => {
                 usize::try_from(self.recorded_event_count.saturating_sub(after)).unwrap_or(usize::MAX)

@@ -17,8 +17,8 @@ pub(super) struct Locations {
 }
 
 impl Locations {
-    /// Returns the location of a resource's `parameters`. For a resource generated from a target, returns
-    /// that of the target's key `of_target`.
+    /// Returns the location of a resource's key `parameters`. A resource that was generated from a target has
+    /// no such key, so the result is then the location of the key that `of_target` names.
     fn of_parameter(&self, id: &ResourceId, at: &Location, of_target: &str) -> Location {
         at.key(if self.generated.contains(id) { of_target } else { "parameters" })
     }
@@ -47,8 +47,8 @@ fn parameter<'a>(resource: &'a Resource, known: &[(&str, &str)]) -> Option<&'a s
     on_server::parameter(resource, name)
 }
 
-/// Warns about hosts whose groups have failover hosts but cannot fail over, because the host cannot be proven
-/// off.
+/// Checks the fencing of each host that may run a group with failover hosts. Such a group can fail over only
+/// if its current host can be proven to be off.
 fn check_fencing(reader: &mut Reader, config: &Config, locations: &Locations) {
     // The warning names one group per host as an example.
     let mut movable_group_by_host: BTreeMap<&HostId, &GroupId> = BTreeMap::new();
@@ -96,8 +96,8 @@ fn check_fencing_of_host(reader: &mut Reader, host: &Host, movable_group: &Group
     }
 }
 
-/// With `self_protection`, a watchdog resets a host after that time without contact to the manager. Reports a
-/// time so short that a healthy host would be reset.
+/// Reports a `self_protection` time that is so short that a healthy host would be reset. A watchdog resets
+/// the host when the host has had no contact with the manager for this time.
 fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locations) {
     let Settings { heartbeat_interval, detection_time, .. } = config.settings;
     for (id, host) in &config.hosts {
@@ -126,9 +126,11 @@ fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locat
     }
 }
 
-/// Reports resources that are the same device. The manager would treat them as independent, and could start
-/// them on two hosts at the same time. Resources that only use the same device from different groups, or the
-/// same host-local name on different hosts, get a warning.
+/// Reports an error for two resources that define the same device. The manager would treat them as
+/// independent, and could start them on two hosts at the same time.
+///
+/// Two other cases get only a warning. In the first, resources in different groups use the same device
+/// without being duplicates. In the second, resources on different hosts use the same host-local name.
 fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &Locations) {
     // Iterate in file order, so that the error points to the second definition.
     let mut in_file_order: Vec<(&Location, &ResourceId)> =
@@ -182,7 +184,7 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
 struct EarlierResources<'a> {
     /// By their kind and the parameters that identify them.
     by_identity: BTreeMap<&'a Identity, Vec<&'a Resource>>,
-    /// By the device or pool that they name, whatever their kind is.
+    /// The resources by the device or pool that they name. Resources of different kinds can share an entry.
     by_storage: BTreeMap<StorageName, Vec<&'a Resource>>,
 }
 
@@ -191,7 +193,7 @@ struct Overlap<'a> {
     /// A resource with the same identity, or one that would activate the same device.
     duplicate: Option<&'a Resource>,
     same_device: Vec<&'a Resource>,
-    /// Resources whose device has the same name, but is on other hosts.
+    /// Resources that use the same host-local name for another device, because they run on other hosts.
     only_same_name: Vec<&'a Resource>,
 }
 

@@ -56,9 +56,11 @@ pub(super) fn check_member(reader: &mut Reader, clone: &RawClone, member: &RawRe
     }
 }
 
-/// A clone is a tree of resources that runs on several hosts at once. This replaces its resources with one
-/// instance per host, named `NAME@HOST`, and adds one group per host. Each clone comes with its members,
-/// parents first. Above `MAX_INSTANCES` in total, it reports an error and changes nothing.
+/// Replaces each resource of a clone with one instance per host, named `NAME@HOST`, and adds one group per
+/// host. A clone is a tree of resources that runs on several hosts at once.
+///
+/// `clones` has each clone with its members, parents first. If there would be more than `MAX_INSTANCES`
+/// instances in total, this function reports an error and changes nothing.
 pub(super) fn instantiate(
     reader: &mut Reader,
     clones: &[(RawClone, Vec<ResourceId>)],

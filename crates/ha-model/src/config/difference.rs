@@ -20,8 +20,8 @@ pub fn difference(old: &Config, new: &Config) -> Vec<String> {
     let changed = setting_changes(&old.settings, &new.settings);
     lines.extend(changed.into_iter().map(|change| format!("~ cluster: {change}")));
 
-    // For each kind of object, the function lists the changes of one object, and the closure summarizes an
-    // added one.
+    // In each call, the argument `..._changes` lists the changes of an existing object, and the closure
+    // describes a new object.
     compare_objects(&mut lines, "host", &old.hosts, &new.hosts, host_changes, |host| {
         format!(" ({}, {})", host.listens(), describe_fencing(&host.fencing))
     });
@@ -131,7 +131,7 @@ fn or_nothing(text: &str) -> &str {
     if text.is_empty() { NOTHING } else { text }
 }
 
-/// Formats an optional value, or what applies without it.
+/// Formats `value`, or returns `absent` if there is no value.
 fn text_or(value: Option<impl Display>, absent: &str) -> String {
     value.map_or(absent.to_owned(), |value| value.to_string())
 }
@@ -274,13 +274,14 @@ fn shown_text(name: &str, text: &str) -> String {
     if may_be_secret(name, text) { PLACEHOLDER.to_owned() } else { format!("{text:?}") }
 }
 
-/// Returns one line for each change of a resource. Its dependents are not compared; such a change shows as
-/// `depends on` of the dependent.
+/// Returns one line for each change of a resource. The list of its dependents is not compared. An added or
+/// removed dependent appears among the changes of that dependent, as `depends on`.
 fn resource_changes(old: &Resource, new: &Resource) -> Vec<String> {
     let mut changes = Changes::default();
     changes.compare("kind", &old.spec.kind, &new.spec.kind);
 
-    // `definition` leaves out the layout of a pool, which is compared as a `zpool`. Secrets are not shown.
+    // `definition` leaves out the parameter with the layout of a pool, because pools are compared separately.
+    // `shown_text` hides secrets.
     changes.compare_maps(
         "parameter",
         &old.definition().parameters,
@@ -380,7 +381,7 @@ fn file_system_changes(old: &FileSystem, new: &FileSystem) -> Vec<String> {
         changes.compare(&format!("NIDs of {host}"), old, new);
     }
 
-    // The old targets that are left after the loop have been removed.
+    // The loop takes out each target that still exists, so only the removed targets remain in this map.
     let mut removed_targets: BTreeMap<&str, &Target> =
         old.targets.iter().map(|old| (old.name.as_str(), old)).collect();
     for new in &new.targets {

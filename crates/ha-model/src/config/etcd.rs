@@ -61,7 +61,7 @@ pub(super) fn read_user(reader: &mut Reader, cluster: &Field<'_>) -> Option<Etcd
         (Some(name), Some(path)) if path.starts_with('/') => {
             return Some(EtcdUser { name: name.to_owned(), password_file: path.to_owned() });
         }
-        // The value is not quoted, because it may be the password itself.
+        // The message does not show the value, because the value may be the password itself.
         (Some(_), Some(_)) => (&file.at, "expected the absolute path of a file that contains the password"),
         (Some(_), None) => (&user.at, "`etcd_user` requires `etcd_password_file`"),
         (None, Some(_)) => (&file.at, "`etcd_password_file` requires `etcd_user`"),
@@ -111,7 +111,7 @@ fn parse_member(url: &str, has_certificate: bool) -> Result<(String, u16), Inval
 pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations) {
     let Some(etcd) = &config.settings.etcd else { return };
 
-    // The whole configuration is stored in etcd.
+    // The whole configuration is stored in etcd, so it must not contain secrets.
     for at in reader.inline_secrets.clone() {
         let hint = "put it in a file on each manager's host, and name that file under `secrets`".to_owned();
         reader.error_with_hint(&at, "this secret would be stored in etcd", hint);
@@ -125,9 +125,9 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
         }
     }
 
-    // No manager contacts the hosts during a takeover, and the watchdog of a host with `self_protection`
-    // resets it if that lasts too long. Allow for two lease periods plus a margin, because etcd restarts all
-    // leases when it elects a new leader (`Promote` in `lease/lessor.go`).
+    // No manager contacts the hosts during a takeover. If the takeover lasts too long, each host with
+    // `self_protection` is reset by its watchdog. Allow for two lease periods plus a margin, because etcd
+    // restarts all leases when it elects a new leader (`Promote` in `lease/lessor.go`).
     let takeover_time = etcd.lease * 2 + Duration::from_secs(5);
     for host in config.hosts.values() {
         if host.self_protection.is_some_and(|watchdog_time| watchdog_time < takeover_time) {
@@ -153,8 +153,8 @@ pub(super) fn source(root: &Node, extra_files: &[Node]) -> String {
     json(&Node::new(root.place, Value::Map(entries.collect())), true)
 }
 
-/// Returns false if the administrator chooses the keys below `key`, so that `x-` has no special meaning
-/// there.
+/// Returns whether the mapping under `key` has a fixed set of keys. In the other mappings, the administrator
+/// chooses the keys freely, so the prefix `x-` has no special meaning there.
 pub(super) fn holds_known_keys(key: &Key) -> bool {
     !matches!(key.text.as_str(), "parameters" | "fence_parameters" | "secrets" | "nids")
 }

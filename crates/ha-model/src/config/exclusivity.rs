@@ -54,19 +54,21 @@ impl Exclusivity {
         }
     }
 
-    /// A resource with several parents runs on several hosts, although the configuration does not state that
-    /// explicitly. So a resource may not have several parents if any of its parameters names a device.
+    /// Returns whether the resource may have several parents. Such a resource runs on several hosts, although
+    /// the configuration does not state this explicitly. So the rule is strict: even a parameter that only
+    /// mentions a device rules it out.
     pub(super) fn allows_several_parents(self) -> bool {
         self == Self::Unrestricted
     }
 
-    /// With a clone, the administrator states that the resource may run on several hosts.
+    /// Returns whether the resource may be in a clone. A parameter that only mentions a device is accepted,
+    /// because a clone is the administrator's explicit statement that the resource may run on several hosts.
     pub(super) fn allows_clone(self) -> bool {
         self < Self::Address
     }
 
-    /// A group with `hosts` is probed only where it has run, so storage that is in use on another host would
-    /// go unnoticed.
+    /// Returns whether the resource may be in a group with the key `hosts`. Such a group is probed only on
+    /// the hosts where it has run, so the manager would not notice storage that is in use on another host.
     pub(super) fn allows_group_with_hosts(self) -> bool {
         self < Self::Storage
     }

@@ -92,7 +92,8 @@ impl Owners<'_> {
     }
 
     /// Builds each group from its root and the tree of dependents below it. `raw_groups` has each group with
-    /// its position in the file. Also returns the names in each group's `after`, with the index of its root.
+    /// its position in the file. The second result has one pair for each group: the index of the group's
+    /// root, and the names in the group's `after`.
     fn build_groups(
         &mut self,
         reader: &mut Reader,
@@ -157,9 +158,10 @@ impl Owners<'_> {
     }
 }
 
-/// Parses the groups, then adds the groups `generated` for targets and the instances of clones. Returns the
-/// groups and their resources. A resource that belongs to no group or clone is dropped. `raw` has all
-/// resources as written, and `index` maps each name to its position in `raw`.
+/// Parses the groups. Then adds the groups in `generated`, which belong to targets and pools, and one group
+/// for each instance of a clone. Returns the groups and their resources. A resource that belongs to no group
+/// or clone is dropped. `raw` has all resources as written, and `index` maps each name to its position in
+/// `raw`.
 pub(super) fn read(
     reader: &mut Reader,
     field: &Field<'_>,
@@ -172,7 +174,7 @@ pub(super) fn read(
     let (raw_groups, locations) = read_raw_groups(reader, field, generated, hosts, &mut raw, index);
     let index = &*index;
 
-    // A resource with several parents becomes a clone on the hosts of their groups.
+    // A resource with several parents becomes a clone, which runs on the hosts of the parents' groups.
     let mut forest = build_forest(reader, &raw, index);
     let hosts_by_root = raw_groups
         .iter()
@@ -210,7 +212,8 @@ pub(super) fn read(
     let mut resources = finish_resources(raw, &forest, group_by_resource, start_order);
     rules::resolve(reader, &mut groups, &resources, &locations);
 
-    // Replace each clone with one instance per host, and link the shared ones to their parents again.
+    // Replace each clone with one instance per host. A resource with several parents was cut out of its tree
+    // above, so add its instances to the children of each parent.
     clones::instantiate(reader, &clones, &mut groups, &mut resources);
     for shared in &shared {
         shared.attach(&mut resources);
@@ -219,8 +222,8 @@ pub(super) fn read(
 }
 
 /// Parses the groups, and appends those that were `generated` for targets and pools. Returns the valid groups
-/// with their positions, and where each position is written in the configuration. The processes of the groups
-/// are resources, and are added to `raw` and `index`.
+/// with their positions, and a list of source locations that is indexed by position. The processes of the
+/// groups are resources, and are added to `raw` and `index`.
 fn read_raw_groups(
     reader: &mut Reader,
     field: &Field<'_>,
@@ -316,7 +319,7 @@ impl RawGroup {
         Self { prefers, ..self }
     }
 
-    /// Returns false for a group with the key `hosts`, which runs on any of them.
+    /// Returns false for a group with the key `hosts`. Such a group may run on any of the listed hosts.
     fn has_home_host(&self) -> bool {
         !self.rules.floats
     }

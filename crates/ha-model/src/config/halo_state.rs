@@ -14,8 +14,8 @@ use crate::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
 /// The result of importing a state file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Imported {
-    /// Records to apply to an empty state. They set the complete flags of the groups and hosts that they
-    /// name.
+    /// Records to apply to an empty state. A record for a group or host overwrites all flags of that group or
+    /// host.
     pub records: Vec<Record>,
     /// Damaged lines and other notes for the operator.
     pub warnings: Vec<String>,
@@ -89,7 +89,8 @@ pub fn import(text: &[u8], now: i64) -> Imported {
     let mut records: Vec<Record> =
         lines[lines.len().saturating_sub(EVENTS)..].iter().map(history_record).collect();
 
-    // HALO stores no flags. An event stays in effect until its opposite follows.
+    // HALO's file has only events, and no current state. An event such as `unmanage` stays in effect until
+    // the opposite event follows.
     for line in still_in_effect(&lines, "unmanage", "manage") {
         let flags = GroupFlags { unmanaged: true, ..GroupFlags::default() };
         records.push(Record::GroupFlags { group: GroupId::from(line.object), flags });
@@ -132,7 +133,8 @@ fn history_record(line: &Line<'_>) -> Record {
     })
 }
 
-/// Returns the records of a completed automatic fencing, so that the host counts as fenced until it is reset.
+/// Returns the records of a completed automatic fencing, so that the host counts as fenced until an operator
+/// runs `ctool ha reset`.
 fn fence_records(id: FenceId, line: &Line<'_>) -> [Record; 2] {
     let host = HostId::from(line.object);
     let at = line.at;

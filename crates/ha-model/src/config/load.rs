@@ -56,7 +56,7 @@ const MAIN_FILE: usize = 0;
 
 const TOML_ERROR: &str =
     "this file is in TOML, the format that HALO used until January 2026; only YAML is supported";
-/// The command prints JSON, which is valid YAML.
+/// The hint for a file in TOML. The suggested command prints JSON, which is valid YAML.
 const TOML_HINT: &str = "convert it with: python3 -c 'import json, sys, tomllib; \
      print(json.dumps(tomllib.load(sys.stdin.buffer), indent=1))' < OLD > NEW";
 
@@ -155,8 +155,8 @@ fn missing_sections(fields: &Field<'_>, has_targets: bool) -> Vec<&'static str> 
         required.push("resources");
     }
 
-    // Resources need groups. The exception is a file whose clones only serve targets, because those generate
-    // their own groups.
+    // A file with resources needs `resource_groups`. The exception is a file that has both clones and
+    // targets: its resources may all belong to the clones, and the targets generate their own groups.
     let needs_groups = if fields.has("clones") { !has_targets } else { fields.has("resources") };
     if needs_groups {
         required.push("resource_groups");

@@ -115,7 +115,8 @@ pub struct Settings {
     pub heartbeat_interval: Duration,
     /// Time without heartbeats after which a host is considered lost.
     pub detection_time: Duration,
-    /// Maximum age, by the agent's clock, of the heartbeat that a start operation refers to.
+    /// Each start operation names the last heartbeat that the manager has received. The agent refuses the
+    /// start if that heartbeat is older than this time, by the agent's clock.
     pub fresh_time: Duration,
     /// How long a host's agent may be down, while its kernel still responds, before the host is considered
     /// lost.
@@ -141,15 +142,16 @@ pub struct Settings {
     pub check_service_nodes: bool,
     /// With `auto_failback`, how long the home host must be healthy before a group returns to it.
     pub failback_after: Duration,
-    /// How long a preferred clone must be down on a host before a group moves away from that host.
+    /// How long a clone in a group's `prefers` must be down on a host before the group moves away from that
+    /// host.
     pub leave_after: Duration,
     /// How long an operation that is past its timeout may stay unfinished before its host is fenced.
     pub unfinished_limit: Duration,
-    /// Maximum age, by the manager's clock at the time of a start, of the proof that a resource is stopped or
-    /// a host is off.
+    /// A start needs proof that the resource is stopped on the other hosts, or that those hosts are off. This
+    /// is the maximum age of that proof at the time of the start, by the manager's clock.
     pub proof_age: Duration,
-    /// No host is fenced automatically if more than this percentage of the hosts, and more than one host, is
-    /// lost within one detection time.
+    /// If more than this percentage of the hosts are lost within one detection time, no host is fenced
+    /// automatically. The loss of a single host never exceeds this limit.
     pub blast_radius_percent: u8,
     /// The highest API permission granted to the web UI.
     pub web: Permission,
@@ -216,7 +218,7 @@ impl Default for Settings {
 /// The limit on automatic fencing of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceAttempts {
-    /// Once, and then not again until an operator resets the host (HALO's rule).
+    /// Once, and then not again until an operator runs `ctool ha reset` (HALO's rule).
     OnceUntilReset,
     /// At most `count` times within `window`.
     Within { count: u32, window: Duration },
@@ -302,8 +304,8 @@ pub struct Resource {
     pub group: GroupId,
     /// The resource that starts before this one and stops after it. `None` for the root.
     pub parent: Option<ResourceId>,
-    /// The dependents, in file order. They are followed by the instances of each dependent that has several
-    /// parents. Such an instance is the root of a group of its own.
+    /// The dependents, in file order. A dependent with several parents becomes a clone, whose instances are
+    /// at the end of this list. Each such instance is the root of a group of its own.
     pub children: Vec<ResourceId>,
     /// Resources that must be running, on any host, before this one starts.
     pub after: Vec<ResourceId>,

@@ -51,9 +51,11 @@ pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Pr
     Ok(receivers)
 }
 
-/// The topics that each receiver asks for explicitly. For these, it is also notified of planned work.
+/// The topics that each receiver's configuration lists explicitly. For these topics, the receiver is also
+/// notified of planned work.
 ///
-/// The released [`Notify`] has its defaults applied, and cannot gain a field for what was written.
+/// [`Notify`] does not show whether a topic was listed or is a default. It cannot get a field for that,
+/// because it is part of the stable Rust API.
 #[derive(Debug, Clone, Default)]
 pub struct ExplicitTopics(Vec<(Notify, Vec<Topic>)>);
 
@@ -82,8 +84,8 @@ impl ExplicitTopics {
         Self(receivers)
     }
 
-    /// Returns the explicit topics of a receiver. One that was not read, because a reload has just added it,
-    /// has all its topics, so that it misses nothing.
+    /// Returns the explicit topics of a receiver. A receiver that a reload has just added may be unknown
+    /// here. All its topics then count as explicit, so that it misses nothing.
     pub fn of(&self, receiver: &Notify) -> Vec<Topic> {
         let mut equal = self.0.iter().filter(|(known, _)| known == receiver).peekable();
         if equal.peek().is_none() {

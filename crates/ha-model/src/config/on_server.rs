@@ -89,8 +89,8 @@ fn fencing_problems<'a>(host: &'a Host, installed: &dyn Installed) -> Vec<(&'a s
     problems
 }
 
-/// Returns the resource's agent if it is unusable, and its device if the agent would not recognize it, each
-/// with the reason.
+/// Checks that a resource's agent is usable, and that the agent would recognize the resource's device.
+/// Returns each problem as the name of the agent or device, and a message.
 fn resource_problems<'a>(resource: &'a Resource, installed: &dyn Installed) -> Vec<(&'a str, String)> {
     let mut problems = Vec::new();
     let kind = resource.spec.kind.as_str();
@@ -100,7 +100,8 @@ fn resource_problems<'a>(resource: &'a Resource, installed: &dyn Installed) -> V
         problems.push((kind, message));
     }
 
-    // `lustre_is_mounted` in lustre/conf/resource/Lustre compares names as text.
+    // `lustre_is_mounted` in lustre/conf/resource/Lustre compares device names as text, so `target` must be
+    // the name that the kernel lists.
     if kind == "lustre/Lustre"
         && let Some(target) = parameter(resource, "target")
         && let Some(kernel_name) = installed.mounted_as(target)
@@ -168,7 +169,8 @@ pub fn check_mode(loaded: &Loaded, mode: u32) -> Option<Problem> {
     Some(Problem { line: *line, key: key.clone(), ..Problem::of_file(&loaded.file, message) }.hint(hint))
 }
 
-/// A server's settings for mounting and importing at boot. Unknown fields stay empty.
+/// A server's settings for mounting and importing at boot. The caller leaves a field empty if it cannot
+/// determine the value.
 #[derive(Debug, Clone, Copy, Default)]
 pub struct HostFiles<'a> {
     /// `/etc/fstab`.
@@ -232,8 +234,8 @@ pub fn check_host(config: &Config, host: &HostId, files: &HostFiles<'_>) -> Vec<
     problems
 }
 
-/// Reports each line of `fstab` that automatically mounts a device that the HA manager manages, or mounts on
-/// its mount point. The device may be in use on another host at that time.
+/// Reports each line of `fstab` that automatically mounts a managed device, or that automatically mounts
+/// anything on a managed mount point. When the host boots, the device may be in use on another host.
 fn check_fstab(fstab: &str, managed: &Managed<'_>) -> Vec<Problem> {
     let mut problems = Vec::new();
     for (number, line) in (1..).zip(fstab.lines()) {

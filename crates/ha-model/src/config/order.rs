@@ -69,8 +69,8 @@ fn predecessors(index: usize, parent: &[Option<usize>], after: &[Vec<After>]) ->
     parent[index].into_iter().chain(after[index].iter().flat_map(|entry| &entry.resources).copied())
 }
 
-/// Sorts the resources so that each follows its predecessors. On failure, returns a cycle. A predecessor is
-/// the parent or an `after` entry. The cycle ends with its first resource again.
+/// Sorts the resources so that each follows its predecessors, which are its parent and the resources in its
+/// `after`. If that is impossible, the error lists a cycle, with the first resource repeated at the end.
 fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<Vec<usize>, Vec<usize>> {
     let count = parent.len();
     let mut unsorted_predecessors = vec![0_usize; count];
@@ -151,16 +151,16 @@ impl ConfiguredRole {
     }
 }
 
-/// Returns, for each resource, the targets that start before it. `sequence` is the topological order. The
-/// order follows the targets' roles: MGS, MDT0000, other MDTs, OSTs. A role that is not configured is guessed
-/// from names. A resource without a role gets an empty list.
+/// Returns, for each resource, the targets that start before it. Targets start in the order of their roles:
+/// MGS, MDT0000, other MDTs, OSTs. A role that is not configured is guessed from names. A resource without a
+/// role gets an empty list. `sequence` has the indexes of all resources in topological order.
 fn earlier_targets(
     raw: &[RawResource],
     parent: &[Option<usize>],
     after: &[Vec<After>],
     sequence: &[usize],
 ) -> Vec<Arc<[ResourceId]>> {
-    // Explicit dependencies override the roles: a resource ranks at least as late as every resource that it
+    // Explicit dependencies override the roles: a resource never gets a lower rank than a resource that it
     // waits for.
     let mut ranks = vec![0; raw.len()];
     let mut is_mgs = vec![false; raw.len()];
@@ -190,7 +190,8 @@ fn earlier_targets(
             None => all_mgs.clone(),
         };
 
-        // Each target waits for all targets of a lower rank. Those of one rank share the list.
+        // Each target waits for all targets of a lower rank. All targets of one rank share one list of these
+        // predecessors.
         for (rank, targets) in by_rank {
             let own = by_rank.range(..rank).flat_map(|(_, targets)| targets);
             let foreign = foreign_mgs.iter().filter(|mgs| ranks[**mgs] < *rank);

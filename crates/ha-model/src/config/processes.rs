@@ -14,7 +14,7 @@ const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);
 /// Maximum total size of a group's commands. Several commands are passed in one parameter, whose size is
 /// limited.
 const MAX_COMMAND_BYTES: usize = 16 << 10;
-/// Levels that a group only passes through, so their processes must exit.
+/// The processes of these levels must exit, because the test or the stop of a group waits for them.
 const LEVELS_THAT_MUST_FINISH: [&str; 3] = ["plan", "test", "stop"];
 
 /// The resources and commands generated from a group's processes.

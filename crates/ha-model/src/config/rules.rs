@@ -45,8 +45,9 @@ fn add_hosts(set: &NodeSet, all: &Hosts, hosts: &mut BTreeSet<HostId>) -> Result
     Ok(())
 }
 
-/// Parses the test that a host must pass to run a group. Returns `None` if it has no command. The checks of
-/// the group's `processes` come before those of the key `test`, all of which must succeed.
+/// Parses the test that a host must pass to run a group. Returns `None` if the test has no command. The
+/// checks from the group's `processes` run first, followed by the commands of the key `test`. Every command
+/// of the key `test` must succeed.
 fn read_test(reader: &mut Reader, fields: &Field<'_>, processes: &Processes) -> Option<Test> {
     let mut checks = processes.checks.clone();
     for (_, command) in reader.one_or_more(&fields.get("test")) {
@@ -74,7 +75,7 @@ pub(super) fn read(reader: &mut Reader, fields: &Field<'_>, processes: &Processe
 
     let apart = reader.one_or_more(&fields.get("apart_from"));
     Rules {
-        // A group with `hosts` has no home host, and runs on any of them.
+        // A group with the key `hosts` has no home host, and may run on any of the listed hosts.
         floats: fields.has("hosts"),
         apart_from: apart.into_iter().map(|(_, name)| name.into()).collect(),
         together_with,
@@ -126,8 +127,8 @@ pub(super) fn resolve(
     }
 }
 
-/// A group with `hosts` is probed only where it has run, so a device that is mounted elsewhere would go
-/// unnoticed.
+/// Reports an error if a group with the key `hosts` has a device. Such a group is probed only on the hosts
+/// where it has run, so the manager would not notice that the device is mounted elsewhere.
 fn check_has_no_device(reader: &mut Reader, group: &Group, resources: &Resources, at: &Location) {
     let mut members = group.members.iter().filter_map(|member| resources.get(member));
     if let Some(member) = members.find(|member| !Exclusivity::of(&member.spec).allows_group_with_hosts()) {

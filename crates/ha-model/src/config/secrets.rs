@@ -1,7 +1,7 @@
 //! Decides which values of the configuration are secrets.
 //!
 //! A configuration file with a known secret must be private, and cannot be stored in etcd. Output also hides
-//! values that only may be secrets, because hiding a harmless value costs little.
+//! values that merely look like secrets, because hiding a harmless value costs little.
 
 /// Replaces a hidden value in output.
 pub(super) const PLACEHOLDER: &str = "(secret)";

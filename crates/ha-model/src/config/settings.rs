@@ -104,8 +104,9 @@ fn percent(node: &Node) -> Option<u8> {
 
 /// Reports heartbeat and proof times that contradict each other.
 fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
-    // A host is lost after `detection_time` without a heartbeat. An agent accepts a start only within
-    // `fresh_time` of the heartbeat that it refers to. A proof that a resource is stopped lasts `proof_age`.
+    // A host is lost after `detection_time` without a heartbeat. Each start operation names a heartbeat, and
+    // the agent refuses the start if that heartbeat is older than `fresh_time`. A proof that a resource is
+    // stopped lasts `proof_age`.
     let Settings { heartbeat_interval, detection_time, fresh_time, proof_age, .. } = *settings;
     let [heartbeat, detection, fresh, proof] =
         [heartbeat_interval, detection_time, fresh_time, proof_age].map(format_duration);
@@ -147,8 +148,8 @@ fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
     }
 }
 
-/// Reports an error at the first of two keys that is in the file. The defaults are consistent, so at least
-/// one is.
+/// Reports an error at the first of the two `keys` that the file sets. The file sets at least one of them,
+/// because the defaults do not conflict.
 fn report_conflict(reader: &mut Reader, fields: &Field<'_>, keys: [&str; 2], message: String, hint: &str) {
     if let Some(key) = keys.iter().find(|key| fields.has(key)) {
         reader.error_with_hint(&fields.get(key).at, message, hint.to_owned());

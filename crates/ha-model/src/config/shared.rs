@@ -1,8 +1,8 @@
-//! Shared resources: resources that are dependents of several groups.
+//! Shared resources: resources that have parents in several groups.
 //!
-//! A shared resource runs on every host on which at least one of its parents runs. This is its meaning in
-//! HALO (`started_groups` in src/resource.rs of commit 476e01d). It becomes a clone on the hosts of those
-//! groups, and each parent lists the instances among its `children`.
+//! A shared resource runs on every host on which at least one of its parents runs, as in HALO
+//! (`started_groups` in src/resource.rs of commit 476e01d). The resource becomes a clone on the hosts of its
+//! parents' groups. Each parent lists the clone's instances among its `children`.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
@@ -27,17 +27,21 @@ pub(super) struct Shared {
 
 /// Why a resource cannot have several parents.
 enum Unshareable {
-    /// This resource, or this dependent of it, must never be active on two hosts.
+    /// The resource with this index must never be active on two hosts. It is either the shared resource or
+    /// one of its dependents.
     Exclusive(usize),
-    /// This parent is in no group with a `home_host`, or is itself cloned or shared.
+    /// The parent with this index is not in a group with a `home_host`. This includes a parent that is in a
+    /// clone, or that has several parents itself.
     ParentWithoutGroup(usize),
     ParentsInOneGroup,
 }
 
-/// A resource with several parents must run on the hosts of all of them. This cuts each such resource out of
-/// its tree and returns a clone for it, which the caller must instantiate, or reports why that is impossible.
-/// Resources are indexes into `raw`. `group_hosts` has the hosts of each group with a `home_host`, by the
-/// name of its root.
+/// Cuts each resource with several parents out of its tree, and returns a clone for it, because the resource
+/// must run on the hosts of all its parents. The caller must instantiate the clones. If a resource cannot
+/// become a clone, this function reports the reason.
+///
+/// Resources are indexes into `raw`. For each group with a `home_host`, `group_hosts` maps the name of the
+/// group's root to the group's hosts.
 pub(super) fn turn_into_clones(
     reader: &mut Reader,
     raw: &[RawResource],
@@ -85,7 +89,8 @@ pub(super) fn turn_into_clones(
 }
 
 /// Returns all hosts on which one of the `parents` of `child` may run. Fails if `child` or a resource below
-/// it must never run on two hosts, or unless each parent is in a different group with a `home_host`.
+/// it must never run on two hosts. Also fails if two parents are in the same group, or if a parent is not in
+/// a group with a `home_host`.
 fn hosts_of_shared(
     raw: &[RawResource],
     forest: &Forest,
@@ -105,7 +110,8 @@ fn hosts_of_shared(
         // Find the root of the parent's group.
         let mut root = parent;
         while let Some(above) = forest.parent[root] {
-            // A resource that is shared itself belongs to no single group.
+            // If the parent or one of its ancestors has several parents too, the parent belongs to no single
+            // group.
             if forest.extra_parents.contains_key(&root) {
                 return Err(Unshareable::ParentWithoutGroup(parent));
             }

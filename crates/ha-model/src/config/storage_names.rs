@@ -11,8 +11,9 @@ use crate::ids::{HostId, StorageName};
 use crate::protocol::ResourceSpec;
 use crate::storage;
 
-/// Parameters that select a part of a `target` or `device` that is a plain word: one of the addresses on
-/// `device: eth0` (`heartbeat/Route`), or one of the paths to an iSCSI target (`heartbeat/iscsi`).
+/// If `target` or `device` is a plain word, these parameters select a part of the object that the word names.
+/// Examples are one of the addresses on `device: eth0` (`heartbeat/Route`), and one of the paths to an iSCSI
+/// target (`heartbeat/iscsi`).
 const SELECTORS: [&str; 5] = ["ip", "address", "destination", "portal", "lun"];
 /// Parameters that only choose where and how a device is mounted.
 const MOUNT_PARAMETERS: [&str; 3] = ["mountpoint", "directory", "options"];
@@ -43,8 +44,8 @@ impl StorageName {
             return None;
         }
 
-        // Equal identities must give equal names, so these kinds use the parameters of
-        // `Resource::identity_of`.
+        // Two resources with the same identity must get the same storage name. So the kinds listed here use
+        // the same parameters as in `Resource::identity_of`.
         match spec.kind.as_str() {
             "lustre/Lustre" => parameter(spec, "target").map(Self::of_device),
             "heartbeat/Filesystem" => parameter(spec, "device").map(Self::of_device),
@@ -71,7 +72,8 @@ impl StorageName {
         })
     }
 
-    /// Names a `target` or `device` that is neither a path nor a dataset, together with its [`SELECTORS`].
+    /// Returns the storage name for a parameter `target` or `device` that is neither a path nor a dataset.
+    /// The name includes the values of the [`SELECTORS`].
     fn of_plain_word(spec: &ResourceSpec) -> Option<Self> {
         let mut device = parameter(spec, "target").or_else(|| parameter(spec, "device"))?.to_owned();
         for selector in SELECTORS {
@@ -122,8 +124,9 @@ fn parameters_without_mount(spec: &ResourceSpec) -> impl Iterator<Item = (&Strin
 }
 
 impl Resource {
-    /// Returns whether two definitions with the same [`StorageName`] activate it in the same way. A lock or a
-    /// health check also names the device, but does not replace its mount.
+    /// Returns whether two resource definitions with the same [`StorageName`] activate that storage in the
+    /// same way. For example, a lock or a health check names the device too, but is not the same use as a
+    /// mount.
     pub fn is_same_use(one: &ResourceSpec, other: &ResourceSpec) -> bool {
         one.kind == other.kind
             || (storage::mountpoint(one).is_some() && storage::mountpoint(other).is_some())
@@ -147,8 +150,8 @@ impl Config {
         self.hosts_of(one).any(|host| self.hosts_of(other).any(|own| own == host))
     }
 
-    /// Returns the host-local names that refer to several devices, because resources without a common host
-    /// use them.
+    /// Returns the host-local names that refer to more than one device. A name does so if two resources use
+    /// it and have no host in common.
     pub fn reused_storage_names(&self) -> BTreeSet<StorageName> {
         let mut users: BTreeMap<StorageName, Vec<&Resource>> = BTreeMap::new();
         let mut reused = BTreeSet::new();

@@ -80,7 +80,7 @@ impl Metadata {
         self.actions.contains_key(action)
     }
 
-    /// Returns whether the agent has this parameter. `-` and `_` are equivalent in the API.
+    /// Returns whether the agent has this parameter. `-` and `_` are equivalent in the fence-agents API.
     pub fn knows(&self, parameter: &str) -> bool {
         self.parameters.contains_key(&parameter.replace('-', "_"))
     }

@@ -36,11 +36,11 @@ pub enum DeviceAnswer {
     Done,
     /// `status` reported "on" (exit code 0).
     On,
-    /// `status` reported "off" with both exit code 2 and its output.
+    /// `status` exited with 2, and also printed "off".
     Off,
-    /// `status` exited with 2 but printed no status. This counts as "off" only if the device has reported the
-    /// host as "on" before. All agents of the fence-agents project also print `Status: OFF`, and a failure
-    /// can exit with 2 as well.
+    /// `status` exited with 2 but did not print "off". This is doubtful: a failure can exit with 2 too, and
+    /// all agents of the fence-agents project print `Status: OFF`. So this answer counts as "off" only if the
+    /// device has reported the host as "on" before.
     OffWithoutWord,
     /// `identify` returned the machine's UUID, in lower case. Compare it with [`same_machine`], because byte
     /// orders differ.

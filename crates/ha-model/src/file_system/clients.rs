@@ -6,7 +6,7 @@
 /// A client that has unmounted stays listed without a UUID.
 pub fn nids(printed: &str) -> Vec<&str> {
     let mut clients = Vec::new();
-    // The NID to which the current line belongs, until it has been added.
+    // The NID to which the current line belongs. It becomes `None` once the NID has been added to `clients`.
     let mut current_nid = None;
     for line in printed.lines() {
         let mut uuid = line;

@@ -132,13 +132,14 @@ pub enum Stage {
 impl FormatIntent {
     /// Returns the intent to store before `mkfs.lustre` runs, and the intent to store after it has succeeded.
     pub fn around_mkfs(wanted: &Format, content: &Content, before: Option<&Self>) -> [Self; 2] {
-        // After a failed mount, the MGS may have the index registered, regardless of the device's content.
+        // A failed mount may have registered the index with the MGS. Formatting the device again does not
+        // undo the registration, so keep the stage `MountFailed`.
         let was_tried =
             before.is_some_and(|one| one.stage == Stage::MountFailed && one.format.label == wanted.label);
         let stage = if was_tried { Stage::MountFailed } else { Stage::Formatting };
 
-        // Store no arguments yet. If `mkfs.lustre` fails before it writes, an earlier complete format must
-        // not be mistaken for this one.
+        // If the device already holds a complete format, the first intent gets no arguments. Otherwise, if
+        // `mkfs.lustre` failed before it wrote anything, the old format would be mistaken for the new one.
         let arguments = if content.has_mountdata { Vec::new() } else { wanted.arguments.clone() };
         [Format { arguments, ..wanted.clone() }, wanted.clone()].map(|format| Self { format, stage })
     }
@@ -182,8 +183,8 @@ pub enum Condition {
     /// This agent formatted the device incompletely or with other arguments, and it never held data. It may
     /// be formatted again.
     Unused,
-    /// The target needs its first mount. An interrupted mount may have left it mounted with its old label,
-    /// with which the MGS would reject any later mount. In that case it is unmounted first.
+    /// The target needs its first mount. An interrupted mount may have left the target mounted with its old
+    /// label. The MGS would reject any later mount with that label, so the target is then unmounted first.
     Formatted {
         /// A first mount was already attempted, so the MGS may have the index registered.
         tried: bool,
@@ -218,8 +219,9 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
         return Condition::Registered;
     }
 
-    // An interrupted first mount may have left the target mounted. Any other use of the device has another
-    // cause. `MountFailed` sorts before `Mounting` and does not count, because it has written no data.
+    // An interrupted first mount may have left the target mounted. That is the only use of the device that is
+    // accepted here. The stage `MountFailed` sorts before `Mounting`, and does not count as mounted, because
+    // a failed mount writes no data.
     let was_mounted = *stage >= Stage::Mounting;
     let is_same_format = recorded.label == wanted.label && recorded.arguments == wanted.arguments;
     if is_same_format && was_mounted && content.is_mounted {
@@ -234,8 +236,9 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
         return Condition::Formatted { tried: *stage != Stage::Formatting || !has_pre_mount_label };
     }
 
-    // The format is incomplete or has other arguments. Repeating it is safe only if the target was never
-    // mounted. The label of a fully formatted MGT does not show whether it was mounted outside this agent.
+    // The device was formatted incompletely or with other arguments. Formatting it again is safe only if the
+    // target was never mounted. A fully formatted MGT is refused, because its label does not show whether
+    // someone else has mounted it.
     let is_unused = has_pre_mount_label && !was_mounted && !(recorded.label == MGS && content.has_mountdata);
     if is_unused {
         return Condition::Unused;
@@ -259,8 +262,8 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
         return refuse_device_in_use(path, usage);
     }
 
-    // After a failed mount, the MGS may have the index registered. If the device counted as blank, the
-    // manager would take that registration for a conflict with another target.
+    // A failed mount may have registered the index with the MGS, so the result is then `Unused`. With
+    // `Blank`, the manager would assume that another target has registered the index.
     let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
     if was_tried { Condition::Unused } else { Condition::Blank }
 }

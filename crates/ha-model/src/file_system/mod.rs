@@ -83,15 +83,15 @@ pub struct Target {
     pub mountpoint: String,
     /// For `mount -o`. Empty for a target with a `resource`, which has its own parameters.
     pub mount_options: Vec<String>,
-    /// See [`device::Device::serial`]. Jobs never access a block device without a serial.
+    /// See [`device::Device::serial`]. If a block device has no serial here, jobs never access it.
     pub serial: Option<String>,
     /// Set if the manager formats this target; holds the additional arguments for `mkfs.lustre`. Such a
     /// target has a serial or is a dataset, and is not started until a job has put it into service.
     pub format: Option<Vec<String>>,
 }
 
-/// Returns the client command that migrates all files off an OST, and the replacement for its last stage on
-/// clients older than Lustre 2.17.
+/// Returns a shell pipeline for a client that migrates all files off an OST. The second result replaces the
+/// last command of the pipeline on clients older than Lustre 2.17.
 ///
 /// `lfs migrate` can read file names from standard input since 2.17, and the `lfs_migrate` script will be
 /// removed after 2.20 (lfs_migrate(1)). The script's rsync fallback is disabled because it would give a file

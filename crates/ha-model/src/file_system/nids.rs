@@ -53,15 +53,18 @@ impl Mismatch {
     }
 }
 
-/// Checks that the configured NIDs are in effect, and returns the first sign that they are not. Returns
-/// `None` if there is none, or if no mount source is configured. `unfinished` is a `ctool fs nids` command
-/// that has not rewritten all targets yet; its new configuration applies from the moment the command starts.
+/// Checks that the configured NIDs are in effect, and returns the first mismatch found. Returns `None` if
+/// there is no mismatch, or if no mount source is configured.
+///
+/// `unfinished` is a `ctool fs nids` command that has not rewritten all targets yet. The configuration
+/// already has the new NIDs when such a command starts.
 pub fn mismatch(site: Site<'_>, system: &FileSystem, unfinished: Option<CommandId>) -> Option<Mismatch> {
     let name = &system.name;
     let configured_source = system.source()?;
     let mounts: Vec<_> = site.mounts().filter(|mount| mount.system == Some(name)).collect();
 
-    // A target was mounted with other addresses of the MGS, which clients must use too.
+    // If a target was mounted with MGS addresses that are not in the configuration, clients must use those
+    // addresses too.
     if let Some(mount) = mounts.iter().find(|mount| !uses_configured_mgs(mount.target, system)) {
         let nodes = mount.target.mgs_nodes.join(":");
         let cause = format!("{} uses the MGS at {nodes}", mount.target.label);
@@ -97,7 +100,8 @@ fn uses_configured_mgs(target: &MountedTarget, system: &FileSystem) -> bool {
     nids.all(|nid| nid == "0@lo" || contains_nid(configured.iter().copied(), nid))
 }
 
-/// Returns false if LNet is down on the host, because its NIDs are unknown then.
+/// Returns whether a host lacks one of its configured NIDs. Returns false if LNet is down on the host,
+/// because the host's NIDs are unknown then.
 fn lacks_configured_nid(site: Site<'_>, system: &FileSystem, host: &HostId) -> bool {
     let present = site.nids(host);
     !present.is_empty() && !configured_nids(system, host).iter().all(|nid| contains_nid(present, nid))

@@ -51,8 +51,8 @@ impl ServiceNodes {
         if own.peek().is_some() {
             return !own.any(|nid| contains_nid(registered, nid));
         }
-        // An idle server may not have loaded LNet yet. It is not a service node if all registered NIDs belong
-        // to other hosts.
+        // The host's NIDs are unknown, because an idle server may not have loaded LNet yet. The host cannot
+        // be a service node if all registered NIDs belong to other hosts.
         registered
             .iter()
             .all(|nid| contains_nid(self.hosts.values().chain(configured.values()).flatten(), nid))

@@ -100,7 +100,7 @@ impl<'a> Site<'a> {
         self.mounts().filter(Mount::is_mgs).find(|mgs| own.iter().any(|mount| self.uses_mgs(mount, mgs)))
     }
 
-    /// Returns whether a target was mounted with an address of the host that runs `mgs`.
+    /// Returns whether one of the MGS addresses of the target `mount` belongs to the host that runs `mgs`.
     fn uses_mgs(self, mount: &Mount<'_>, mgs: &Mount<'_>) -> bool {
         let mut addresses = mount.target.mgs_nodes.iter().flat_map(|node| node.split(','));
         addresses

@@ -1,4 +1,5 @@
-//! The status of jobs together with the structured reasons that the released [`JobStatus`] cannot gain.
+//! The status of jobs with structured reasons. [`JobStatus`] cannot get these fields, because it is part of
+//! the stable Rust API.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
@@ -18,7 +19,8 @@ pub struct DetailedJobsStatus {
     pub jobs: Vec<DetailedJobStatus>,
 }
 
-/// The status of a job, with the facts behind its `detail`. Older managers send none.
+/// The status of a job, with the reason behind its `detail` in structured form. Older managers do not send
+/// the reason.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct DetailedJobStatus {
     #[serde(flatten)]

@@ -75,8 +75,8 @@ impl Job {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobGoal {
-    /// The job's target in this file system is formatted, registered, and kept running. If the job's object
-    /// is a pool, that pool exists and is kept imported.
+    /// The job's object is a target or a pool of this file system. A target is formatted, registered, and
+    /// kept running. A pool exists and is kept imported.
     InService(String),
     /// The resource is running.
     Running(ResourceId),

@@ -82,8 +82,8 @@ pub struct Setting {
     pub name: String,
     /// `None` unsets the parameter.
     pub value: Option<String>,
-    /// The value that all servers had while the parameter was not set, if it was observed and was the same
-    /// everywhere.
+    /// The value that the servers had before the parameter was set on the MGS. `None` if that value was not
+    /// observed, or if it differed between servers.
     pub before: Option<String>,
 }
 

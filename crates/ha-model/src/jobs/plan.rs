@@ -95,8 +95,8 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
             continue;
         }
 
-        // A target may lack `format` by mistake. That does not show that a pool with `vdevs` has been
-        // created.
+        // A target may lack `format` by mistake. So a missing `format` does not prove that a pool with
+        // `vdevs` has been created.
         if target.format.is_some() || config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty()) {
             new.remove(name);
         }
@@ -203,8 +203,8 @@ fn change_parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
         jobs.push(Job::new(name, stage, JobGoal::Changed { place, change: Change::Lctl(arguments.clone()) }));
     }
 
-    // The change is recorded in the history when this job is done: the last call on the MGS, or else the
-    // first call on a server.
+    // One job records the change in the history when it is done. Use the job of the last call on the MGS. If
+    // there is no such call, use the job of the first call on a server.
     if let Some(job) = jobs.get_mut(order.on_mgs.len().saturating_sub(1)) {
         job.then = Some(Fact::Parameter(system.name.clone(), order.setting.clone()));
     }
@@ -431,8 +431,8 @@ impl<'a> Planner<'a> {
             jobs.push(Job::new(host, WAIT_FOR_NIDS_STAGE, JobGoal::HasNids(nids.clone())));
         }
 
-        // Write the NIDs to each target. With a writeconf, the targets register them when they start.
-        // Otherwise they are replaced in the logs of the MGS.
+        // Write the NIDs to each target. With a writeconf, the targets register their NIDs when they start.
+        // Without a writeconf, `lctl replace_nids` changes the NIDs in the logs of the MGS.
         for target in &targets {
             let mut arguments = format::new_addresses(system, target);
             if writeconf && target.role != Role::Mgt {
@@ -581,8 +581,9 @@ impl<'a> Planner<'a> {
         }
     }
 
-    /// Returns the groups that a site shutdown or start acts on, with their targets. It skips clones, which
-    /// stop with their hosts, groups that are configured as stopped, and groups that are not in service.
+    /// Returns the groups that a site shutdown or start acts on, with their targets. Clones are skipped,
+    /// because they stop with their hosts. Groups that are configured as stopped or are not in service are
+    /// skipped too.
     fn groups(&self) -> impl Iterator<Item = (&'a Group, Vec<&'a Target>)> {
         let mut targets = BTreeMap::<_, Vec<&Target>>::new();
         for (_, target) in self.targets() {
@@ -632,8 +633,8 @@ impl<'a> Planner<'a> {
             let stage = targets.iter().map(|target| target.rank()).min().unwrap_or(RANKS);
             jobs.push(Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone())));
 
-            // The job of a pool is done once the pool is imported, so each of its targets needs a job of its
-            // own.
+            // The job of a pool's group is done once the pool is imported. So each target in the pool needs a
+            // separate job.
             for target in targets {
                 let is_wanted = !self.state.stopped.contains(&target.resource)
                     && !self.state.retired.contains(&target.name);

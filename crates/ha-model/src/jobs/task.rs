@@ -42,8 +42,8 @@ pub enum Query {
     Plugin(PluginAction),
 }
 
-/// A query for listings, which must not wait for a ZFS import. It is encoded as [`Query::Survey`] with one
-/// more field, which an older agent ignores.
+/// A survey for the list of file systems. It must not block while a ZFS pool is being imported. It is encoded
+/// as [`Query::Survey`] with one more field, which an older agent ignores.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum ListingQuery {
@@ -194,8 +194,8 @@ impl OfflineWork {
     }
 }
 
-/// Returns the operation name that all changes to the device with this serial share. It is stored in intents,
-/// so it must not change.
+/// Returns the operation name that all changes to the device with this serial share. The name must never
+/// change, because agents store it on disk with their unfinished operations.
 pub fn operation_on(serial: &str) -> ResourceId {
     format!("device {serial}").into()
 }

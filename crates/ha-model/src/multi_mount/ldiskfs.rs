@@ -52,9 +52,9 @@ pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -
         return None;
     }
 
-    // A host that has lost power leaves its name in the block, so only an update shows that it is alive. A
-    // new sequence number does not show that: this host's own mount writes one, and keeps the name and the
-    // time until it succeeds.
+    // A host that has lost power leaves its name in the block, so only a new update time shows that the host
+    // is alive. A new sequence number proves nothing: a mount attempt on this host also writes a new sequence
+    // number, but leaves the name and the time unchanged until the mount succeeds.
     let was_updated = before?.update_time != after.update_time;
     if !was_updated {
         return None;

@@ -1,8 +1,8 @@
 //! Multi-mount protection: ldiskfs (MMP) and ZFS (`multihost`) record on the disk that a host is using it,
 //! and refuse a second host.
 //!
-//! The kernel enforces this protection. The agent recognizes its refusal ([`DiskUser`]), and reports whether
-//! it is turned on ([`DiskQuery`]).
+//! The kernel enforces this protection. The agent recognizes a start that the kernel has refused
+//! ([`DiskUser`]), and reports whether the protection is turned on ([`DiskQuery`]).
 
 pub mod ldiskfs;
 pub mod zfs;
@@ -78,7 +78,8 @@ pub enum DiskUsage {
 }
 
 impl DiskUser {
-    /// Creates a user from the host name on a disk, which can hold any bytes.
+    /// Creates a `DiskUser` from a host name that was read from a disk. Such a name can contain any bytes, so
+    /// only printable ASCII is kept.
     pub(crate) fn new(host: &str, usage: DiskUsage) -> Self {
         let host: String = host.chars().filter(char::is_ascii_graphic).take(MAX_HOST_NAME).collect();
         let host = if host.is_empty() { None } else { Some(host) };

@@ -2,7 +2,8 @@
 //! failed nor taken longer than expected.
 //!
 //! *Planned work* is an operator's command that stops, starts or moves groups, a maintenance, a deactivated
-//! host, or an orderly shutdown. Whatever this module does not recognize is not planned, and so notifies.
+//! host, or an orderly shutdown. Anything that this module does not recognize counts as unplanned, and is
+//! reported to the receivers.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -37,12 +38,12 @@ pub(super) enum Relation {
     Other,
 }
 
-/// Why a group may not be running where it was.
+/// The cause that is stopping or moving a group, or that keeps it from running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Interruption {
-    /// By planned work, which should be complete at this time.
+    /// Planned work, which should be complete at the time `until`.
     Planned { until: Mono },
-    /// By a fault. An operator's command that reacts to the fault does not turn it into planned work.
+    /// A fault. An operator's command that reacts to the fault does not turn the fault into planned work.
     Fault,
 }
 
@@ -55,8 +56,8 @@ pub(super) struct PlannedWork {
     rebooting_hosts: BTreeMap<HostId, Mono>,
     /// The hosts whose `ctool ha power off` has no result yet.
     requested_power_offs: BTreeSet<HostId>,
-    /// When each open alert was first seen. Its own start time can be older, because it is the last change
-    /// of its host or group.
+    /// When each open alert was first seen. The alert's own `since` can be earlier, because `since` is the
+    /// time of the last change of the alert's host or group.
     alerts_seen_at: BTreeMap<AlertId, Mono>,
 }
 
@@ -75,14 +76,15 @@ impl PlannedWork {
             match event.kind() {
                 Running => {
                     let group = GroupId::from(event.object.as_str());
-                    // The event's comment lists what the group is still waiting for, such as its move.
+                    // If the event has a comment, the group is still waiting for something, such as its move.
+                    // Only an event without a comment ends the interruption.
                     if event.comment.is_none() {
                         self.groups.remove(&group);
                     }
                     last_hosts.extend(event.host.clone().map(|host| (group, host)));
                 }
                 // The events do not show which groups the jobs of these commands have stopped. So count all
-                // groups as interrupted. For each group, its next event `running` ends the interruption.
+                // groups as interrupted. The next `Running` event of a group ends that group's interruption.
                 FsStart | FsNids | FsCheck | SiteStart => {
                     for group in &status.groups {
                         self.interrupt(&group.id, Interruption::Planned { until });
@@ -94,7 +96,8 @@ impl PlannedWork {
         last_hosts
     }
 
-    /// Begins the work that an event announces, or ends the work that it shows to have failed.
+    /// Records the start of planned work if the event announces such work. Ends the planned work if the event
+    /// shows that the work has failed.
     pub(super) fn record_event(
         &mut self,
         now: Mono,
@@ -164,8 +167,9 @@ impl PlannedWork {
 
     /// Records the work that lasts until an operator ends it, and the age of the alerts.
     pub(super) fn record_status(&mut self, now: Mono, status: &DetailedStatus, last_hosts: &LastHosts) {
-        // The start that follows a maintenance or a stop belongs to that work. This also covers the commands
-        // for file systems and for the site, because their jobs stop groups as an operator would.
+        // After a maintenance or an operator's stop, the next start of the group is planned work too. The
+        // same holds for the commands for file systems and for the site, because their jobs stop groups as an
+        // operator would.
         let planned = Interruption::Planned { until: now + MAX_INTERRUPTION };
         for group in &status.groups {
             if is_in_maintenance(group, status, last_hosts) {
@@ -192,8 +196,8 @@ impl PlannedWork {
         let started: BTreeSet<&str> = running_events.map(|event| event.object.as_str()).collect();
 
         for group in &status.groups {
-            // A group may also be running because a command has not stopped it yet. A maintenance is recorded
-            // again in each poll.
+            // The phase `Running` alone does not end planned work, because a command may not have stopped the
+            // group yet. Forgetting a maintenance is harmless, because each poll records it again.
             let has_ended = started.contains(group.id.as_str())
                 || is_in_maintenance(group, status, last_hosts)
                 || self.groups.get(&group.id) == Some(&Interruption::Fault);
@@ -206,7 +210,8 @@ impl PlannedWork {
 
 /// Queries that tell whether planned work explains a move or an alert.
 impl PlannedWork {
-    /// Returns whether planned work that is still within its time stops, starts or moves a group.
+    /// Returns whether planned work is stopping, starting or moving a group, and has not exceeded its time
+    /// limit.
     pub(super) fn is_interrupted(&self, now: Mono, group: &GroupId) -> bool {
         matches!(self.groups.get(group), Some(Interruption::Planned { until }) if now < *until)
     }
@@ -223,7 +228,8 @@ impl PlannedWork {
         let may_be_down = |host: &str| self.may_be_down(now, host, age, status);
 
         match alert.kind {
-            // The fence device of a server that is being repaired has no power either.
+            // `FenceDeviceFailing` is expected too, because a server that is unplugged for repair takes its
+            // fence device down with it.
             AlertKind::HostLost
             | AlertKind::AgentDown
             | AlertKind::HostFenced
@@ -248,13 +254,14 @@ impl PlannedWork {
                     && reasons.all(|reason| self.is_expected_wait(now, reason))
             }
 
-            // The manager holds HSM work only for a planned stop.
+            // The manager pauses HSM work only for a planned stop.
             AlertKind::HsmHeld => age < MAX_INTERRUPTION,
             _ => false,
         }
     }
 
-    /// Returns whether planned work has taken a host out of service, for an alert of this age.
+    /// Returns whether planned work has taken a host out of service. A deactivated host counts only while
+    /// `alert_age` is below `MAX_OUT_OF_SERVICE`.
     fn may_be_down(&self, now: Mono, id: &str, alert_age: Duration, status: &DetailedStatus) -> bool {
         let Some(host) = status.hosts.iter().find(|host| host.id.as_str() == id) else { return false };
         status.maintenance_until.is_some()
@@ -267,7 +274,7 @@ impl PlannedWork {
         self.rebooting_hosts.get(host).is_some_and(|until| now < *until)
     }
 
-    /// Returns whether a group has this reason to wait during planned work that is going well.
+    /// Returns whether `reason` is a normal reason for a group to wait during planned work.
     fn is_expected_wait(&self, now: Mono, reason: &WaitReason) -> bool {
         match reason {
             WaitReason::Moving { .. }
@@ -280,8 +287,9 @@ impl PlannedWork {
             | WaitReason::Predecessor { .. }
             | WaitReason::SharedDependent { .. } => true,
 
-            // A new manager has these waits when it continues the work. An operation that has timed out is
-            // unfinished too, but its failure has ended the work.
+            // These reasons are normal when a new manager continues the work of the previous one.
+            // `UnfinishedOperation` also occurs after a timeout, but that failure has already ended the
+            // planned work.
             WaitReason::UnfinishedOperation { .. } | WaitReason::HostNotRegistered { .. } => true,
 
             WaitReason::DrainingHsm { progress, .. } => {
@@ -306,7 +314,8 @@ impl PlannedWork {
     }
 }
 
-/// Returns whether a wait for the proof that a rebooting host is off needs no operator.
+/// Returns whether `wait` ends without an operator's help. The group is waiting for the proof that a
+/// rebooting host is off.
 fn ends_by_itself(wait: &FenceWait) -> bool {
     matches!(
         wait,
@@ -320,11 +329,12 @@ fn ends_by_itself(wait: &FenceWait) -> bool {
     )
 }
 
-/// Returns how an event interrupts the groups that it concerns, if it does.
+/// Returns the kind of interruption that an event causes, or `None` if the event interrupts no group.
 fn interruption_by(event: &Event, until: Mono) -> Option<Interruption> {
     use EventKind::*;
     match event.kind() {
-        // The manager records its own starts and stops of resources under the names of the commands.
+        // The manager's own starts and stops of resources have the same event kinds as an operator's
+        // commands, but are not planned work.
         Start | Stop if event.is_by_manager() => None,
         Start | Stop | Move | Failback | Deactivate | Leave | Leaving | PowerOffRequested => {
             Some(Interruption::Planned { until })
@@ -337,7 +347,8 @@ fn interruption_by(event: &Event, until: Mono) -> Option<Interruption> {
     }
 }
 
-/// Returns whether an event for which [`interruption_by`] has a result concerns a group.
+/// Returns whether `event` concerns `group`. Call this only if [`interruption_by`] returns `Some` for the
+/// event.
 fn concerns(event: &Event, group: &GroupStatus, last_hosts: &LastHosts) -> bool {
     use EventKind::*;
     let has_resource = group.resources.iter().any(|resource| resource.id.as_str() == event.object);
@@ -360,8 +371,8 @@ fn is_in_maintenance(group: &GroupStatus, status: &DetailedStatus, last_hosts: &
     status.hosts.iter().any(|host| host.maintenance_until.is_some() && Some(&host.id) == group_host)
 }
 
-/// Returns the group whose name is in the id of an alert `no_failover_host`. The other groups of that alert
-/// have the same obstacles.
+/// Returns the group whose name is in the id of a `no_failover_host` alert. One alert can cover several
+/// groups, but they all have the same obstacles, so this group stands for all of them.
 fn first_group_without_failover<'a>(
     alert: &DetailedAlert,
     status: &'a DetailedStatus,

@@ -73,7 +73,7 @@ pub fn resource_agent_path(root: &Path, resource: &ResourceSpec) -> Result<PathB
     Ok(root.join("resource.d").join(provider).join(name))
 }
 
-/// The released form of [`resource_agent_path`], with the error as text.
+/// Like [`resource_agent_path`], but with the error as text. The stable Rust API keeps this function.
 pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
     resource_agent_path(root, resource).map_err(|error| error.to_string())
 }

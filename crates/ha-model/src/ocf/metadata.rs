@@ -64,7 +64,7 @@ impl Metadata {
         Ok(Self { actions, unique: unique.map(str::to_owned).collect() })
     }
 
-    /// The released form of [`Self::from_xml`], with the error as text.
+    /// Like [`Self::from_xml`], but with the error as text. The stable Rust API keeps this function.
     pub fn parse(text: &str) -> Result<Self, String> {
         Self::from_xml(text).map_err(|error| error.to_string())
     }

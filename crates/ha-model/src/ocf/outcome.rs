@@ -37,17 +37,18 @@ pub enum Recovery {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Monitored {
-    /// Active (0), promoted (8), degraded (190) or both (191).
+    /// The resource is active. The exit code is 0, 8 (promoted), 190 (degraded) or 191 (promoted and
+    /// degraded).
     Running {
         /// The resource works, but is more likely than usual to fail.
         degraded: bool,
         /// The resource is in the promoted role.
         promoted: bool,
     },
-    /// Cleanly stopped (7).
+    /// The resource is cleanly stopped (exit code 7).
     Stopped,
-    /// The resource cannot be active here, because required software is not installed (5). As a proof, this
-    /// is equivalent to stopped.
+    /// The resource cannot be active here, because required software is not installed (exit code 5). Like
+    /// `Stopped`, this proves that the resource is inactive on the host.
     NotInstalled,
     /// The resource is neither healthy nor cleanly stopped, so it may be active.
     Failed(Recovery),

@@ -35,7 +35,7 @@ pub const VERSION: u32 = 5;
 /// The first version with tasks for ZFS pools and datasets ([`crate::file_system::zfs`]). They are never sent
 /// to an older agent.
 pub const CREATES_ZFS: u32 = 5;
-/// The first version with [`crate::multi_mount::DiskQuery`]. It is never sent to an older agent.
+/// The first version with [`crate::multi_mount::DiskQuery`]. That query is never sent to an older agent.
 pub const CHECKS_DISKS: u32 = 4;
 /// The first version with [`Action::Query`] and [`Action::Change`]. They are never sent to an older agent.
 pub const RUNS_TASKS: u32 = 3;
@@ -59,7 +59,7 @@ pub enum ToAgent {
     SealWithBatch {
         #[serde(flatten)]
         seal: Seal,
-        /// The last batch that the manager has stored in etcd. Without it, the message is decoded as
+        /// The number of the manager's last write to etcd. A message without this field is decoded as
         /// [`Self::Seal`].
         batch: Option<u64>,
     },
@@ -70,7 +70,7 @@ pub enum ToAgent {
     },
     /// Requests an operation.
     Order(AgentOperation),
-    /// Kills all processes of an operation. Its end is reported like any other.
+    /// Kills all processes of an operation. The agent reports the end of that operation in the usual way.
     Abandon { order: OperationId },
     /// The manager has stopped all resources on the host and will start none, so the machine may shut down.
     Leave,
@@ -106,7 +106,8 @@ pub struct Hello {
     pub run: ManagerRun,
     /// The heartbeat interval in milliseconds.
     pub heartbeat_ms: u64,
-    /// Maximum age of the heartbeat that a start refers to, in milliseconds by the agent's clock.
+    /// Each start operation names a heartbeat. The agent refuses the start if that heartbeat is older than
+    /// this many milliseconds, by the agent's clock.
     pub fresh_ms: u64,
     /// The self-fencing lease in milliseconds. The host resets itself if none of the heartbeats that it sent
     /// within this time was acknowledged. Requires a hardware watchdog.
@@ -208,9 +209,10 @@ pub enum FromAgent {
         /// Starts at 1 in each run of the agent, and is shared by all its connections.
         number: u64,
     },
-    /// The watchdog now depends on this connection's lease. Sent only after a seal with a batch.
+    /// The agent has armed its watchdog: the host now resets itself if this connection's lease expires. The
+    /// agent sends this only if the manager has registered with [`ToAgent::SealWithBatch`].
     Armed,
-    /// The agent has not run an operation and never will.
+    /// The agent has not run the operation `order`, and will never run it.
     Refused { order: OperationId, reason: Refusal },
     /// The machine is shutting down, so the manager should stop its resources.
     Leaving,
@@ -239,7 +241,8 @@ pub struct Welcome {
     pub obeys: Option<ManagerId>,
     /// The manager process that last registered an epoch.
     pub sealed_by: Option<ManagerRun>,
-    /// The etcd batch that `sealed_by` sent with its epoch; see [`ToAgent::SealWithBatch`].
+    /// The number of the last write to etcd that `sealed_by` reported with its epoch; see
+    /// [`ToAgent::SealWithBatch`].
     #[serde(default, skip_serializing_if = "Option::is_none")]
     pub batch: Option<u64>,
     /// The machine's UUID (`/sys/class/dmi/id/product_uuid`), if it has one.
@@ -303,7 +306,8 @@ pub enum Refusal {
     Sealed(Epoch),
     /// No epoch was registered on this connection.
     NotSealed,
-    /// The heartbeat that a start refers to is too old. The value is its age in milliseconds.
+    /// The start operation names a heartbeat that is too old. The value is the heartbeat's age in
+    /// milliseconds.
     StaleHeartbeat(u64),
     /// The operation is for another boot of the host or another run of the agent.
     OtherRun,

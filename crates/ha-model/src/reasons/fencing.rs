@@ -19,7 +19,7 @@ pub enum FenceReason {
     StopFailed { resource: ResourceId },
     /// An operation on the resource still has processes after its deadline.
     OperationOverdue { resource: ResourceId },
-    /// An operator has requested it, with this optional comment.
+    /// An operator has requested the fencing, with this optional comment.
     Operator { comment: Option<String> },
     #[serde(other)]
     Unknown,
@@ -41,17 +41,18 @@ impl fmt::Display for FenceReason {
     }
 }
 
-/// What a group is waiting for while it needs the proof that a host is off. A field `detail` is the host's
-/// `detail` in the status.
+/// What a group is waiting for while it needs the proof that a host is off. Where a variant has a field
+/// `detail`, that field is a copy of the host's `detail` in the status.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FenceWait {
     PoweringOff,
-    /// The fence devices have reported the host as off, and the other hosts must show that they still run.
+    /// The fence devices have reported the host as off. The manager is verifying that they have not powered
+    /// off another host.
     VerifyingOtherHosts,
     /// The fence devices have reported the host as off, but it is still connected.
     AwaitingSilence,
-    /// The proof exists: the host's watchdog has reset it.
+    /// The host's watchdog timeout has expired, so the host counts as off.
     WatchdogExpired,
     /// An attempt has failed, and the manager will repeat it.
     AwaitingRetry {
@@ -73,7 +74,7 @@ pub enum FenceWait {
         detail: String,
         last_fence_error: Option<String>,
     },
-    /// The host has shut down, but the group was not seen stopped during the shutdown.
+    /// The host has shut down, but the manager has no proof that the group was stopped there.
     NotProvenStopped {
         group: GroupId,
         detail: String,
@@ -87,7 +88,8 @@ pub enum FenceWait {
         detail: String,
     },
 
-    /// The host has just been lost. Other hosts may be lost at the same moment.
+    /// The host has just been lost. The manager waits briefly, to see whether other hosts are lost at the
+    /// same time.
     JustLost,
     Reconnecting,
     ShuttingDown,
@@ -211,9 +213,10 @@ pub enum FenceBlocker {
     LastAttemptFailed {
         error: String,
     },
-    /// `fence_attempts` allows one attempt until the host is reset.
+    /// The host was fenced before, and `fence_attempts` allows no further attempt until an operator runs
+    /// `ctool ha reset`.
     NotReset,
-    /// `fence_attempts` allows `limit` attempts within its window.
+    /// The host has reached the `limit` of attempts that `fence_attempts` allows within its time window.
     AttemptLimit {
         limit: u32,
     },

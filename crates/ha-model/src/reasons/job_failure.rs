@@ -62,12 +62,13 @@ pub enum JobFailure {
     InServiceOnOtherDevice {
         storage_id: String,
     },
-    /// The new MGS `mgs` would have no record of `target`, which is not new.
+    /// `target` exists already, but its MGS `mgs` is new and would have no record of it.
     TargetOlderThanMgs {
         target: String,
         mgs: String,
     },
-    /// The first mount needs this MGS or MDT0000, and no job is putting it into service.
+    /// The first mount needs `target`, which is the MGS or MDT0000. No job is putting that target into
+    /// service.
     PredecessorNotInService {
         target: String,
     },
@@ -156,7 +157,8 @@ const DIFFERENT_DISK: &str =
     "either that host sees a different disk with the same serial, or it reads stale data from a cache";
 
 impl fmt::Display for JobFailure {
-    /// Writes the `detail` of a failed job. The reader sees the job's object beside it.
+    /// Writes the `detail` of a failed job. The text need not name the job's object, which is displayed next
+    /// to it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::NotConfigured { name } => write!(f, "{name} is no longer in the configuration"),
@@ -263,8 +265,9 @@ fn write_other_device(f: &mut fmt::Formatter<'_>, storage_id: &str) -> fmt::Resu
     )
 }
 
-/// The pool's disks may have been unreadable. So the advice must also be safe for a pool that is in use on
-/// another machine, which a forced import would destroy.
+/// Writes how to import a pool that none of its hosts has imported. Another machine may be using the pool
+/// without the manager's knowledge, because the pool's disks may have been unreadable. So the advice excludes
+/// a forced import, which would destroy such a pool.
 fn write_import_advice(f: &mut fmt::Formatter<'_>, pool: &str, hosts: &[HostId]) -> fmt::Result {
     write!(
         f,

@@ -19,7 +19,8 @@ pub enum JobWait {
     ManagerObserving,
     ClusterInMaintenance,
 
-    /// `what` is the step's command line. With an `obstacle`, its result cannot arrive now.
+    /// `what` is the step's command line. If `obstacle` is set, it prevents the step's result from arriving
+    /// at the moment.
     StepRunning {
         host: HostId,
         what: String,
@@ -105,7 +106,7 @@ pub enum JobWait {
     HostNotRegistered {
         host: HostId,
     },
-    /// A probe has failed, or has found the resource running. `comment` is the resource agent's.
+    /// A probe has failed, or has found the resource running. `comment` is the resource agent's message.
     MayBeActive {
         resource: ResourceId,
         host: HostId,
@@ -164,7 +165,8 @@ pub enum JobWait {
 }
 
 impl fmt::Display for JobWait {
-    /// Writes the `detail` of a running job. The reader sees the job's object beside it.
+    /// Writes the `detail` of a running job. The text need not name the job's object, which is displayed next
+    /// to it.
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match self {
             Self::Paused => f.write_str("paused"),

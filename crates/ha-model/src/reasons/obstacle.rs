@@ -12,7 +12,8 @@ use crate::suggestion::SuggestedCommand;
 /// The maximum number of items listed in one message.
 pub const MAX_LISTED: usize = 8;
 
-/// Why a group cannot start or stay on a host. A field `detail` is the host's `detail` in the status.
+/// Why a group cannot start or stay on a host. Where a variant has a field `detail`, that field is a copy of
+/// the host's `detail` in the status.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Obstacle {
@@ -71,26 +72,26 @@ pub enum Obstacle {
         host: HostId,
         target: String,
     },
-    /// The group of `together_with` is on the other host `host`.
+    /// The group named in `together_with` is on another host, which is `host`.
     CompanionElsewhere {
         companion: GroupId,
         host: HostId,
     },
-    /// The group of `together_with` is not running.
+    /// The group named in `together_with` is not running.
     CompanionNotRunning {
         companion: GroupId,
     },
-    /// A group of `apart_from` is on the host, or is about to start there.
+    /// A group named in `apart_from` is on the host, or is about to start there.
     OccupiedBy {
         other: GroupId,
         host: HostId,
     },
-    /// A group of `apart_from` is still being probed on the host.
+    /// A group named in `apart_from` is still being probed on the host.
     MayBeOccupiedBy {
         other: GroupId,
         host: HostId,
     },
-    /// The group is running on the same host as a group of `apart_from`.
+    /// The group is running on the same host as a group named in its `apart_from`.
     SharedWith {
         other: GroupId,
         host: HostId,
@@ -108,8 +109,8 @@ impl Obstacle {
         )
     }
 
-    /// Returns the command that removes the obstacle. The other obstacles have their own alerts, or need no
-    /// command.
+    /// Returns the command that removes the obstacle. Returns `None` for an obstacle that has its own alert,
+    /// or that needs no command.
     pub fn suggested_command(&self) -> Option<SuggestedCommand> {
         match self {
             Self::Deactivated { host } => Some(SuggestedCommand::Activate { host: host.clone() }),
@@ -184,15 +185,16 @@ pub enum Exhaustion {
     ConfigurationError,
     /// A hard failure on this host.
     CannotRun,
-    /// More soft failures on this host than `retries` allows.
+    /// The resource has failed on this host more often than `retries` allows.
     TooManyFailures,
-    /// The resource is a preferred clone, and has been down on this host for `leave_after`.
+    /// The resource belongs to a clone in the group's `prefers`, and has been down on this host for
+    /// `leave_after`.
     NotRunning,
     #[serde(other)]
     Unknown,
 }
 
-/// Gives the predicate of a sentence whose subject is the resource.
+/// Writes a phrase that follows the name of the resource in a sentence, such as "has failed too often".
 impl fmt::Display for Exhaustion {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         f.write_str(match self {

@@ -268,9 +268,9 @@ impl Systems {
         systems
     }
 
-    /// Reports two MGSs that can run on the same host. This is an error only if they can never run at the
-    /// same time. Otherwise it is a warning: such a site works until a failover, and an error would prevent
-    /// its manager from starting.
+    /// Reports two MGSs that have a host in common, because a server can run only one MGS. If that host is
+    /// the only host of both, this is an error. Otherwise it is only a warning: such a site works until a
+    /// failover, and an error would prevent the manager from starting.
     fn check_one_mgs_per_host(&self, reader: &mut Reader) {
         let mgs_targets: Vec<&RawTarget> = self
             .0
@@ -410,7 +410,8 @@ fn importers_by_pool(resources: &[RawResource]) -> BTreeMap<String, Vec<usize>> 
     importers
 }
 
-/// Returns the index of the one resource that imports a pool. `importers` has these indexes by pool.
+/// Returns the index of the resource that imports `pool`. Reports an error unless there is exactly one such
+/// resource. `importers` maps each pool to the indexes of the resources that import it.
 fn only_importer(
     reader: &mut Reader,
     at: &Location,
@@ -430,7 +431,7 @@ fn only_importer(
     }
 }
 
-/// The first location of each value that must be unique.
+/// Finds duplicates among values that must be unique. It maps each value to the location of its first use.
 #[derive(Default)]
 struct FirstUses(BTreeMap<String, Location>);
 

@@ -150,8 +150,9 @@ pub(super) fn is_path(text: &str) -> bool {
         && relative.trim_end_matches('/').split('/').all(|part| !matches!(part, "" | "." | ".."))
 }
 
-/// Generates the resource that mounts a target without a `resource` key, and returns where it belongs. A
-/// dataset without `hosts` joins the group of its pool, and any other target gets its own group.
+/// Generates the resource for a target that has no key `resource`. Also returns the group in which to place
+/// the resource. A dataset without `hosts` joins the group of its pool, and any other target gets its own
+/// group.
 fn generate_resource(
     reader: &mut Reader,
     fields: &Field<'_>,
@@ -291,8 +292,8 @@ impl RawTarget {
                 known,
             );
         } else if reader.errors.is_empty() {
-            // Without another error, a generated resource can be missing only because its pool is in no
-            // group.
+            // No other error was reported, so only one cause remains for the missing generated resource: its
+            // pool is in no group.
             let message = format!("the resource that imports the pool of {id} is not in any group");
             reader.error(&self.at.key("device"), message);
         }

@@ -27,8 +27,8 @@ pub(super) struct RawPool {
     pub generated: Option<(RawResource, RawGroup)>,
 }
 
-/// Parses a pool, and generates the resource that imports it and its group. Returns `None` if the pool has no
-/// valid name. Other errors are only reported. A pool without `vdevs` exists already.
+/// Parses a pool, and generates the pool's resource and group. Returns `None` if the pool has no valid name.
+/// Other errors are only reported. A pool without `vdevs` exists already.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> Option<RawPool> {
     let fields = reader.mapping_with_keys(item, &keys::ZPOOL)?;
     let name = reader.required_name(&fields.get("name"))?;
@@ -164,7 +164,7 @@ fn properties(reader: &mut Reader, fields: &Field<'_>) -> BTreeMap<String, Strin
     properties
 }
 
-/// Generates the resource that imports a pool, and its group.
+/// Generates the resource that imports a pool, and the group for that resource.
 fn generate_resource(reader: &mut Reader, fields: &Field<'_>, pool: &Zpool) -> (RawResource, RawGroup) {
     let mut parameters = BTreeMap::from([("pool".to_owned(), pool.name.clone())]);
     let directory = fields.get("import_directory");

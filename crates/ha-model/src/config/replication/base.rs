@@ -72,7 +72,8 @@ pub(super) fn without_marker(text: &str) -> String {
     lines.filter(|line| !line.starts_with(MARKER_PREFIX)).collect()
 }
 
-/// The content of each of a manager's files when it last matched the configuration in force.
+/// For each configuration file of a manager, the content that the file had when it last matched the
+/// configuration in force.
 #[derive(Debug, Clone, Default, PartialEq, Serialize, Deserialize)]
 pub struct Base {
     /// The version that the files were last compared with.
@@ -100,8 +101,8 @@ pub(super) struct Rewritten {
 }
 
 impl BaseFile {
-    /// Returns the record of the manager's change, if `file` is the result of that change or was edited from
-    /// it.
+    /// Returns the record of the manager's last rewrite of this file. Returns `None` unless `file` is the
+    /// rewritten text, or an edited copy of that text.
     pub(super) fn own_rewrite_in(&self, file: &LocalFile) -> Option<&Rewritten> {
         self.rewritten.as_ref().filter(|rewritten| file.has_marker(rewritten.version))
     }

@@ -1,4 +1,5 @@
-//! Lists the differences between documents, by the keys of the files.
+//! Lists the differences between two documents. Each difference is named by its key path in the configuration
+//! files.
 
 use std::collections::BTreeMap;
 
@@ -20,7 +21,7 @@ pub fn changes(old: &Document, new: &Document) -> Vec<String> {
 }
 
 /// Returns those [`changes`] from `in_force` to `files` that would undo or overwrite a change that was made
-/// after `base`. The files are based on the configuration in force if there are none.
+/// after `base`. An empty result means that the files can be loaded without losing such a change.
 pub fn undone_changes(base: &Document, in_force: &Document, files: &Document) -> Vec<String> {
     compare(Some(base), in_force, files)
 }
@@ -40,7 +41,7 @@ enum Step {
 }
 
 struct Comparison {
-    /// If set, the values that are the same in the base and in the old document are skipped.
+    /// If set, the comparison skips each value that is the same in the documents `base` and `old`.
     has_base: bool,
     lines: Vec<String>,
 }

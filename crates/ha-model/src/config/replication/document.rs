@@ -42,7 +42,7 @@ impl Document {
     /// Parses a main configuration file, or [`crate::config::Config::source`]. The `x-` keys and the
     /// `cluster` settings that are local to each manager are left out. The content is not validated.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
-        // Errors of the conversion are dropped with the reader. Loading the configuration reports them.
+        // Errors in HALO's old format are ignored here. They are reported when the configuration is loaded.
         let root = halo_pairs::to_current_format(&mut Reader::new(vec![String::new()]), parse(text)?);
         let Value::Map(entries) = without_x_keys(&root).value else {
             return Err(DocumentError::NotAMapping);
@@ -116,7 +116,8 @@ impl Document {
         tree::map(entries)
     }
 
-    /// Returns the tree of a main file with this content, and with the local keys of the main file `text`.
+    /// Returns the YAML tree of this document, with the manager's local `cluster` keys added. Those keys are
+    /// copied from `text`, which is the content of the manager's main file.
     pub(super) fn root_with_local_keys(&self, text: &str) -> Result<Node, DocumentError> {
         let file = parse(text)?;
         let settings = file.get(CLUSTER).and_then(Node::entries).unwrap_or_default();

@@ -159,10 +159,11 @@ pub struct FilesDifference {
     pub version: VersionNumber,
     /// The host of the manager whose files were compared.
     pub host: String,
-    /// The path of its main file.
+    /// The path of that manager's main configuration file.
     pub file: String,
     /// The changes that loading the files would make.
     pub changes: Vec<String>,
-    /// The changes that would undo newer ones. A reload is refused unless this is empty.
+    /// The items of `changes` that would undo a newer change of the configuration in force. A reload is
+    /// refused unless this list is empty.
     pub undone: Vec<String>,
 }

@@ -1,8 +1,10 @@
-//! The rules by which several managers share one configuration, and its version history.
+//! The rules by which several managers share one configuration, and the version history of that
+//! configuration.
 //!
 //! The configuration in force is a [`Document`] that is stored with the state. The files of each manager are
-//! a working copy of it. A manager's [`Base`] records which content its files are based on. This determines
-//! whether they may be loaded ([`undone_changes`]), and whether they may be updated ([`plan_update`]).
+//! a working copy of that document. A manager's [`Base`] records the content on which its files are based.
+//! The base determines whether the files may be loaded ([`undone_changes`]), and whether the manager may
+//! update them ([`plan_update`]).
 
 mod base;
 mod changes;

@@ -33,7 +33,7 @@ fn has_content(text: &str, wanted: &Node) -> bool {
 struct Part<'a> {
     label: String,
     written: &'a Node,
-    /// The index of its first line.
+    /// The index of the line on which the entry or item begins.
     line: usize,
 }
 
@@ -43,9 +43,12 @@ impl<'a> Part<'a> {
     }
 }
 
-/// Edits the mapping or list that occupies `range`, so that it has the content `new`, and returns the lines
-/// that replace `range`. `written` is its tree with positions, and `old` is the same tree without `x-` keys.
-/// Returns `None` if `new` is empty or of another type, or unless each entry or item starts its own line.
+/// Edits the mapping or list that occupies `range`, so that it has the content `new`. Returns the lines that
+/// replace `range`. `written` is the current content with source positions, and `old` is the current content
+/// without `x-` keys.
+///
+/// Returns `None` if `new` is empty or of another type, or if an entry or item does not start a line of its
+/// own.
 fn edit_block(
     lines: &[String],
     range: Range<usize>,
@@ -53,8 +56,8 @@ fn edit_block(
     old: &Node,
     new: &Node,
 ) -> Option<Vec<String>> {
-    // A part is an entry of a mapping or an item of a list. Its label, such as its key, identifies it in all
-    // three trees.
+    // A part is an entry of a mapping or an item of a list. Its label, such as its key, identifies it in
+    // `written`, `old` and `new`.
     let is_list = written.items().is_some();
     let parts = parts(written)?;
     let old: BTreeMap<String, &Node> = children(old, is_list)?.into_iter().collect();
@@ -107,8 +110,8 @@ fn edit_block(
     Some([&lines[range.start..first_line], &middle, &lines[next_unread_line..range.end]].concat())
 }
 
-/// Returns whether each part starts a line of its own within `range`, at the same indentation. Only then can
-/// a part be changed by replacing whole lines.
+/// Returns whether each entry or item in `parts` starts a line of its own within `range`, at the same
+/// indentation. Only then can one of them be changed by replacing whole lines.
 fn has_one_part_per_line(
     lines: &[String],
     range: &Range<usize>,
@@ -143,7 +146,8 @@ fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: 
         return vec![render::inline_item(new, indent)];
     }
 
-    // Without its dash, the item is an ordinary mapping. The lines before it only keep the indexes valid.
+    // Without its dash, the item is an ordinary mapping. Empty lines are put before the item, so that its
+    // line numbers stay the same.
     let mut without_dash = vec![String::new(); part.line];
     without_dash.extend_from_slice(&lines[part.line..end]);
     without_dash[part.line].replace_range(indent..=indent, " ");
@@ -158,7 +162,8 @@ fn changed_item(lines: &[String], end: usize, part: &Part<'_>, old: &Node, new: 
     render::item(new, indent)
 }
 
-/// Returns whether a line starts an item of a list, or else an entry of a mapping, at this indentation.
+/// Returns whether `line` starts a list item (if `is_list`) or a mapping entry (otherwise) at this
+/// indentation.
 fn starts_part(line: &str, indent: usize, is_list: bool) -> bool {
     indentation(line) == indent && line[indent..].starts_with('-') == is_list
 }

@@ -50,8 +50,8 @@ pub fn plan_update(
         let wanted = wanted_by_file.get(id);
         let base_content = base_file.map(|base_file| &base_file.content);
 
-        // An editor may write back the text from before the manager rewrote the file. To recognize that, the
-        // base keeps the earlier content for as long as the file derives from that rewrite.
+        // An editor may write back the text from before the manager rewrote the file. To recognize that text,
+        // `base` keeps the earlier content for as long as the file has the marker line of the rewrite.
         let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.own_rewrite_in(file));
 
         let is_up_to_date = file.map(|file| &file.content) == wanted;
@@ -61,9 +61,11 @@ pub fn plan_update(
         }
 
         let may_write = match mode {
-            // After etcd has lost data, the files may be the only copy of a newer version.
+            // After etcd has lost data, the version in force can be older than the files. The files may then
+            // be the only copy of the newer version, so do not overwrite them.
             UpdateMode::Automatic => is_untouched(file, base_file) && version >= base.version,
-            // A file that is neither in force nor in the base is a draft.
+            // Keep a file that is neither in the configuration in force nor in `base`: it is the draft of a
+            // new file system.
             UpdateMode::DiscardEdits => wanted.is_some() || base_file.is_some(),
         };
         if may_write {
@@ -72,13 +74,16 @@ pub fn plan_update(
 
             let earlier_content = rewritten.map(|earlier| &earlier.before).or(base_content);
             let rewritten = earlier_content.map(|content| Rewritten { version, before: content.clone() });
-            // The time is unknown until the file is written. The next plan records it.
+            // The modification time is unknown until the file is written. The next call of `plan_update`
+            // records it.
             let modified = None;
             update.base.set(id, wanted, modified, rewritten);
         } else if wanted != base_content {
-            // The file is kept because it may hold edits, although the configuration in force has changed.
+            // The configuration in force has changed, but the file may hold edits. Keep the file, and report
+            // it as outdated.
             update.outdated.push(id.clone());
-            // If the version in force has gone back, keep the newer one, so that the file stays protected.
+            // Never lower the version in the base. If etcd has lost data, the higher number is what keeps the
+            // file from being overwritten.
             update.base.version = update.base.version.max(base.version);
         }
     }

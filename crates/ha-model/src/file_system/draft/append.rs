@@ -9,13 +9,15 @@ pub struct FlowStyleError {
     key: &'static str,
 }
 
-/// Returns `file` with the NIDs, pools and targets of a draft that [extends](super::Draft::extends) it. The
-/// caller must validate the result by loading it before writing it.
+/// Adds the NIDs, pools and targets of `draft` to the text `file`, and returns the result. The draft must be
+/// one that [extends](super::Draft::extends) the file system. The caller must load the result to validate it,
+/// and only then write it to disk.
 ///
 /// # Errors
 /// Fails if the draft has entries for a key that the file writes in flow style.
 pub fn append(file: &str, draft: &str) -> Result<String, FlowStyleError> {
-    // The added lines get the file's kind of line end. They must not continue its last line.
+    // The added lines get the same line ending as the file. If the file's last line has no line ending, add
+    // one first.
     let line_end = if file.contains("\r\n") { "\r\n" } else { "\n" };
     let mut lines: Vec<String> = file.split_inclusive('\n').map(str::to_owned).collect();
     if let Some(last) = lines.last_mut()

@@ -56,7 +56,8 @@ pub(super) fn find<'a>(
             None => why_not_free(&views).or_else(|| path_conflict(&views, &path_owners)),
         };
 
-        // The hosts that are not wanted are dropped only now, because they may be using the device.
+        // Drop the hosts that are not wanted only after the check above, because those hosts may be using the
+        // device.
         views.retain(|(host, _)| wanted(host));
         if let Some(reason) = obstacle {
             skipped.add(&views, &reason);
@@ -69,7 +70,7 @@ pub(super) fn find<'a>(
     (free, skipped.into_lines())
 }
 
-/// A resource or a free device that has a path.
+/// The resource or free device to which a device path belongs.
 struct PathOwner<'a> {
     name: String,
     hosts: Vec<&'a HostId>,
@@ -77,9 +78,9 @@ struct PathOwner<'a> {
 
 type PathOwners<'a> = BTreeMap<&'a str, Vec<PathOwner<'a>>>;
 
-/// Describes the owner of one of a device's paths. A path such as `/dev/mapper/mpatha` is another disk on
-/// each server, so it is taken only on its owner's hosts. A path that is made from a disk's id is taken on
-/// all hosts.
+/// Returns a message if one of a device's paths already belongs to a resource or to another free device. A
+/// path such as `/dev/mapper/mpatha` can be a different disk on each server, so it conflicts only on the
+/// hosts of its owner. A path that is made from a disk's id conflicts on all hosts.
 fn path_conflict(views: &DeviceViews<'_>, path_owners: &PathOwners<'_>) -> Option<String> {
     for (host, device) in views {
         let is_host_local = StorageName::of_device(&device.path).is_host_local();

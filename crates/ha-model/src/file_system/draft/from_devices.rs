@@ -63,7 +63,8 @@ fn draft(
         return Err([vec!["no device is free".to_owned()], warnings, skipped].concat());
     }
 
-    // Group the devices by their hosts. The length of the path puts `sdz` before `sdaa`.
+    // Sort the devices by their hosts, and then by path. Shorter paths come first, so that `sdz` comes before
+    // `sdaa`.
     free.sort_by_key(|one| (one.hosts.clone(), one.device.path.len(), &one.device.path));
     if is_new {
         move_mdt_device_to_front(&mut free, layout);
@@ -85,7 +86,8 @@ fn draft(
         ));
     }
 
-    // A server can run only one MGS, so a new file system shares one that may run on the hosts of its MDT.
+    // A server can run only one MGS. So if an existing MGS may run on the hosts of the new MDT, the new file
+    // system shares that MGS.
     let mut mgs_owner = existing;
     if is_new {
         mgs_owner = owner_of_mgs_to_share(site, &free[0].hosts, &mut warnings);

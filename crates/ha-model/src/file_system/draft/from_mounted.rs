@@ -16,7 +16,7 @@ use crate::ids::HostId;
 use crate::multi_mount::Disk;
 use crate::storage;
 
-/// Like [`from_mounted_with_options`], if no host has reported its mount options.
+/// Like [`from_mounted_with_options`], but without any mount options from the hosts.
 ///
 /// # Errors
 /// Returns the reasons why no draft is possible, one per line.
@@ -121,7 +121,7 @@ fn unknown_options_warning(
     ))
 }
 
-/// Returns every host that may run one of the mounted targets, its pool or its MGS.
+/// Returns every host that may run one of the mounted targets, the pool of one of these targets, or the MGS.
 fn involved_hosts(
     site: Site<'_>,
     mounts: &[Mount<'_>],
@@ -239,8 +239,9 @@ fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String
         }
     }
 
-    // The target can join a resource that imports its pool on this host. Any other resource that uses a pool
-    // of this name would conflict with a new one.
+    // If a resource already imports the target's pool on this host, the target can join the group of that
+    // resource. Otherwise the draft needs a new pool resource, which would conflict with any resource that
+    // uses a pool of this name.
     if pool_importer(site, mount).is_some() {
         return None;
     }
@@ -262,8 +263,8 @@ fn pool_importer<'a>(site: Site<'a>, mount: &Mount<'_>) -> Option<&'a Resource> 
     })
 }
 
-/// Returns the pools that need an entry in `zpools`, with their hosts: the current one, and those that are
-/// service nodes of all targets in the pool.
+/// Returns the pools that need an entry in `zpools`, with their hosts. A pool's first host is the host that
+/// has imported it. The other hosts are those that are service nodes of all targets in the pool.
 fn pools_to_define<'a>(
     site: Site<'a>,
     name: &str,

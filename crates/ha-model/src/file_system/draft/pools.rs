@@ -1,4 +1,4 @@
-//! Arranges free devices in ZFS pools, and writes those with their targets.
+//! Arranges free devices in ZFS pools, and writes the YAML for the pools and their targets.
 
 use std::fmt;
 use std::str::FromStr;
@@ -109,7 +109,8 @@ pub(super) fn arrange<'a>(
     Ok(pools)
 }
 
-/// Removes the first device from `free`, together with enough like it for a pool.
+/// Builds a pool from the first device in `free` and further devices with the same size and hosts, and
+/// removes these devices from `free`. Returns `None` if there are too few of them.
 fn take_pool_of_first_device<'a>(
     free: &mut Vec<FreeDevice<'a>>,
     layout: &PoolLayout,
@@ -132,8 +133,9 @@ fn skipped_line(free: &FreeDevice<'_>, why: &str) -> String {
     format!("{} on {}: {why}", free.device.path, hosts.join(", "))
 }
 
-/// Writes the YAML of a draft's `zpools` and `targets`. Each target has a pool of its own, and `targets`,
-/// `pools` and `hosts` have one element for each. A target is a dataset in its pool, named in lower case.
+/// Writes the YAML of a draft's `zpools` and `targets`. Each target is a dataset in a pool of its own, and
+/// the dataset has the target's name in lower case. The arguments `targets`, `pools` and `hosts` each have
+/// one element per target.
 pub(super) fn write(
     text: &mut Text,
     system: &str,

@@ -18,7 +18,7 @@ use super::value::MAX_VALUE_BYTES;
 /// The value of a parameter that is not set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DefaultValue {
-    /// This default, in all versions from 2.12 to 2.17.
+    /// The default is this value in all Lustre versions from 2.12 to 2.17.
     Fixed(&'static str),
     /// The default depends on the version or the storage type, but is the same on similar targets.
     Uniform,

@@ -33,7 +33,7 @@ enum InvalidSetting {
     NameTooLong(String),
     #[error(transparent)]
     Value(#[from] InvalidValue),
-    /// The `warnings` list the servers that could not be queried, and may have the parameter.
+    /// `warnings` lists the servers that could not be queried. The parameter may exist on those servers.
     #[error("{}{} (use --force to set it anyway)", name::unknown(.parameter), continued(.warnings))]
     UnknownName { parameter: String, warnings: Vec<String> },
     #[error("{} accepts {}, not `{value}` (use --force to set it anyway)", .entry.name, valid_values(.entry))]
@@ -76,8 +76,8 @@ impl Parameters {
             Method::ConfParam => conf_param_calls(logs, &self.system, name, &value)?,
         };
 
-        // If the MGS already has this value, it keeps the old record in place, so later overlapping records
-        // still override it.
+        // If the MGS already has this setting with this value, the MGS leaves the old record where it is in
+        // the log. Later overlapping records then still override the setting.
         let new = Permanent { name: name.to_owned(), value: value.clone(), conf_param: None };
         let later_settings: Vec<&Permanent> = self
             .settings()
@@ -144,8 +144,9 @@ impl Parameters {
         let kept: Vec<&Permanent> = kept.into_iter().map(|old| &old.setting).collect();
         let mut on_mgs = removed.iter().map(|old| removal(old)).collect::<Result<Vec<_>, _>>()?.concat();
 
-        // The MGS does not notify the servers of a removal, so they get their value directly: that of a kept
-        // setting, or else the one from before the manager set the parameter, or else the default.
+        // The MGS does not notify the servers of a removal, so set the value on the servers directly. Use the
+        // value of a kept setting if one applies. Otherwise use the value from before the manager set the
+        // parameter, or else the default.
         let entry = catalog::find(name, &self.system);
         let recorded = self.last_recorded_set(name);
         let before = recorded.and_then(|setting| setting.before.clone());
@@ -173,7 +174,8 @@ impl Parameters {
         }
 
         if on_mgs.is_empty() && on_servers.is_empty() {
-            // Only the manager's history must change. That needs a job, so add a read-only one.
+            // Only the manager's history must change. A change is recorded when a job is done, so add a job
+            // that only reads.
             on_mgs.push(llog::list());
         }
 
@@ -258,9 +260,9 @@ impl Parameters {
         if is_common && !is_choice { Some(first.clone()) } else { None }
     }
 
-    /// Returns one `lctl set_param` call per server whose values differ from `wanted`. Servers apply a new
-    /// MGS setting only after a few seconds, do not apply it at all if the MGS already had it, and are never
-    /// notified of a removal.
+    /// Returns one `lctl set_param` call for each server that has a value other than `wanted`. These calls
+    /// are needed because the MGS alone is not enough: servers apply a new MGS setting only after a few
+    /// seconds, do not apply it at all if the MGS already had it, and are never notified of a removal.
     fn set_param_calls_on_servers<'a>(
         &self,
         name: &str,

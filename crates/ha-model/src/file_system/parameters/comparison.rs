@@ -158,8 +158,8 @@ fn check_changed_manually(entry: &Entry, values: &[&LiveValue]) -> Vec<Differenc
     differences
 }
 
-/// Returns the most common other value, if it is at least as common as `value`. In a tie the changed value
-/// cannot be identified, so each is reported.
+/// Returns the most frequent value apart from `value`, if it occurs at least as often as `value`. If two
+/// values are equally frequent, it is unknown which one was changed, so the caller reports both.
 fn more_usual_value<'a>(counts: &BTreeMap<&'a str, usize>, value: &str) -> Option<&'a str> {
     let own_count = counts.get(value)?;
     let others = counts.iter().filter(|(other, count)| **other != value && *count >= own_count);

@@ -62,8 +62,8 @@ impl Logs {
             for record in llog::assignments(text) {
                 let Some(setting) = setting(&record, system) else { continue };
 
-                // A repeated setting moves to the end, because the last one takes precedence. It keeps the
-                // earlier records, so that a removal can cancel all of them.
+                // A repeated setting moves to the end, because the last one takes precedence. Its entry also
+                // lists the earlier records, so that a removal can cancel all of them.
                 let earlier = settings.iter().position(|old| {
                     old.setting.name == setting.name && old.setting.conf_param == setting.conf_param
                 });

@@ -151,8 +151,8 @@ impl Parameters {
 }
 
 impl Permanent {
-    /// Returns whether setting or unsetting `name` replaces this setting. `conf_param` has one setting per
-    /// target where `set_param` has a single pattern.
+    /// Returns whether setting or unsetting `name` replaces this setting. One `set_param` pattern can replace
+    /// several `conf_param` settings, because `conf_param` has one setting per target.
     fn is_replaced_by_change_of(&self, name: &str) -> bool {
         if self.conf_param.is_some() {
             return name::covers(name, &self.name);

@@ -11,11 +11,13 @@ use super::conf_param::{self, SQUASH_PARAMETERS};
 /// The MGS identifies a setting by a marker of at most this length (`cm_comment` in `struct cfg_marker`).
 pub(super) const MAX_NAME_BYTES: usize = 63;
 
-/// Subsystems with one directory per target or mount, whose name starts with the file system's name.
+/// Subsystems that have one directory per target or mount. The name of each directory starts with the name of
+/// the file system.
 const WITH_DEVICES: [&str; 11] =
     ["llite", "lmv", "lod", "lov", "mdc", "mdd", "mdt", "obdfilter", "osc", "osp", "qmt"];
 
-/// Substrings of parameter files that are not settings, but list requests, clients, files or keys.
+/// A parameter file whose name contains one of these strings is not a setting. It prints a list of requests,
+/// clients, files or keys.
 const DUMP_NAME_PARTS: [&str; 15] = [
     "actions",
     "active_requests",
@@ -80,7 +82,8 @@ fn last_part(name: &str) -> &str {
     name.rsplit('.').next().unwrap_or_default()
 }
 
-/// Inserts the device pattern of a file system into a name that has no devices.
+/// Expands a short parameter name by inserting the pattern for the devices of a file system. For example,
+/// `osc.max_dirty_mb` becomes `osc.scratch-*.max_dirty_mb`.
 pub(super) fn with_devices(short: &str, system: &str) -> String {
     let Some((subsystem, rest)) = short.split_once('.') else { return short.to_owned() };
     let second = rest.split_once('.').map_or("", |(second, _)| second);
@@ -91,8 +94,8 @@ pub(super) fn with_devices(short: &str, system: &str) -> String {
         ("quota", "mdt") => format!("osd-*.{system}-MDT*.quota_slave.enabled"),
         // MDTs enforce block quota too, for Data-on-MDT (`qsd_init` in `lustre/quota/qsd_lib.c`).
         ("quota", "ost") => format!("osd-*.{system}-*.quota_slave_dt.enabled"),
-        // Clients have these under `llite`. Before 2.15.2 they ignore a setting that begins with `mdt`
-        // (LU-15625).
+        // On clients, the root squash parameters are under `llite`. Clients older than 2.15.2 ignore a
+        // setting that begins with `mdt` (LU-15625).
         ("mdt", leaf) if SQUASH_PARAMETERS.contains(&leaf) => format!("*.{system}-*.{leaf}"),
         ("ost", _) if !second.is_empty() => format!("ost.OSS.{rest}"),
         ("mds", _) => format!("mds.MDS.{rest}"),
@@ -103,9 +106,10 @@ pub(super) fn with_devices(short: &str, system: &str) -> String {
     }
 }
 
-/// Returns the narrower name that reaches only some of the devices that need a setting: the OSTs for block
-/// quota, the MDTs for root squash. Administrators and earlier versions of this program have set such names,
-/// and setting the full name replaces them.
+/// Returns the narrower form of `name` that matches only some of the devices that need the setting. For block
+/// quota, this form matches only the OSTs, and for root squash only the MDTs. Administrators and earlier
+/// versions of this program have made settings with the narrower name. A setting with the full name replaces
+/// them.
 pub(super) fn partial_name(name: &str) -> Option<String> {
     match name.split('.').collect::<Vec<_>>()[..] {
         // On an OST, `quota_slave` is a link to `quota_slave_dt`.
@@ -188,9 +192,9 @@ fn matches(pattern: &str, part: &str) -> bool {
             && Pattern::new(pattern).is_ok_and(|pattern| pattern.matches(part)))
 }
 
-/// Returns whether a parameter may be queried on the servers. A viewer can request any name, so the last part
-/// must be literal and the directory must hold settings. This excludes Kerberos, shared keys, nodemaps and
-/// exports.
+/// Returns whether a parameter may be queried on the servers. Even a user with read-only access can request
+/// any name. So the last part of the name must have no wildcards, and the parameter must be in a directory
+/// that holds settings. These rules exclude the files of Kerberos, shared keys, nodemaps and exports.
 pub(super) fn is_readable(name: &str) -> bool {
     let leaf = match name.split('.').collect::<Vec<_>>()[..] {
         [leaf] => leaf,

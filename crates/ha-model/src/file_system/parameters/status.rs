@@ -28,7 +28,8 @@ pub struct ParameterStatus {
     pub name: String,
     /// The catalog entry, if there is one.
     pub description: Option<Description>,
-    /// The settings in the MGS logs that overlap this name. If two overlap, the later one takes precedence.
+    /// The settings in the MGS logs that match at least one parameter of this name. If two settings match the
+    /// same parameter, the later one takes precedence.
     pub settings: Vec<Permanent>,
     /// The live values on the servers.
     pub values: Vec<LiveValue>,
@@ -134,6 +135,7 @@ pub enum DifferenceKind {
     SetByHand,
     /// A setting that was made through the manager is missing from the logs.
     RemovedByHand,
-    /// The parameter is not set, and a server's value differs from the default or from other servers.
+    /// The MGS logs have no setting for the parameter, and a server's value differs from the default or from
+    /// the values of other servers.
     ChangedByHand,
 }

@@ -1,8 +1,8 @@
 //! Stores the entries of `zpools` in a configuration.
 //!
-//! The fields of [`Config`] and of its parts are released and cannot be extended. A pool is therefore a meta
-//! attribute of the resource that imports it. As in Pacemaker, a meta attribute is for the manager: agents do
-//! not get it, and a change does not restart the resource.
+//! The fields of [`Config`] and of its parts are fixed by the stable Rust API, so no field can be added. A
+//! pool is therefore a meta attribute of the resource that imports it. As in Pacemaker, a meta attribute is
+//! for the manager: agents do not get it, and a change does not restart the resource.
 
 use super::pool::Zpool;
 use crate::config::{Config, Resource};

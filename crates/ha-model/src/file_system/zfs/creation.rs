@@ -93,12 +93,13 @@ pub enum MemberContent {
     UnknownData,
     /// The disk has a partition table that this host's kernel has not read.
     UnreadPartitions,
-    /// The disk has the partitions or labels of ZFS, but no pool's name. Cache and spare disks stay like
-    /// this.
+    /// The disk has the partitions or labels of ZFS, but the labels name no pool. Cache and spare disks
+    /// remain in this state after the pool is created.
     Prepared,
     /// The disk has ZFS labels with the name of this pool.
     Labelled,
-    /// The disk is missing, is in use or holds something else, as this sentence explains.
+    /// The disk is missing, is in use or holds something else. The string is the explanation for the
+    /// operator.
     Unusable(String),
 }
 
@@ -164,7 +165,7 @@ pub enum PoolCondition {
 
 /// Determines the condition of a pool from its disks, as its home host sees them.
 pub fn examine(members: &[Member]) -> PoolCondition {
-    // A pool that has been in use for long may have lost some of its original disks.
+    // One disk is enough as proof, because an old pool may have lost some of its original disks.
     if members.iter().any(Member::proves_creation) {
         return PoolCondition::Created;
     }

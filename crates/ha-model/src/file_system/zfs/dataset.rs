@@ -17,7 +17,7 @@ pub const PROPERTY: &str = "coordinatool:format";
 /// The argument of `mkfs.lustre` that selects ZFS.
 pub const BACKEND_ARGUMENT: &str = "--backfstype=zfs";
 /// The maximum length of the configured `--mkfsoptions`. `mkfs.lustre` cuts the value at 511 bytes, and some
-/// of these are needed to set [`PROPERTY`].
+/// of those bytes are needed to set [`PROPERTY`].
 pub const MAX_MKFS_OPTIONS: usize = 400;
 
 const MKFS_OPTIONS: &str = "--mkfsoptions=";
@@ -65,9 +65,11 @@ pub fn intent_property(format: &Format, stage: Stage) -> String {
     format!("{PROPERTY}={}.{}.{stage}", format.label, checksum(&format.arguments))
 }
 
-/// Returns the arguments with which `mkfs.lustre` creates a dataset together with its intent.
+/// Returns the arguments for `mkfs.lustre`. They create the dataset and store the [`FormatIntent`] in it in
+/// one step.
 pub fn mkfs_arguments(format: &Format, stage: Stage) -> Vec<String> {
-    // Only the last `--mkfsoptions` counts, and `mkfs.lustre` puts `-o` before it (`zfs_mkfs_opts`).
+    // `mkfs.lustre` uses only the last `--mkfsoptions`, so merge the options into one value. The first
+    // property needs no `-o`, because `mkfs.lustre` adds one (`zfs_mkfs_opts`).
     let mut options = format!("{MKFS_OPTIONS}{}", intent_property(format, stage));
     if let Some(configured) = format.arguments.iter().rev().find_map(|one| one.strip_prefix(MKFS_OPTIONS)) {
         options += &format!(" -o {configured}");
@@ -104,7 +106,8 @@ pub fn inspect(
     (content, intent)
 }
 
-/// Parses the value of [`PROPERTY`]. The intent has no arguments if they differ from the `wanted` ones.
+/// Parses the value of [`PROPERTY`], which holds only a checksum of the arguments. If the checksum does not
+/// match the arguments of `wanted`, the returned intent has no arguments.
 fn parse_intent(wanted: &Format, value: &str) -> Option<FormatIntent> {
     let [label, sum, stage] = value.split('.').collect::<Vec<_>>()[..] else { return None };
     let (stage, _) = STAGES.into_iter().find(|(_, name)| *name == stage)?;

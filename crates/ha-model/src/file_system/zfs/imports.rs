@@ -72,10 +72,12 @@ pub fn parse_disks<'a>(output: &'a str, pools: &[String]) -> Vec<(&'a str, &'a s
 /// Returns the machine that has imported a pool and not exported it, given the output of `zdb -l` for one of
 /// the pool's disks.
 pub fn parse_owner(label: &str) -> Option<String> {
-    // The fields of the pool have four spaces (`dump_config_from_label` in OpenZFS's `cmd/zdb/zdb.c`).
+    // The fields of the pool are indented by four spaces (`dump_config_from_label` in OpenZFS's
+    // `cmd/zdb/zdb.c`).
     let field = |name: &str| label.lines().find_map(|line| line.strip_prefix("    ")?.strip_prefix(name));
 
-    // This is `POOL_STATE_ACTIVE`. An exported pool keeps the name of its last machine.
+    // State 0 is `POOL_STATE_ACTIVE`. Check the state, because an exported pool still has the name of its
+    // last machine.
     if field("state: ")? != "0" {
         return None;
     }
