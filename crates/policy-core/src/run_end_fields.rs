@@ -8,9 +8,9 @@ use crate::documents::RunEnd;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Fields {
-    /// The closest value that all versions know.
+    /// How the run has ended. A newer value is replaced by the closest value that all versions can read.
     end: Option<RunEnd>,
-    /// The exact end, if `end` has no value for it.
+    /// How the run has ended exactly. Present only if `end` is an approximation.
     #[serde(skip_serializing_if = "Option::is_none")]
     end_detail: Option<Detail>,
 }

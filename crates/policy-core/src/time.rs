@@ -6,7 +6,7 @@ use coordinatool_base::time::Now;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// A larger difference between two clocks is a fault of one of them.
+/// If two clocks differ by more than this, one of them is wrong.
 pub(crate) const MAX_CLOCK_STEP: Duration = Duration::from_secs(300);
 
 /// Seconds since the Unix epoch. Lustre keeps file times in whole seconds.

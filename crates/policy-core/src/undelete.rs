@@ -14,7 +14,8 @@ use crate::ports::{
 use crate::{Fid, paths};
 
 const HIDDEN_PREFIX: &str = ".coordinatool-undelete.";
-/// How often the file of a hard link may have got a new FID, by an undelete or a move to another MDT.
+/// The maximum number of FID changes that are followed from a deleted hard link to its file. A file gets a
+/// new FID from each undelete, and from each move to another MDT.
 const MAX_SUCCESSORS: usize = 64;
 
 /// Returns the name under which a new file is built for the file `fid`.
@@ -39,8 +40,8 @@ pub enum Undeleted {
 impl Undeleted {
     /// Returns the result of recreating a file from this copy.
     pub fn from_copy(file: &Deleted, copy: StoredCopy) -> Self {
-        // A copy that Lustre did not know of may be left over from any earlier version. A file that was never
-        // read may have been dirty.
+        // If Lustre had no record of the copy, the copy may be left over from any earlier version. If the
+        // indexer never read the file, the file may have been dirty.
         let is_doubtful = file.copy == CopyState::Absent || file.accuracy == Accuracy::NeverRead;
         let has_changed = file.attributes.hsm.has(HS_DIRTY) || copy.size != file.attributes.size;
         if is_doubtful || has_changed || contradicts_reference(copy, &file.attributes) {
@@ -77,7 +78,8 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
         CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
-        // The file was a placeholder when it was last read. `--rebind` can have given it this copy since.
+        // The file was a placeholder when the indexer last read it. Since then, `--rebind` may have given it
+        // this copy.
         CopyRecord::Missing { checksum_of_zeros }
             if reference.size == 0 || reference.checksum == checksum_of_zeros =>
         {
@@ -99,7 +101,8 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
 /// after the indexer last read it belongs to root. So does one that was never read, unless a copy shows its
 /// owner.
 pub fn safe_attributes(file: &Deleted, copy: Option<StoredCopy>) -> Attributes {
-    // The changelog shows that the access or the owner changed after the last reading, but not the new value.
+    // The changelog shows that the permissions or the owner changed after the indexer last read the file. It
+    // does not show the new values.
     let mut attributes = file.attributes.clone();
     match file.accuracy {
         Accuracy::Current => {}
@@ -227,7 +230,7 @@ impl Undeleter<'_> {
                 Creation::Created => (living_fid, Undeleted::Current),
             },
             LinkedFile::Deleted(file) => {
-                // All names of the file are deleted, so the file itself comes back under this name.
+                // The file has no name left to link to, so undelete the file itself at `path`.
                 let result = self.undelete(&file, path)?;
                 if matches!(result, Undeleted::Refused(_)) {
                     return Ok(result);
@@ -245,8 +248,9 @@ impl Undeleter<'_> {
         Ok(result)
     }
 
-    /// A file that was undeleted under the name of a hard link still lacks the name that it had last. This
-    /// makes its record stand for that name, so that it can be undeleted too.
+    /// Turns the record of an undeleted file into the record of a deleted hard link. The file came back under
+    /// the name of one of its hard links, so the name in its own record is still missing. After this call,
+    /// that name can be undeleted too.
     ///
     /// Returns the file's new FID, or `None` if the record does not show it as undeleted.
     fn turn_record_into_hard_link(&self, old_fid: Fid) -> Result<Option<Fid>> {
@@ -268,18 +272,20 @@ impl Undeleter<'_> {
             FileType::File => {}
         }
 
-        // A file that is still open, or whose deletion the MDT has lost, needs its copy itself.
+        // The file may still be open, or the MDT may have lost its deletion. Such a file still needs its
+        // copy.
         if self.file_system.look_up(&[file.fid]).pop().transpose()? != Some(Lookup::Gone) {
             return Ok(Undeleted::Refused(Refusal::StillExists));
         }
 
-        // The index has a row only for a file that it has seen alive. The record is then from a deletion that
-        // the MDT lost in a crash, and the FID may now be gone because the file has moved to another MDT.
+        // If the index has a row, the indexer has seen the file exist after the recorded deletion. So the MDT
+        // lost that deletion in a crash. The FID may now be gone only because the file has moved to another
+        // MDT.
         if self.index.row(file.fid)?.is_some() {
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
 
-        // The index may have missed the file's last archive, so the archives are searched in any case.
+        // Always search for a copy, because the file may have been archived after the indexer last read it.
         let copy = match self.archives.find(file.fid, file.attributes.hsm.archive, &file.attributes)? {
             Some(copy) => copy,
             None => return self.create_without_copy(file, path),
@@ -307,7 +313,7 @@ impl Undeleter<'_> {
             return Ok(Undeleted::Refused(Refusal::Changed));
         }
 
-        // The file gets its real name only after its copy, so that no user can open it without its data.
+        // Move the copy before the file gets its real name, so that no user can open a file that has no data.
         if let Err(error) = self.archives.rebind(copy.archive, file.fid, placeholder, &file.attributes) {
             self.undo_unless_copy_has_moved(file, copy, placeholder, &hidden_path)?;
             return Err(error);
@@ -315,8 +321,8 @@ impl Undeleter<'_> {
         self.import_and_publish(file, copy, placeholder, &hidden_path, path)
     }
 
-    /// Undoes the start of an undelete if the copy has not moved to the new FID. Otherwise a damaged copy
-    /// would hide all other versions of the path.
+    /// Cancels an undelete whose copy has not moved to the placeholder's FID. An unfinished undelete is
+    /// always continued first, so a damaged copy would otherwise block all other versions of the path.
     fn undo_unless_copy_has_moved(
         &self,
         file: &Deleted,
@@ -357,7 +363,7 @@ impl Undeleter<'_> {
             // The placeholder is deleted but still open, or lies in an internal directory.
             _ => None,
         };
-        // Without its names, it is unknown which steps are left.
+        // Without the placeholder's names, it is unknown which steps are left.
         let Some(names) = names else { return Ok(Undeleted::Refused(Refusal::StillExists)) };
 
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
@@ -376,7 +382,8 @@ impl Undeleter<'_> {
             // A user has renamed the placeholder before it got the copy. Leave it to that user, and create
             // another.
             None if unmoved_copy.is_some() && !uses_origin => self.start_undelete(file, path),
-            // The file was published, or a user has renamed it, possibly before the import.
+            // The placeholder no longer has its hidden name. Either the undelete has given it the real name,
+            // or a user has renamed it. A user may have done so before the import.
             None => {
                 self.import_as_released(file, copy, placeholder)?;
                 self.record_as_undeleted(file, copy, placeholder)

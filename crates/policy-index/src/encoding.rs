@@ -80,7 +80,8 @@ impl Stored for u64 {
         output.push(rest as u8);
     }
 
-    // A row has about 25 numbers, and most take one byte. A call would cost more than decoding them.
+    // A row has about 25 numbers, and most take one byte. Inline this function, because calling it would cost
+    // more than the decoding.
     #[inline(always)]
     fn read(&mut self, input: &mut &[u8]) -> Result {
         let mut rest = *input;
@@ -217,7 +218,8 @@ impl Stored for Row {
             return Ok(());
         }
 
-        // The last field of a row never has its default.
+        // The writer omits trailing fields that have their default values. So a row that ends with a default
+        // value is damaged.
         attributes.saved_xattrs.read(input)?;
         if input.is_empty() {
             return if has_xattrs(attributes) { Ok(()) } else { Err(Damaged) };
@@ -230,7 +232,7 @@ impl Stored for Row {
     }
 }
 
-/// An unknown allocation takes no space, and so must be the last field.
+/// `Allocation::Unknown` is stored as no bytes at all, so the allocation must be the last field.
 impl Stored for Allocation {
     #[inline]
     fn write(&self, output: &mut Vec<u8>) {

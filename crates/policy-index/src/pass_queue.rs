@@ -7,7 +7,7 @@ use parking_lot::Mutex;
 
 const MAX_PASSES: usize = 4;
 
-/// Passes take turns in the order of their arrival.
+/// A first-come, first-served queue for passes over the index.
 #[derive(Debug, Default)]
 pub struct PassQueue(Mutex<Line>);
 

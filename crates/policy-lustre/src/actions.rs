@@ -78,8 +78,8 @@ impl Lustre {
     fn release(&self, fid: Fid) -> io::Result<Outcome> {
         let outcome = self.request_release(fid)?;
         if outcome == Outcome::NotPermitted {
-            // Each mirror has its own data version. The mover's client may have archived another mirror than
-            // the release checks, and could do so again after each new archive request.
+            // Each mirror has its own data version. The mover's client may have archived one mirror while the
+            // release checks a different one. This could happen again after each new archive request.
             match self.prefer_one_mirror(fid) {
                 Ok(true) => return self.request_release(fid),
                 Ok(false) => {}

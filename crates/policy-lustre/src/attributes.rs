@@ -79,7 +79,7 @@ impl Lustre {
     /// current, but needs an open file. Since Lustre 2.15, opening a file for reading breaks no lease
     /// (LU-13668).
     pub(crate) fn hsm_state(&self, dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> io::Result<Hsm> {
-        // An encrypted file cannot be opened without its key.
+        // Opening an encrypted file without its key fails with ENOKEY. In that case, use the xattr.
         if self.caches_xattrs
             && !info.is_released()
             && let Some(file) = transfer::open(&self.mount, info.fid).none_on_errno(Errno::NOKEY)?

@@ -54,8 +54,9 @@ impl Lustre {
         let fid_directory = openat(mount.root(), ".lustre/fid", DIRECTORY_FLAGS, Mode::empty())
             .map_err(|errno| explain_probe_error(errno.into()))?;
 
-        // In a subdirectory, any user could have created `.lustre/fid`. The real one leads from the FID of
-        // this directory back to it, and only the root has an empty path.
+        // If `mount` is a subdirectory, any user could have created a fake `.lustre/fid` in it. In the real
+        // one, the entry for the FID of `mount` is `mount` itself. Also, only the root of the file system has
+        // an empty path.
         let dir_entry = DirectoryEntry::new(fid_directory.as_fd(), root.file_name())?;
         let leads_back = dir_entry.info().map_err(explain_probe_error)?.fid == root;
         if !leads_back || mount.path_of(root).map_err(explain_probe_error)?.file_name().is_some() {
@@ -110,7 +111,7 @@ impl Lustre {
     /// Returns `None` only if the MDT reports that the file does not exist.
     pub(crate) fn info(&self, fid: Fid) -> io::Result<Option<FileInfo>> {
         let info = self.entry_by_fid(fid)?.info().none_on_errno(Errno::NOENT)?;
-        // A failure to find the MDT of a FID also results in ENOENT.
+        // ENOENT has two possible causes: the file does not exist, or no MDT was found for the FID.
         if info.is_none() && self.mount.mdt_of(fid).none_on_errno(Errno::NOENT)?.is_none() {
             return Err(io::Error::other("no MDT serves the sequence of this FID"));
         }

@@ -139,7 +139,8 @@ impl ListFiles<'_> {
 
     /// Opens the rule's directory, and creates it if necessary.
     fn open_for_writing(&self, rule: &str) -> io::Result<OwnedFd> {
-        // Where users can write to the root, one of them can have taken the name.
+        // If users can write to the root of the file system, a user may already have created
+        // `LIST_DIRECTORY`.
         let mount = &self.0.mount;
         if let Some(owner) = self.owner_of_top()?.filter(|owner| !is_trusted(*owner)) {
             let new_name = format!("{LIST_DIRECTORY}.{:016x}", random()?);

@@ -17,7 +17,8 @@ const OVERFLOWING_LINKS: usize = 16;
 
 /// Creates a file in the engine's state directory, and returns a time that the MDS has recorded for it.
 pub(crate) fn read(directory: &OwnedFd) -> io::Result<Timestamp> {
-    // The file from the previous reading was kept, so that even a full MDT has a free inode for the new file.
+    // The previous call has left its file in place. Deleting that file now frees an inode for the new one,
+    // even on a full MDT.
     remove(directory, FILE)?;
     symlinkat(".", directory, FILE)?;
 

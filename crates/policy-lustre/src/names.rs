@@ -97,12 +97,13 @@ impl<'a> Names<'a> {
     /// Removes the names in the batches of the quarantine from `links`, and returns how many of them are
     /// current.
     fn remove_batch_names(&self, fid: Fid, links: &mut Vec<Link>) -> io::Result<u32> {
-        // A single name must be the current one.
+        // If the file has only one name, that name cannot be outdated.
         let is_single_name = links.len() == 1;
         let mut current = 0;
         for link in links.extract_if(.., |link| batch::is_file_name(&link.name, fid)).collect::<Vec<_>>() {
             match self.visible_directory(link.parent).none_on_errno(Errno::NOENT)? {
-                // A user has chosen this name.
+                // The name looks like one from a batch, but is in a directory that users see. So a user has
+                // chosen it.
                 Some(Some(_)) => links.push(link),
                 Some(None) => current += u32::from(is_single_name || self.leads_to(&link, fid)?),
                 None => {}
@@ -213,7 +214,7 @@ impl Lustre {
         let count = if file.attributes.has_several_names() { file.attributes.links } else { 1 };
         let mut paths = Vec::new();
         for link in 0..count {
-            // The MDT repeats the first path for a name that did not fit in `trusted.link`.
+            // If a name did not fit in `trusted.link`, the MDT returns the first path again.
             match self.path(file.fid, link)? {
                 Some(path) if !paths.contains(&path) => paths.push(path),
                 _ => return Ok(None),

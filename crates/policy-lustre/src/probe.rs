@@ -119,7 +119,8 @@ impl Lustre {
         symlinkat(FILE, &directory, SYMBOLIC_LINK)?;
 
         let files = vec![fid, fid_at(&directory, SYMBOLIC_LINK)?, fid_at(&directory, SUBDIRECTORY)?];
-        // Otherwise the records would be in another changelog, and this one would seem to lack them.
+        // The files must be on this MDT. Otherwise their records would be in another changelog, and this
+        // changelog would seem to lack them.
         for fid in &files {
             if self.mount.mdt_of(*fid)? != mdt.0 {
                 return Err(io::Error::other("Lustre has placed the test files on another MDT"));

@@ -1,7 +1,8 @@
 //! Links a file into a directory of another project.
 //!
 //! A project directory accepts links only to files of the same project (`mdd_link`), so the file must have
-//! that project for a moment. Its own project is in an xattr meanwhile, so that it outlives a crash.
+//! that project for a moment. Meanwhile, an xattr stores the file's original project, so that a crash does
+//! not lose it.
 
 use std::ffi::CStr;
 use std::io;

@@ -36,8 +36,8 @@ use crate::project_links::repair_project;
 use crate::purge::names_in;
 
 const QUARANTINE: &str = "quarantine";
-/// The sticky bit does not restrict the owner of a directory (`mdd_is_sticky`), so the directories of a batch
-/// belong to `nobody`, who cannot enter the directories above them.
+/// The directories of a batch belong to `nobody`. The sticky bit does not restrict the owner of a directory
+/// (`mdd_is_sticky`), but `nobody` cannot enter the parent directories.
 const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
 const RETURNED_PREFIX: &str = "returned.";
@@ -94,7 +94,7 @@ impl Quarantine for Lustre {
             self.for_each(&names_with_prefix(top, MDT_PREFIX)?, |name| {
                 let directory = open_below(top, name)?;
                 set_append_only(&directory, false)?;
-                // The directory has just changed, so this commits everything that the MDT has done before.
+                // The directory has just changed, so syncing it also commits all earlier changes on its MDT.
                 Ok(fsync(directory)?)
             })
         })
@@ -178,7 +178,7 @@ impl Quarantine for Lustre {
             }
         });
 
-        // The record can be on another MDT than the files.
+        // Sync the top directory too, because the batch's record can be on a different MDT from the files.
         let synced = self.in_batch(batch, "sync", |top| {
             let mut directories = vec![top.try_clone()?];
             for name in names_with_prefix(top, MDT_PREFIX)? {
@@ -231,8 +231,9 @@ impl Lustre {
         })
     }
 
-    /// Creates a directory of the batch that is on `mdt` and has no stripes. The MDT of a file would not
-    /// reliably see the flag of any other directory, and each link would need both MDTs.
+    /// Creates a directory of the batch that is on `mdt` and has no stripes. With a directory on another MDT
+    /// or with stripes, a file's MDT would not reliably see the append-only flag. Each link would also need
+    /// two MDTs.
     fn create_on(&self, mdt: MdtIndex, batch: &QuarantineBatch, top: &OwnedFd) -> io::Result<OwnedFd> {
         let name = &mdt_directory(mdt.0);
         let dir_entry = DirectoryEntry::new(top.as_fd(), name.as_str())?;
@@ -266,8 +267,8 @@ impl Lustre {
         close_to_removals(directory)?;
         set_append_only(directory, true)?;
 
-        // The append-only flag is the second protection of the batch, besides its mode. It also stops a
-        // removal if the file has just got another owner.
+        // Test that the MDT enforces the append-only flag. The flag is the second protection of the batch,
+        // besides its mode. It prevents a removal even if the file's owner has just changed.
         symlinkat(".", directory, TEST_LINK)?;
         let test_link = DirectoryEntry::new(directory.as_fd(), TEST_LINK.to_bytes())?.info()?.fid;
         match removal::remove(&self.mount, &[test_link])?.pop() {
@@ -351,9 +352,11 @@ fn in_turns(mdts: &[u32]) -> Vec<usize> {
     turns.into_iter().map(|(_, position)| position).collect()
 }
 
-/// Makes a directory sticky and read-only, so that removing a name needs `CAP_DAC_OVERRIDE`, and for another
-/// user's file also `CAP_FOWNER`. Only tests run the engine as another user, who could then add no name
-/// either.
+/// Makes a directory sticky and read-only. Removing a name then needs `CAP_DAC_OVERRIDE`, and also
+/// `CAP_FOWNER` if the file belongs to another user.
+///
+/// Does nothing unless the engine runs as root, because any other user could not add names to a read-only
+/// directory. Only tests run the engine as another user.
 pub(crate) fn close_to_removals(directory: &OwnedFd) -> io::Result<()> {
     if geteuid().is_root() {
         fchmod(directory, Mode::RUSR | Mode::XUSR | Mode::SVTX)?;

@@ -290,7 +290,8 @@ fn set_owner(file: &OwnedFd, attributes: &Attributes) -> io::Result<()> {
     Ok(fs::chownat(file, "", Some(uid), Some(gid), AtFlags::EMPTY_PATH)?)
 }
 
-/// The index does not store whether a directory passed on its project. Project directories normally do.
+/// Sets the project, and for a directory also the flag that makes new entries inherit it. The index does not
+/// store that flag, but project directories normally have it.
 pub(crate) fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()> {
     match wanted.project {
         Some(project) if project != attributes::project(&file).unwrap_or_default() => {
@@ -308,7 +309,7 @@ pub(crate) fn set_project(file: impl AsFd, wanted: &Attributes) -> io::Result<()
 fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result<()> {
     let current = dir_entry.info()?;
     if !is_placeholder(&current.attributes) {
-        // After a complete import the owner may have written to the file. A second one would discard that
+        // After a complete import, the owner may have written to the file. A second import would discard that
         // data.
         return if current.has_hsm_state { Ok(()) } else { Err(placeholder_was_replaced()) };
     }

@@ -132,7 +132,8 @@ impl OpenDirectory<'_> {
         self.info.fid == self.lustre.root && is_internal(name)
     }
 
-    /// Returns the names of users, with their types if the listing shows them.
+    /// Returns the names in this directory, except internal ones. Each comes with its file type, if the
+    /// listing shows it.
     fn names(&self) -> io::Result<impl Iterator<Item = io::Result<(Vec<u8>, fs::FileType)>>> {
         let names = Dir::read_from(&self.descriptor)?.map(|entry| -> io::Result<_> {
             let entry = entry?;
@@ -143,9 +144,9 @@ impl OpenDirectory<'_> {
         }))
     }
 
-    /// Creates a directory on the MDTs on which it has been. Returns `false` if that is left to Lustre, as in
-    /// a file system with fewer MDTs. A plain `mkdir` does not even stay on the parent's MDT: from Lustre
-    /// 2.15, the root's default striping spreads new directories.
+    /// Creates a directory on its former MDT, with its former stripe count. Returns `false` if that fails, as
+    /// in a file system with fewer MDTs. Lustre must then choose the MDT. A plain `mkdir` does not even stay
+    /// on the parent's MDT: from Lustre 2.15, the root's default striping spreads new directories.
     fn create_on_former_mdts(dir_entry: &DirectoryEntry<'_>, layout: &DirectoryLayout) -> bool {
         let stripe_count = striping::stripe_count(&layout.striping).unwrap_or(1);
         striping::create_directory(
@@ -187,8 +188,8 @@ impl OpenDirectory<'_> {
                 return Ok(Placeholder { fid: attributes::fid(&file)?, file, has_released_layout: true });
             }
 
-            // The default has not been applied. After an import, the file's empty objects would count as its
-            // data.
+            // The file has not inherited the released layout, so create it again. After an import, its empty
+            // OST objects would count as its data.
             drop(file);
             discard_if_placeholder(dir_entry)?;
         }
@@ -276,7 +277,7 @@ impl TargetDirectory for OpenDirectory<'_> {
     }
 
     fn expect_many_files(&self) {
-        // The root's default would apply to the whole file system.
+        // Never set a default layout on the root, because it would apply to the whole file system.
         let DirectoryInfo { fid, owner, has_unfinished_mode, .. } = self.info;
         if has_unfinished_mode && owner == ROOT_UID && fid != self.lustre.root {
             // After an error the files get their layouts one by one.

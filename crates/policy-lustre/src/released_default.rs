@@ -1,9 +1,9 @@
 //! Gives a directory the released layout as its default while a recovery fills it. A released file then takes
 //! five requests to the MDT instead of nine.
 //!
-//! An ordinary file that is created in the directory meanwhile cannot be written. Only unfinished directories
-//! therefore get this default, which no user can enter, and only for a few files at a time. A run that is
-//! killed can leave it in one directory per thread. The next run deletes it there.
+//! An ordinary file that is created in the directory meanwhile cannot be written. The default layout is
+//! therefore set only on unfinished directories, which no user can enter, and only for a few files at a time.
+//! A killed recovery can leave the layout on one directory per thread. The next recovery deletes it there.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -56,7 +56,7 @@ impl Drop for ReleasedDefault {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
                 fillers.remove(&self.fid);
-                // If this fails, the directory is not finished before `delete_leftover` has succeeded.
+                // An error can be ignored: `delete_leftover` must succeed before the directory is finished.
                 let _ = released_layout::delete_default(&self.directory);
             }
         }
@@ -71,8 +71,8 @@ pub(crate) fn delete_leftover(directory: impl AsFd) -> io::Result<()> {
     Ok(())
 }
 
-/// For a directory that does not list the attribute, Lustre can return the default of the file system
-/// (`ll_getxattr_lov`).
+/// Returns the directory's own default layout. This checks the list of xattrs first: if the directory has no
+/// default layout, Lustre can return that of the file system (`ll_getxattr_lov`).
 fn own_layout(directory: impl AsFd) -> io::Result<Option<Vec<u8>>> {
     let mut names = vec![0; MAX_XATTR_LIST_BYTES];
     let length = rustix::fs::flistxattr(&directory, &mut names[..])?;

@@ -138,7 +138,7 @@ fn component_to_prefer(file: &FileInfo) -> Option<u32> {
 /// Returns the arguments of `lfs` without the path, or `None` if the file no longer suits the operation.
 fn lfs_arguments(operation: &Operation, file: &FileInfo, pool: Option<&Pool<'_>>) -> Option<Vec<String>> {
     let mirrors = &file.attributes.layout.as_ref()?.mirrors;
-    // A released file has no mirrors. `lfs` would restore it.
+    // Skip a released file, which has no mirrors. Running `lfs` on it would restore it.
     if file.attributes.file_type != FileType::File || mirrors.is_empty() {
         return None;
     }
@@ -236,9 +236,11 @@ fn outcome(arguments: &[String], output: &Output) -> io::Result<Outcome> {
     }
 }
 
-/// Dropping a mirror exposes the time of the other mirror's last resync as the mtime, and the `lfs` of Lustre
-/// 2.12 reads without `O_NOATIME`. An mtime after the previous ctime may be from a user's write, and must
-/// stay.
+/// Returns the times to set back after `lfs` has run, if any.
+///
+/// When a mirror is dropped, the mtime becomes the time of the remaining mirror's last resync. The `lfs` of
+/// Lustre 2.12 also changes the atime, because it reads without `O_NOATIME`. An mtime that is later than the
+/// previous ctime may come from a user's write, and must stay.
 fn times_to_restore(before: &Attributes, after: &Attributes) -> Option<Timestamps> {
     let mut times = timestamps(before);
     let must_restore = if after.mtime == before.mtime {

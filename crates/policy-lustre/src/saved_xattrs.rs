@@ -16,8 +16,9 @@ use crate::formats::acl::Acl;
 const MAX_SAVED_BYTES: usize = 4096;
 const SELINUX_LABEL: &str = "security.selinux";
 
-/// The starts of the names of attributes that describe one inode, and must not pass to another. Most are
-/// Lustre's (`XATTR_NAME_*` in lustre_idl.h). Copytools store the identity of a copy in the others.
+/// The name prefixes of xattrs that describe one inode, and must not be copied to another. Most of these
+/// xattrs are Lustre's (`XATTR_NAME_*` in lustre_idl.h). The rest belong to copytools, which store the
+/// identity of a copy in them.
 const INTERNAL_PREFIXES: [&str; 15] = [
     "trusted.coordinatool.",
     "trusted.dataver",
@@ -109,7 +110,7 @@ pub(crate) fn access_acl(attributes: &Attributes) -> io::Result<Option<Acl>> {
     Acl::parse(value).map(Some).ok_or_else(|| unknown_format("the ACL"))
 }
 
-/// Whether a new file can have got ACLs from its directory. Removing one costs a request to the MDT.
+/// Whether a new file may have inherited ACLs from its directory. Removing an ACL costs a request to the MDT.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InheritedAcls {
     Possible,

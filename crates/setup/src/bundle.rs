@@ -110,7 +110,7 @@ pub(crate) struct Unit {
 /// Why a bundle cannot be used.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum InvalidBundle {
-    /// It omits the parser's message, which can quote a secret.
+    /// This error omits the parser's message, which could contain a secret.
     #[error("it is not a bundle from `ctool setup bundle`, or it is incomplete")]
     Malformed,
     #[error("it has format {0}, but this ctool reads only format {FORMAT}; upgrade coordinatool-client")]

@@ -64,7 +64,8 @@ fn changes(report: &Report, verbose: bool) -> String {
     text
 }
 
-/// The keys and certificates of a directory would otherwise hide the other changes.
+/// Returns whether two files are printed on one line. With one line per file, the many keys and certificates
+/// would hide the other changes.
 fn share_a_line(one: &FileReport, other: &FileReport) -> bool {
     one.change == other.change
         && one.difference.is_empty()

@@ -144,7 +144,7 @@ pub(crate) enum Obstacle {
 }
 
 impl Obstacle {
-    /// Returns the choices of the administrator, if `--overwrite` is one of them.
+    /// Returns advice for the administrator, or `None` if `--overwrite` cannot remove this obstacle.
     fn choices(&self) -> Option<&'static str> {
         Some(match self {
             Self::OtherSite => {

@@ -34,7 +34,7 @@ pub(crate) enum Platform {
     Debian,
     Rhel8,
     Rhel9,
-    /// It can run every service but redis, Sentinel and etcd.
+    /// Any other distribution. Setup can run every service there except redis, Sentinel and etcd.
     Other,
 }
 

@@ -20,7 +20,7 @@ pub(crate) enum Step {
     /// Stops the services that the host no longer needs, and removes their files. This follows the managers'
     /// reload, because a manager fences a host whose agent stops.
     Remove,
-    /// Makes a Sentinel forget those that the previous step has stopped.
+    /// Makes each remaining Sentinel forget the Sentinels that the previous step has stopped.
     ResetSentinel,
     /// Waits until the services work.
     Verify,

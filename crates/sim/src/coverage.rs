@@ -14,7 +14,7 @@ use std::fmt;
 pub enum Frequency {
     /// Each of the short runs in `tests/seeds` must reach the check.
     Common,
-    /// Only a long run must reach the check.
+    /// A long run must reach the check, but a short run need not.
     Rare,
 }
 

@@ -47,7 +47,8 @@ pub fn tree_of(mut files: Vec<ArchivedFile>, now: Timestamp) -> (Tree, Vec<Catal
         entries.push(entry);
     }
 
-    // A directory keeps its name, because more than one file can depend on it.
+    // If a directory and a file have the same path, the directory keeps the path, because it can contain
+    // several files. The file becomes an orphan.
     let mut taken: FxHashSet<(Fid, Vec<u8>)> = directories.positions.into_keys().collect();
     for link in entries.iter_mut().flat_map(|entry| &mut entry.names) {
         if !taken.insert((link.parent, link.name.clone())) {

@@ -87,7 +87,8 @@ impl Replacer<'_> {
     }
 
     fn replace_all_names(&self, file: &Details, mut paths: Vec<Vec<u8>>, copy: &OldCopy) -> Result<()> {
-        // The first name is replaced last, so every attempt looks for the new file in the same directory.
+        // The new file is built in the directory of the first path. That path is replaced last, so a repeated
+        // call looks for the new file in the same directory.
         paths.sort_unstable();
         let Some((first, others)) = paths.split_first() else { return Err(changed()) };
         let hidden = hidden_path(first, file.fid, NEW_FILE_SUFFIX);
@@ -103,11 +104,12 @@ impl Replacer<'_> {
         self.take_name(file, first, new, &hidden)
     }
 
-    /// Returns the FID of the released file at `hidden`, which an interrupted call can have begun.
+    /// Creates the released file at `hidden`, and returns its FID. Continues the work of an interrupted call.
     fn create_released(&self, hidden: &[u8], file: &Attributes, copy: &OldCopy) -> Result<Fid> {
         let attributes = version::attributes_with_copy(file, copy, Age::Same);
         let placeholder = match self.file_system.entry_at(hidden)? {
-            // The import sets the origin first, and starts only after the copy has been attached.
+            // An interrupted call has already attached the copy to this file: the import starts only after
+            // that step, and sets the origin xattr first.
             Some(entry) if entry.attributes.origin() == attributes.origin() => entry.fid,
             existing => {
                 if let Some(entry) = existing {
@@ -138,7 +140,8 @@ impl Replacer<'_> {
     }
 }
 
-/// The MDT's mtime can lag behind, which makes the copy of another copytool look newer than its file.
+/// Returns whether the copy has the file's present data. The mtime on the MDT can be outdated. A current copy
+/// that another copytool has written then looks newer than the file.
 fn is_current(copy: &OldCopy, age: Age, file: &Attributes) -> bool {
     age == Age::Same || (age == Age::Newer && file.reference.is_none() && copy.stored.size == file.size)
 }

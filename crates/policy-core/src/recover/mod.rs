@@ -174,8 +174,8 @@ impl<'a, D: Driver> Recovery<'a, D> {
     }
 
     fn create_files(&mut self, batch: Vec<FileToCreate>) -> Result<()> {
-        // The tree lists the directory of the orphans only if a directory is an orphan, but orphaned files
-        // need it too.
+        // An orphan is an entry without a usable path. The tree includes the directory for orphans only if
+        // one of the orphans is a directory. If all orphans are files, create it here.
         let orphans = ORPHANS_DIRECTORY.as_bytes();
         if !self.places.contains_key(orphans) && batch.iter().any(|file| file.directory() == orphans) {
             let entry = CatalogEntry { attributes: Tree::orphans_directory(), ..CatalogEntry::default() };

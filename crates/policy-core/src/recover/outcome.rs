@@ -25,7 +25,8 @@ pub enum Outcome {
     Created(BTreeSet<Shortcoming>),
     /// The file is there already, usually from an earlier run.
     Present(BTreeSet<Shortcoming>),
-    /// A second finding for a directory that was created, but has not got its default layouts.
+    /// The directory was created, but its default layouts were rejected. This is the second finding for that
+    /// directory.
     LayoutRejected,
     Skipped(Obstacle),
     Failed(Error),

@@ -15,7 +15,7 @@ const MAX_FILES_PER_TASK: usize = 32;
 pub(super) fn into_tasks(mut files: Vec<FileToCreate>, places: &Places) -> Vec<Vec<FileToCreate>> {
     files.sort_by(|one, other| one.directory().cmp(other.directory()));
 
-    // Each task gets its number within its directory.
+    // Divide the files into tasks, and number the tasks of each directory from 0.
     let mut tasks_by_mdt = BTreeMap::<_, Vec<(usize, Vec<FileToCreate>)>>::new();
     for file in files {
         let info = places.get(file.directory()).and_then(|place| place.info());
@@ -27,7 +27,8 @@ pub(super) fn into_tasks(mut files: Vec<FileToCreate>, places: &Places) -> Vec<V
         }
     }
 
-    // Each task gets its turn on its MDT. Both sorts are stable.
+    // On each MDT, alternate between the directories. Then alternate between the MDTs. This relies on both
+    // sorts being stable.
     let mut turns = Vec::new();
     for mut tasks in tasks_by_mdt.into_values() {
         tasks.sort_by_key(|(number, _)| *number);

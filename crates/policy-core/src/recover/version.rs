@@ -14,12 +14,12 @@ pub enum Preference {
     Latest,
     /// The copy that the catalog names, as long as the archive has it.
     OfCatalog,
-    /// Only the copy that the catalog names. The archive has since passed to another file system, which uses
-    /// the same FIDs.
+    /// Accept no copy except the one that the catalog names. The archive now belongs to another file system,
+    /// which uses the same FIDs.
     OnlyOfCatalog,
 }
 
-/// How the content of a copy relates to that which the file had in the catalog.
+/// Whether a copy holds the version of the file that the catalog describes, an older one or a newer one.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Age {
     Same,
@@ -65,8 +65,8 @@ pub(super) fn choose(
             || file.origin() == Some(copy.origin.as_slice())
             || is_plausible(copy.stored, file, preference))
     {
-        // If the copy's checksum record is lost, the file's reference replaces it, unless the copy proves to
-        // be a later version.
+        // If the copy's checksum record is lost, `restorable` compares the copy with the file's reference
+        // instead. The copy may still turn out to be a later version.
         if is_suspect(copy.stored, file) {
             return Ok(Some((copy, Age::Newer)));
         }
@@ -87,10 +87,11 @@ pub(super) fn choose(
     Ok(Some((copy, age)))
 }
 
-/// Judges the copy of a file that no request had archived at the time of the catalog.
+/// Decides whether to use a copy for a file that was not yet archived when the catalog was written.
 ///
-/// An earlier file with the same FID can have left the copy. Its size and mtime are no evidence against that,
-/// because a data set that is copied in again keeps them and gets its FIDs in another order.
+/// The copy may belong to an earlier file with the same FID, even if the size and the mtime match. A data set
+/// that is copied into Lustre again keeps its sizes and mtimes, but its files get their FIDs in another
+/// order.
 fn judge_first_copy(copy: OldCopy, file: &Attributes) -> Option<(OldCopy, Age)> {
     let stored = copy.stored;
     if stored.uid != file.uid {
@@ -130,9 +131,9 @@ fn is_truncated(copy: StoredCopy, file: &Attributes) -> bool {
     }
 }
 
-/// Returns whether a copy lacks the record with which our mover has archived the file. Damage can also change
-/// a copy's mtime, so a copy with the file's size and mtime is trusted only if the file was waiting to be
-/// archived again.
+/// Returns whether the copy has no checksum record, although our mover has archived the file with one. Such a
+/// copy is not suspect if the file was waiting to be archived again, and the copy has the file's size and
+/// mtime. The size and the mtime alone are not enough, because damage can also change a copy's mtime.
 fn is_suspect(copy: StoredCopy, file: &Attributes) -> bool {
     let was_waiting = !file.hsm.has_current_copy() && has_size_and_mtime_of(copy, file);
     matches!(copy.record, CopyRecord::Missing { .. }) && file.reference.is_some() && !was_waiting
@@ -145,12 +146,13 @@ fn may_be_of_other_file(copy: StoredCopy, file: &Attributes) -> bool {
         return false;
     }
 
-    // A write after the catalog sets an mtime that is not before the catalog's ctime.
+    // If the file was written after the catalog was made, its new mtime is at least the ctime in the catalog.
     let is_undated = matches!(copy.record, CopyRecord::Missing { .. }) && !file.hsm.may_have_copy();
     copy.uid != file.uid || (is_undated && copy.mtime < file.ctime)
 }
 
-/// Returns the copy that the catalog names, as the same version as the file or as an older one.
+/// Determines the age of the copy that the catalog names: `Older` if the file may have changed since it was
+/// archived, and otherwise `Same`.
 fn same_unless_changed(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
     // Lustre marks a file as dirty only while it counts as archived.
     let is_tracked = file.hsm.has(HS_ARCHIVED) || has_size_and_mtime_of(copy.stored, file);
@@ -163,7 +165,8 @@ fn has_referenced_content(copy: StoredCopy, file: &Attributes) -> bool {
     file.reference.is_some_and(|reference| (reference.size, reference.checksum) == (copy.size, checksum))
 }
 
-/// Returns whether a copy can be the one that a file without a reference had at the time of the catalog.
+/// For a file that has no reference: returns whether `copy` can be the copy that the file had when the
+/// catalog was written.
 fn is_plausible(copy: StoredCopy, file: &Attributes, preference: Preference) -> bool {
     match preference {
         Preference::OnlyOfCatalog => copy.mtime == file.mtime,
@@ -184,7 +187,9 @@ fn is_newer(copy: StoredCopy, file: &Attributes) -> bool {
     }
 }
 
-/// A file that was only waiting for its archive request comes back as the catalog shows it.
+/// Determines the age of a copy that was written after the file had reached its state in the catalog. The age
+/// is `Same` if the file was only waiting to be archived, so that the copy has the size and the mtime from
+/// the catalog.
 fn newer_unless_equal(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
     let was_archived_with_other_content = file.hsm.has_current_copy() && file.reference.is_some();
     let is_equal = has_size_and_mtime_of(copy.stored, file) && !was_archived_with_other_content;

@@ -6,7 +6,8 @@ use super::tree::{Block, Item};
 use super::{Error, Result};
 use crate::hints::MAX_DATA_BYTES;
 
-/// A command can refer to a parameter, and that one to a second parameter.
+/// Limits the nesting of parameters. A command can refer to a parameter, whose value can refer to another
+/// parameter.
 const MAX_PARAMETER_DEPTH: usize = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

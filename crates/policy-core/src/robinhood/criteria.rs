@@ -104,7 +104,7 @@ impl Translator<'_> {
     }
 
     /// Translates robinhood's `name == value` into a condition of the policy file. `name` is the term's
-    /// criterion in lower case. Fails if there is no equivalent, which is `None` in the `match`.
+    /// criterion in lower case. Fails if the policy file has no equivalent condition.
     fn translate_equality(&self, term: &Term, name: &str, value: &str) -> Result<Formula> {
         let formula = match name {
             "tree" => self.path_pattern(value).map(|path| pattern_test("path under", &path)),
@@ -135,7 +135,8 @@ impl Translator<'_> {
         formula.ok_or_else(|| unsupported(term))
     }
 
-    /// A rule never takes a file whose `flag` prevents its action, so for that rule the flag is never set.
+    /// Translates a test of the HSM flag `flag`, which prevents the action `prevented`. A rule with that
+    /// action never takes a file that has the flag. In such a rule, the test is therefore a constant.
     fn flag_test(&self, flag: &str, prevented: Kind, value: &str) -> Option<Formula> {
         let is_set = if self.kind == Some(prevented) {
             Formula::Constant(false)
@@ -145,8 +146,8 @@ impl Translator<'_> {
         Some(if values::boolean(value)? { is_set } else { !is_set })
     }
 
-    /// Returns the comparison for the files below a directory that matches the term, or `None` if none
-    /// exists.
+    /// Returns a condition that selects the files below each directory that matches `term`. The leaf is
+    /// `None` if the policy file cannot express that condition.
     fn below_directory(&self, term: &Term) -> Result<Expression<Option<String>>> {
         let (name, operator, value) = comparison(term)?;
         let pattern = match (name.as_str(), operator) {
@@ -177,8 +178,8 @@ impl Translator<'_> {
             return None;
         }
 
-        // After a leading `**`, robinhood also matches the names in the mount point, which our paths do not
-        // have.
+        // After a leading `**`, robinhood also matches the components of the mount point's own path. Our
+        // paths start below the mount point, so they lack these components.
         if let ["**", second, ..] = names[..] {
             let glob = Glob::parse(second).ok()?;
             if self.site.mount.split('/').any(|name| glob.matches(name.as_bytes())) {
@@ -186,7 +187,8 @@ impl Translator<'_> {
             }
         }
 
-        // In robinhood, any other `**` stands for at least one name. Ours also matches none.
+        // In robinhood, a `**` that is not at the start matches one or more path components. Our `**` matches
+        // zero or more.
         for name in names.iter_mut().skip(1).filter(|name| **name == "**") {
             *name = "*/**";
         }

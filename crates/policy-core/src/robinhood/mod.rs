@@ -29,7 +29,8 @@ use self::site::Site;
 use self::tree::{Block, Item, Place};
 use crate::config::{self, Accounts, MAX_RULES};
 
-/// Blocks that are read elsewhere, or that have no influence on which files a policy takes.
+/// The configuration blocks that other parts of the import handle, or that do not affect which files a policy
+/// takes.
 const OTHER_BLOCKS: &[&str] = &[
     "General",
     "ChangeLog",
@@ -110,8 +111,8 @@ pub fn import(path: &Path, sources: &dyn Sources, accounts: &dyn Accounts) -> Re
         return Err(first_over_limit.place.error(format!("more than {MAX_RULES} policies are defined")));
     }
 
-    // A policy that cannot be converted does not prevent the others. Each success checks the whole file
-    // again, so its warnings replace the earlier ones.
+    // If a policy cannot be converted, continue with the next one. After each converted policy, the whole new
+    // file is validated again, so the new warnings replace the earlier ones.
     for definition in file.all("define_policy") {
         let name = definition.id()?.to_owned();
         match import.add_policy(definition, &site) {

@@ -104,7 +104,7 @@ struct Case {
     settings: Vec<String>,
 }
 
-/// All cases that have the same settings.
+/// The conditions of all [`Case`]s that have the same action settings.
 struct Group {
     alternatives: Vec<Formula>,
     settings: Vec<String>,
@@ -187,7 +187,8 @@ impl Policy<'_> {
         }
     }
 
-    /// With a watermark, the order decides which files are released. Otherwise it only decides when.
+    /// Compares robinhood's sort order with ours. With a watermark, the order decides which files are
+    /// released. Without a watermark, it only decides how soon the rule takes each file.
     fn check_sort_order(&self, has_watermark: bool, notes: &mut Notes) -> Result<()> {
         let order = match self.parameters.optional("lru_sort_attr")? {
             Some(order) => order,
@@ -231,7 +232,8 @@ impl Policy<'_> {
                 ignored.push(self.translate(ignore.expression()?)?);
             }
         }
-        // `exclude` covers the entries of an unscanned directory, but not always that directory itself.
+        // `Ignore` in `FS_Scan` becomes `exclude`. That protects the entries of an ignored directory, but not
+        // always the directory itself.
         if takes_directories && let Some(scan) = self.site.file.block("FS_Scan")? {
             for ignore in scan.all("Ignore") {
                 ignored.push(self.translate(ignore.expression()?)?);
@@ -312,7 +314,8 @@ impl Policy<'_> {
             return Ok(classes.map(case).collect());
         }
 
-        // In a remove policy, `rm_time > AGE` becomes the rule's grace period. A purge has an age too.
+        // In a remove policy, `rm_time > AGE` becomes the rule's grace period. In a purge policy, a condition
+        // such as `last_mod > AGE` also becomes a setting of the rule.
         let (condition, age) = self.split_off_age(block.required("condition")?)?;
         let action = self.action(block)?;
 

@@ -7,7 +7,8 @@ use super::{Result, values, yaml};
 use crate::config::Accounts;
 use crate::units::format_duration;
 
-/// The keys of `FS_Scan` (`fs_scan_main.c`), except `scan_only`. Dropping that one would widen every policy.
+/// The accepted keys of `FS_Scan` (`fs_scan_main.c`). `scan_only` is rejected: if the import ignored it,
+/// every policy would apply to more files.
 const SCAN_KEYS: &[&str] = &[
     "Ignore",
     "completion_command",

@@ -32,7 +32,7 @@ const CONVERTED_PARAMETERS: &[&str] = &[
     "schedulers",
     "rate_limit",
 ];
-/// The parameters that the conversion drops. Without them, a policy takes no more files than before.
+/// The parameters that the conversion drops. Dropping them does not make a policy take more files.
 const TUNING_PARAMETERS: &[&str] = &[
     "action_timeout",
     "check_actions_interval",

@@ -1,5 +1,5 @@
-//! The candidates that a run has yet to process. A run can last for days, and many rules can have one, so the
-//! candidates are packed into about a third of their size.
+//! The candidates that a run has yet to process. A run can last for days, and many rules can run at the same
+//! time. The candidates are therefore packed into about a third of their size.
 
 use super::selection::Candidate;
 use crate::Fid;

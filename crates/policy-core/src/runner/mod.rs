@@ -162,8 +162,7 @@ impl Runner {
         }
         runner.end_run(rule, RunEnd::Interrupted, now.into());
 
-        // The schedule, the measurements and the deferred files of another definition do not apply to this
-        // one.
+        // If the rule's definition has changed, discard the old schedule, measurements and deferrals.
         let mut transaction = Transaction::default();
         let definition = policy.definition(rule);
         if runner.state.definition != definition {
@@ -228,7 +227,8 @@ impl Runner {
 
         let progress = match self.advance(&context, now, &mut transaction) {
             Ok(progress) => progress,
-            // After these errors, this runner cannot store its state. Its successor continues from the index.
+            // After these errors, this runner cannot store its state. The next runner continues from the
+            // state in the index.
             Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
             // The status shows any other error, and the next step tries again.
             Err(error) => Progress::Blocked(Blocked::Error(error.to_string())),
@@ -286,7 +286,8 @@ impl Runner {
         // A wrong clock makes files look older than they are, so destructive rules wait after a jump.
         if self.has_clock_jumped(now) {
             self.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
-            // Drop earlier requests. Only a `ctool policy run` from after the jump may end the wait.
+            // Discard the pending run requests. Only a `ctool policy run` that is given after the clock jump
+            // may end the wait.
             self.state.run_requests = run_requests;
             self.end_run(rule, RunEnd::ClockJump, now.into());
         }
@@ -297,7 +298,8 @@ impl Runner {
             return Ok(Progress::Blocked(Blocked::ClockJump));
         }
 
-        // A rule in dry-run mode never starts to act, so one that is acting has just been disabled.
+        // A rule in dry-run mode never starts to act. If such a rule is acting, it was disabled during this
+        // run.
         let mode = controls.mode_with_definition(rule, &self.state.definition);
         let was_disabled = mode == Mode::DryRun && self.is_acting();
         if mode == Mode::Paused || was_disabled {
@@ -312,7 +314,8 @@ impl Runner {
             return Ok(Progress::Blocked(Blocked::ClockAhead));
         }
 
-        // A purge rule goes by the earlier of two clocks, so that one wrong clock makes no file look older.
+        // A purge rule reads this host's clock and the MDS's clock, and uses the earlier time. If only one
+        // clock is wrong, no file then looks older than it is.
         let mut decider = context.decider;
         if rule.action.purge().is_some() {
             let Some(time) = self.mds_clock.earlier_time(context)? else {
@@ -383,7 +386,7 @@ impl Runner {
                 progress
             }
             Phase::Purging(run) => {
-                // A sweep of the quarantine between two runs has no report.
+                // Between two runs, the rule also processes its quarantine. That work has no report.
                 let mut no_report = RunReport::default();
                 let report = self.state.current.as_mut().unwrap_or(&mut no_report);
                 let mut results = StepResults::new(rule, now.into(), report, transaction);
@@ -426,8 +429,8 @@ impl Runner {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         Ok(match &context.decider.rule.action {
             Action::Remove { .. } => !indexer.is_complete(&Cursors::load(index, &self.mdts)?),
-            // Other rules can work with a partial index. They still wait a short time for the first scan,
-            // because their first run would otherwise find nothing.
+            // All rules except remove rules can work with a partial index. They still wait a short time for
+            // the first scan, because their first run would otherwise find nothing.
             _ => indexer.completed_scan.is_none() && indexer.uptime.0 < context.decider.rule.every.as_secs(),
         })
     }
@@ -560,7 +563,8 @@ impl Runner {
         self.state.total_done.bytes = self.state.total_done.bytes.saturating_add(report.done.bytes);
         self.state.total_failed += report.failed;
 
-        // Runs without any file would push the others out of the history.
+        // A run that has selected no file is not added to the history. Such runs would push the useful
+        // reports out.
         if report.selected.files > 0 {
             tracing::info!(
                 rule = rule.name,

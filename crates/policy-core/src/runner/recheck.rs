@@ -68,8 +68,8 @@ pub(super) fn eligible_living_files(
 }
 
 /// Returns whether the file was read since it was indexed. A watermark rule takes the least recently used
-/// files first. Reads leave no changelog record, so the index can rank a file too early. After one skip, its
-/// row is as current as the MDT can make it.
+/// files first. Reads leave no changelog record, so the atime in the index can be too old. A file is skipped
+/// only once for this reason, because the indexer then reads its atime from the MDT again.
 fn was_read_since_indexing(rule: &Rule, candidate: &Candidate, file: &Details) -> bool {
     rule.action.watermark().is_some()
         && candidate.attempts == 0
@@ -92,7 +92,7 @@ pub(super) fn mark_copies_for_removal(
     let living_rows = ports.index.rows(&fids)?;
     let deletion_records = ports.index.deleted(&fids)?;
 
-    // The mark prevents an undelete, so only the active engine may set it.
+    // The state `Removing` prevents an undelete, so only the active engine may set it.
     ports.actions.confirm_still_active()?;
 
     let mut marked = Vec::new();
@@ -123,7 +123,8 @@ pub(super) fn mark_copies_for_removal(
                 results.postpone(candidate, "the file was deleted again")
             }
             Ok(Lookup::Gone) => {
-                // An undelete changes the same state atomically, so only one of the two gets the copy.
+                // An undelete also changes the copy state atomically. So either this rule or the undelete
+                // gets the copy, but never both.
                 if ports.index.compare_and_set_copy_state(file.fid, file.copy, CopyState::Removing)? {
                     marked.push((*candidate, file));
                 } else {

@@ -138,9 +138,9 @@ fn check_copies(
     Ok(checked)
 }
 
-/// Marks a file as dirty, so that an archive rule takes it. This counts as a failure, so a general fault
-/// stops the run before it has affected many files. A file that is deleted, or that can no longer be
-/// released, is only skipped.
+/// Marks a file as dirty, so that an archive rule takes it. The file counts as failed, so that a fault that
+/// affects all copies stops the run early. A file that is deleted, or that can no longer be released, is only
+/// skipped.
 fn mark_dirty_and_fail(
     context: &Context<'_>,
     file: &Candidate,
@@ -154,8 +154,8 @@ fn mark_dirty_and_fail(
         _ => return results.skip(file, crate::decision::Reason::Deleted),
     };
 
-    // The file may have been written, protected or released since it was inspected. A rule that could no
-    // longer release it skips it.
+    // The file may have been written, protected or released since it was inspected. Skip the file if the rule
+    // can no longer release it.
     if let Some(reason) = obstacle(&context.decider.rule.action, &entry.attributes) {
         return results.skip(file, reason);
     }

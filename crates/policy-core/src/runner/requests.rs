@@ -157,8 +157,8 @@ impl Requests {
             }
         }
 
-        // Submit the others. Each keeps the daemon's earlier state, to tell its result from that of an older
-        // request.
+        // Submit the new requests. Store the daemon's earlier state with each one, so that the result of an
+        // older request is not mistaken for the result of the new one.
         let submissions = ports.actions.submit(&new_requests);
         let now = ports.clock.now().mono;
         for ((file, daemon_state), submission) in new_files.into_iter().zip(submissions) {
@@ -224,8 +224,9 @@ fn prepare_remove_requests(
     for (candidate, file) in recheck::mark_copies_for_removal(context, batch, results)? {
         let archive = file.attributes.hsm.archive;
 
-        // A request for such a file would fail, because the mover cannot read the origin of a deleted file.
-        // Without the file's attributes, the search finds only the copies under its own FID.
+        // A recovered file may have no copy except the old one that its origin xattr names. A remove request
+        // would then fail, because the mover cannot read the xattrs of a deleted file. The search gets empty
+        // attributes, so that it finds only the copies under the file's own FID.
         if file.attributes.origin().is_some() && !unreadable_archives.contains(&archive) {
             match context.ports.archives.find(file.fid, archive, &Attributes::default()) {
                 Ok(None) => {

@@ -131,8 +131,8 @@ impl Run {
     ) -> Result<Progress> {
         let is_release = matches!(context.decider.rule.action, Action::Release { .. });
         if is_release {
-            // A release later asks the HSM daemon for pending requests. If the daemon is down, fail now, and
-            // do not inspect the same files again and again.
+            // Before files are released, the HSM daemon is queried for pending requests. If the daemon is
+            // down, fail now, so that the same files are not inspected again and again.
             context.ports.coordinator.query_load()?;
         }
 
@@ -188,8 +188,8 @@ impl Run {
                 continue;
             };
 
-            // The batch may free enough on this file's OSTs. If it does not, the next batch starts with this
-            // file.
+            // The files already in the batch may free enough space on this file's OSTs, so end the batch
+            // here. If they free too little, the next batch starts with this file.
             if !after_batch.needs_space_of(&file) {
                 return Ok(Batch { files: batch, examined_candidates: position });
             }

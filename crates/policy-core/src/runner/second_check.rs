@@ -84,8 +84,8 @@ fn restore_if_protected(
         return Ok(());
     }
 
-    // Only a change by a user counts. The release itself changes attributes such as the pool, so testing the
-    // rule on every released file could restore all of them.
+    // Test the rule again only if a user has changed the file. The release itself changes attributes such as
+    // the pool. Without this check, every released file could fail the test and be restored.
     if hash_user_properties(&file) == release.user_properties_hash {
         return Ok(());
     }

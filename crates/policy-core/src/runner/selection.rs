@@ -36,11 +36,11 @@ impl Candidate {
     }
 }
 
-/// The files that a rule nominates, before its caps apply.
+/// The files that a rule could take, before its `limits` apply.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct Nominated {
     pub eligible: Amount,
-    /// Files that depend on an attribute that the index lacks, such as an xattr or a second name.
+    /// Files for which the rule tests something that the index lacks, such as an xattr or a second name.
     pub uncertain: Amount,
     /// Files that wait for a retry.
     pub deferred: Amount,
@@ -177,8 +177,8 @@ impl Selection {
                 self.indexed_files += 1;
             }
 
-            // An unknown verdict also makes a candidate: the check in Lustre before the action has all
-            // attributes.
+            // A file with an unknown verdict also becomes a candidate. It is checked again in Lustre before
+            // the action, and all attributes are available there.
             let verdict = decider.decide_from_index(&row.entry, &mut self.paths, index)?;
             match verdict {
                 Verdict::Eligible | Verdict::Unknown => {}
@@ -267,7 +267,8 @@ impl Selection {
     /// The limit on files is the lower of `max_files` and `max_share`, but the share allows at least
     /// `MIN_SHARE_FILES`. Files that will probably be skipped come after all others.
     pub fn finish(self, limits: &Limits, index: &dyn Index) -> Result<Selected> {
-        // The share of all files is known only now, so up to `max_files` candidates were collected.
+        // `max_share` depends on the total number of files, which is known only now. The pass has therefore
+        // collected up to `max_files` candidates.
         let file_limit = self.file_limit(limits);
         let mut candidates = self.oldest.into_sorted(limits.max_files);
 
@@ -286,7 +287,8 @@ impl Selection {
         let end_if_exhausted = if amount.files < nominated_files {
             RunEnd::Capped
         } else if self.space_to_free.is_some() {
-            // A watermark run uses up its candidates only if they do not free enough space.
+            // A watermark run stops when it has freed enough space. If it reaches the end of its candidates,
+            // it has freed too little.
             RunEnd::OutOfCandidates
         } else {
             RunEnd::Completed

@@ -99,7 +99,8 @@ impl SubmittedRequest {
             match completion.result {
                 RequestResult::Succeeded => return Some(RequestOutcome::Succeeded),
                 RequestResult::Failed(error) => {
-                    // A user who deletes a tree during a run must not stop the run with too many errors.
+                    // A request for a deleted file does not count as failed. Otherwise a user who deletes a
+                    // tree could cause so many errors that the run stops.
                     if check_file() == Some(RequestOutcome::FileDeleted) {
                         return Some(RequestOutcome::FileDeleted);
                     }

@@ -39,7 +39,7 @@ pub struct LatestCatalog {
     pub current_until: Timestamp,
     /// The time since `current_until`. A loss of the file system would lose the changes of this period.
     pub age_seconds: u64,
-    /// The size of the catalog and of those that it builds on.
+    /// The size of this catalog plus that of the earlier catalogs on which it is based.
     pub bytes: u64,
 }
 
@@ -100,8 +100,8 @@ impl CatalogStatus {
 /// catalog can take many hours, and do not count.
 fn waiting_since(state: &CatalogState, index: &IndexStatus, is_scan_only: bool) -> Option<Timestamp> {
     match state.last {
-        // In scan-only mode, the age of a catalog follows from `scan_interval`, which the administrator has
-        // chosen. So count from the time at which the last catalog was written.
+        // In scan-only mode, a catalog is only as current as the last scan, and the administrator has chosen
+        // `scan_interval`. The wait therefore starts when the last catalog was written.
         Some(last) if is_scan_only => Some(last.written),
         Some(last) => Some(last.current_until),
         None if state.error.is_some() => state.since,

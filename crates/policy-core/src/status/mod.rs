@@ -27,8 +27,8 @@ pub(crate) const MAX_INDEX_LAG: Duration = Duration::from_secs(3600);
 pub struct Status {
     pub time: Timestamp,
     pub engine: EngineStatus,
-    /// Null unless the engine is active and can read its index. `headline`, `changelogs`, `paused` and
-    /// `rules` are then empty too.
+    /// Null if the engine is not active or cannot read its index. In that case, `headline`, `changelogs`,
+    /// `paused` and `rules` are empty too.
     pub index: Option<IndexStatus>,
     /// The totals of the last survey, which is a pass over the whole index. Null until the first one has
     /// ended.
@@ -62,7 +62,7 @@ pub struct EngineStatus {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum Problem {
-    /// A worker has failed. This also reports a failure to become active, or to read the index.
+    /// A worker has failed, or the engine has failed to become active or to read the index.
     WorkerFailed {
         worker: String,
         error: String,
@@ -123,7 +123,7 @@ pub struct ChangelogStatus {
     pub last_record: Option<u64>,
     /// The time since the reader last reached the end. A client cannot query the number of unread records.
     pub lag_seconds: u64,
-    /// The last gap, until a scan has made up for it.
+    /// The last gap in this changelog. Null once a scan has brought the index up to date again.
     pub gap: Option<Gap>,
 }
 
@@ -132,7 +132,7 @@ pub struct RuleStatus {
     pub name: String,
     pub action: String,
     pub description: String,
-    /// The rule is a dry run until it is enabled with its `definition`.
+    /// If true, the rule does only dry runs until an administrator enables its current `definition`.
     pub destructive: bool,
     pub mode: Mode,
     #[serde(flatten)]
@@ -244,7 +244,8 @@ fn rule_statuses(policy: &Policy, controls: &Controls, index: &dyn Index) -> Res
             description: rule.description(),
             destructive: rule.action.is_destructive(),
             mode: controls.mode(policy, rule),
-            // Just after a reload, the stored definition is still the old one.
+            // Report the definition from the policy. Just after a reload, the stored state still has the old
+            // definition.
             state: RuleState { definition: policy.definition(rule), ..stored },
         })
     });

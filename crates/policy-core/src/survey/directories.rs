@@ -19,11 +19,12 @@ const MAX_CACHED_PARENTS: usize = 400_000;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
 pub struct Directories {
-    /// The sum of a directory at this depth includes its subdirectories. That of a higher one does not.
+    /// The deepest level that has sums. A sum at this level includes the subdirectories. A sum at a level
+    /// nearer to the root does not.
     pub depth: usize,
     /// The sums, keyed by the directory's path from the root.
     pub totals: Vec<(Vec<u8>, Totals)>,
-    /// The files below a directory that the index lacks.
+    /// The files whose path is unknown, because one of their ancestor directories is missing from the index.
     pub unknown: Totals,
 }
 

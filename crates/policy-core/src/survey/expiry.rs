@@ -1,8 +1,8 @@
 //! Drops the old records of deleted files that have no copy.
 //!
-//! An undelete of a tree also needs its directories, symlinks and empty files. Their records are kept while a
-//! file of the same deleted tree has a copy, provided that any file with a copy was deleted at about the same
-//! time.
+//! An undelete of a tree also needs its directories, symlinks and empty files. Their records are kept as long
+//! as two conditions hold: a file of the same deleted tree has a copy, and some file with a copy was deleted
+//! at about the same time.
 
 use std::collections::BTreeSet;
 use std::time::Duration;
@@ -16,12 +16,13 @@ use crate::time::Uptime;
 /// Deletions in the same or in adjacent periods can belong to one tree.
 const PERIOD: Duration = Duration::from_secs(86_400);
 
-/// A path has fewer names than this. The limit ends the search in records whose parents form a cycle.
+/// No path has this many components. The limit ends the search if the parents in the records form a cycle.
 const MAX_DEPTH: usize = 2048;
 
 #[derive(Debug)]
 pub(super) struct Expiry {
-    /// [`crate::documents::IndexerState::changes_applied_until`]. Until then, a changelog record can still report a copy.
+    /// See [`crate::documents::IndexerState::changes_applied_until`]. The age of a record is measured up to
+    /// this uptime, because a change that is not applied yet can still report a copy.
     changes_applied_until: Uptime,
     keep: Duration,
     periods_with_copies: BTreeSet<u64>,

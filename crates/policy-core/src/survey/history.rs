@@ -15,7 +15,8 @@ use crate::ports::{Index, Result, Transaction};
 use crate::time::Timestamp;
 
 const KEPT_DAYS: i64 = 366;
-/// Smaller owners are summed up. At this limit, a year of one kind of owners takes about 70 MB.
+/// Only this many of the largest owners are stored, and the rest as one sum. At this limit, a year of history
+/// takes about 70 MB for each kind of owner.
 const MAX_OWNERS_PER_DAY: usize = 5000;
 
 /// The usage at the last complete survey of a day in UTC.
@@ -80,7 +81,7 @@ impl DailyUsage {
     /// Returns `None` if no complete survey started on that day.
     pub fn load(index: &dyn Index, kind: OwnerKind, day: i64) -> Result<Option<Self>> {
         let Some(stored) = load_versioned::<StoredDay>(index, &key(kind, day))? else { return Ok(None) };
-        // The document can be from an earlier year.
+        // The keys are reused each year, so the stored document can be from an earlier year.
         if day_of(stored.time) != day {
             return Ok(None);
         }

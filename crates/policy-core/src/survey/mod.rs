@@ -93,7 +93,7 @@ struct Pass {
     profiles: ProfileSums,
     directories: DirectorySums,
     largest: LargestFiles,
-    /// Files whose provisional blocks the indexer should read again.
+    /// The files that the indexer should read again, because their block count is provisional.
     to_recount: Vec<Change>,
     expiry: Expiry,
 }
@@ -165,7 +165,7 @@ impl Pass {
             headline.covered.add_file(entry.fid, file.size, since);
 
             // A rule with a condition on an age selects a file only long after it was written. The file is
-            // overdue only if a rule selected it at the deadline too.
+            // therefore overdue only if a rule would already have selected it at `overdue_since`.
             if let Some(overdue_since) = overdue_since
                 && since <= overdue_since
                 && is_selected_by_archive_rule(&config.policy, entry, overdue_since, &mut self.paths, index)?
@@ -193,10 +193,12 @@ impl Pass {
         Ok(())
     }
 
-    /// No changelog record reports that a client has written back a file's data, so the survey has such files
-    /// read again. If the indexer is busy, they are left to the next survey.
+    /// Makes the indexer read the files with a provisional block count again. This is necessary because no
+    /// changelog record reports that a client has written back a file's data. If the indexer is busy, the
+    /// files are left to the next survey.
     fn queue_provisional_blocks(&mut self, index: &dyn Index) -> Result<()> {
-        // In an incomplete index, each survey would queue the unreadable files once more.
+        // Queue nothing while the index is incomplete. Otherwise each survey would queue the unreadable files
+        // again.
         if !self.headline.complete {
             return Ok(());
         }

@@ -16,8 +16,8 @@ use crate::time::Timestamp;
 
 /// The version of the stored [`Report`], and of the days of the history.
 pub(super) const VERSION: u32 = 1;
-/// Further users, groups or projects only count toward [`OwnerTotals::others`]. The limit takes about 10 MiB
-/// for each of the three.
+/// The number of users, groups or projects that get a sum of their own. The rest count toward
+/// [`OwnerTotals::others`]. At this limit, the sums take about 10 MiB for each of the three kinds.
 pub(super) const MAX_OWNERS: usize = 100_000;
 pub const LARGEST_FILES: usize = 100;
 

@@ -63,7 +63,7 @@ pub struct Totals {
     pub released_bytes: u64,
     /// The space on the OSTs, without that of the `files_without_blocks`.
     pub known_allocated_bytes: u64,
-    /// The files that were last read by a version of the engine that stored no blocks.
+    /// The files whose block count is unknown, because an older version of the engine has indexed them.
     pub files_without_blocks: u64,
 }
 
@@ -142,7 +142,8 @@ impl LargestFiles {
         Self { files: BTreeSet::new(), limit }
     }
 
-    /// Returns whether a file would be kept. Ask this before building its path.
+    /// Returns whether [`Self::add`] would keep this file. Call this first, to avoid building a path that is
+    /// not needed.
     pub fn has_room_for(&self, fid: Fid, size: u64) -> bool {
         self.files.len() < self.limit
             || self.files.first().is_some_and(|smallest| (size, fid) > (smallest.size, smallest.fid))

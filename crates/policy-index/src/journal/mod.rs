@@ -91,8 +91,8 @@ fn run(mut writer: Writer, health: &Mutex<Health>, stop: &Receiver<Infallible>) 
         let result = writer.step();
         let previous_error = health.lock().error.clone();
         let (error, pause) = match result {
-            // The start of a rewrite does not show that the whole journal fits, so the status keeps showing
-            // an earlier error.
+            // Keep showing an earlier error until the rewrite has ended. Before that, it is unknown whether
+            // there is space for the whole journal.
             Ok(Step::Busy) if writer.is_rewriting() => (previous_error.clone(), Duration::ZERO),
             Ok(Step::Busy) => (None, Duration::ZERO),
             Ok(Step::Idle) => (None, IDLE_INTERVAL),

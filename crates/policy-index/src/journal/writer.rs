@@ -176,8 +176,8 @@ impl Writer {
             .any(|known| known.generation == found.generation && known.bytes >= found.bytes))
     }
 
-    /// Stores the possible states of the journal in the index. Like every commit, this fails in a superseded
-    /// engine, which therefore leaves the journal alone.
+    /// Stores in the index which lengths and generations the journal file may have. Like every commit, this
+    /// fails in a superseded engine, which therefore does not change the journal.
     fn store_file_states(&self, extents: Vec<FileState>) -> Result {
         Ok(documents::commit(&self.database, DOCUMENT_KEY, &Document { extents }, Transaction::default())?)
     }
@@ -195,7 +195,8 @@ impl Writer {
             }
             for deleted in records.iter_mut().filter_map(|(_, deleted)| deleted.as_mut()) {
                 deleted.uptime = uptime;
-                // The changelog records that would have confirmed the path were in the other index.
+                // The path can no longer be confirmed, because the necessary changelog records were queued in
+                // the index that wrote this journal.
                 if deleted.evidence == Evidence::Pending {
                     deleted.evidence = Evidence::Unproven;
                     deleted.logged = None;
@@ -232,8 +233,9 @@ impl Writer {
         let file_state = FileState { bytes: expected.bytes + bytes.len() as u64, ..expected };
 
         if !batches.is_empty() {
-            // The index stores the new length first. After a crash, a longer journal would look like that of
-            // another engine, or like a newer one than the index.
+            // Store the new length in the index before appending. In the other order, a crash could leave a
+            // journal that is longer than the index expects. It would look as if another engine had written
+            // it, or as if the index were outdated.
             self.store_file_states(vec![file_state])?;
             file.write_all_at(&bytes, expected.bytes)?;
             file.sync_data()?;

@@ -205,8 +205,7 @@ impl<'a> RawRecord<'a> {
             CL_SETXATTR if matches!(self.xattr, Some(ACCESS_ACL | DEFAULT_ACL)) => {
                 Some(Change::AccessChanged(target))
             }
-            // A new access ACL leaves no record but that of its new ctime (`mdd_acl_set`,
-            // `mdt_reint_setxattr`).
+            // Setting an access ACL causes only a CTIME record (`mdd_acl_set`, `mdt_reint_setxattr`).
             CL_CTIME => Some(Change::AccessChanged(target)),
             CL_HSM if flags & HSM_EVENT_AND_ERRNO == HSM_RESTORE_SUCCEEDED => Some(Change::Restored(target)),
             CL_HSM if flags & HSM_DIRTY != 0 => Some(Change::Dirtied(target)),

@@ -54,8 +54,8 @@ impl FileInfo {
         let valid_fields = u64_at(bytes, LMD_FLAGS)?;
         let layout_bytes = bytes.get(LMD_LMM..)?.get(..u32_at(bytes, LMD_LMMSIZE)? as usize)?;
 
-        // The OSTs have the size of a file. The MDT can have the exact size, an estimate ("lazy" size), or
-        // none.
+        // The size of a file is stored on the OSTs. The MDT may have the exact size, an estimate ("lazy"
+        // size), or no size.
         let has_exact_size = valid_fields & OBD_MD_FLSIZE != 0;
         let has_estimated_size = valid_fields & OBD_MD_FLLAZYSIZE != 0;
         let mut attributes = parse_statx(statx)?;

@@ -50,8 +50,9 @@ impl OwnedCatalogs<'_> {
         DestinationCatalogs(&*self.archive.destinations()[self.index])
     }
 
-    /// Fails if the destination was handed over to another file system. A new catalog could then lack the
-    /// files that have been deleted from this file system since the hand-over.
+    /// Returns the catalogs for writing. Fails if the destination was handed over to another file system,
+    /// because a new catalog would omit the files that were deleted from this file system since the
+    /// hand-over.
     fn store_to_change(&self) -> Result<DestinationCatalogs<'_>> {
         check_not_handed_over(self.store().0).map_err(archive_error)?;
         Ok(self.store())

@@ -81,7 +81,8 @@ impl Destinations {
     ) -> Result<Option<(ArchiveId, CopyInfo)>> {
         let result = self.newest_copy_matching(fid, id, &Expected::default());
 
-        // A recovered file has no copy under its own FID until it is archived again.
+        // Also look for the copy that the origin xattr names. A recovered file has no copy under its own FID
+        // until it is archived again.
         if result == Ok(None)
             && let Some(expected) = referenced_copy(file)
             && expected.origin.is_some()

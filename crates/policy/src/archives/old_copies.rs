@@ -119,7 +119,7 @@ impl KnownDestinations {
     }
 
     /// Returns the copies of the file system `owner`. `chosen` is the destination that the administrator has
-    /// named. If coordinatool.conf has no line for `chosen`, it serves all archive ids.
+    /// named. If coordinatool.conf has no line for that destination, it is searched for all archive ids.
     pub fn copies_of(
         &self,
         owner: Option<FileSystemId>,
@@ -152,7 +152,7 @@ impl KnownDestinations {
 pub enum Attachment {
     /// The copies are those of another file system, so no request can remove them.
     Nothing,
-    /// The file uses the copy of its original, for as long as that copy exists.
+    /// The new file shares the copy of the original file, and loses its data when that copy is removed.
     Rehearsal(Destinations),
     OwnCopy(Destinations),
 }

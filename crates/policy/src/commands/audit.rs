@@ -175,7 +175,7 @@ impl Auditor<'_> {
             let Some(last) = fids.last() else { return Ok(()) };
             after = Some(*last);
 
-            // Only a copy that belongs to no file in the index is checked against Lustre.
+            // Query Lustre only for the copies that belong to no file in the index.
             let is_owner = |row: &Row| why_not_owner(row.entry.attributes.hsm, &ids).is_none();
             let with_rows = fids.iter().zip(self.site.index.rows(&fids)?);
             let unexplained_fids: Vec<Fid> = with_rows
@@ -216,8 +216,8 @@ impl Auditor<'_> {
             Some(Lookup::Unlinked | Lookup::Internal) | None => return Ok(None),
         }
 
-        // The indexer replaces the row of a living file by the record of a deleted file in one transaction.
-        // Looking for the row first therefore cannot miss both.
+        // Look for the row first, and then for the record of a deletion. The indexer replaces the row by the
+        // record in one transaction, so this order finds the file even if it is deleted in between.
         if self.site.index.row(fid)?.is_some() {
             return Ok(None);
         }

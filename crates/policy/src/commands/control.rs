@@ -97,7 +97,7 @@ pub(super) fn run(RunOptions { waiting, rules: selection }: &RunOptions) -> Resu
         match engine.send("run", Some(rule), &json!({})) {
             Ok(reply) => {
                 print_json_or_text(options, &reply, &reply.message);
-                // The reply to `run` always numbers the request.
+                // The reply to `run` always has a request number.
                 let request_number = reply.request.unwrap_or_default();
                 runs.push(AwaitedRun::new(&rule.name, request_number));
             }
@@ -192,8 +192,8 @@ impl<'a> AwaitedRun<'a> {
             };
         }
 
-        // A run that takes longer than `every` is followed by the next one at once, so the start time
-        // identifies ours.
+        // If a run takes longer than `every`, the next run starts at once. So recognize the requested run by
+        // its start time.
         if let Some(current) = &state.current {
             let our_start = *self.started.get_or_insert(current.started);
             if current.started == our_start {
@@ -202,8 +202,8 @@ impl<'a> AwaitedRun<'a> {
             }
         }
 
-        // Our run has ended. Use the last report if it is not in the history, which omits runs without files,
-        // or if it ended before its start time was seen.
+        // The requested run has ended. Fall back on the last report if the run has selected no file, because
+        // the history omits such runs, or if the run ended before this command saw its start time.
         let in_history = state.history.iter().find(|run| Some(run.started) == self.started);
         Ok(in_history.or(state.last.as_ref()))
     }

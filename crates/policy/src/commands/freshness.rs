@@ -81,9 +81,9 @@ pub(super) fn wait_for_recent_deletions(site: &Site) -> Result<()> {
 
     let started = Instant::now();
     let mut indexer = site.indexer()?;
-    // The index measures time as the engine's uptime. A changelog reader that sees a later uptime than this
-    // one starts its pass after this call, and so reads all earlier deletions. `paths_final_until` is the
-    // uptime up to which all deletions have their final paths.
+    // The index measures time as the engine's uptime. All deletions up to `paths_final_until` have their
+    // final paths. Wait until that value is later than `uptime_at_call`. Each changelog reader has then
+    // started a pass after this call, and so has read all earlier deletions.
     let uptime_at_call = indexer.uptime;
     let _bar =
         Bar::start().inspect(|bar| bar.set_message("waiting for the engine to record recent deletions"));

@@ -153,8 +153,8 @@ impl<'a> Preview<'a> {
             selected = select(site, rule, Some(level.space_to_free.clone()))?;
         }
 
-        // `capped` means that the rule's `limits` leave files to later runs. That is not so for a watermark
-        // run that needs fewer than all its candidates.
+        // `capped` means that the rule's `limits` leave files to later runs. A watermark run is not capped if
+        // it needs only some of its candidates.
         let needs_all_candidates = selected.amount.files == selected.candidates.len() as u64;
         let capped = selected.end_if_exhausted == RunEnd::Capped && needs_all_candidates;
 

@@ -66,8 +66,8 @@ pub(super) struct Engine {
     /// Watermark rules have their own queue for passes over the index, so that a full OST does not wait for
     /// the passes of all other rules.
     pub watermark_passes: PassQueue,
-    /// Held during each step of a purge rule. Two rules would otherwise purge the same excess over a
-    /// watermark at the same time.
+    /// Held during each step of a purge rule. Otherwise two rules could work at the same time, and each would
+    /// purge enough files to reach the watermark.
     pub purge_turn: Mutex<()>,
     config: Mutex<Arc<Config>>,
     clients: Mutex<Arc<Clients>>,

@@ -45,7 +45,8 @@ pub(super) enum Job {
         mdts: Vec<MdtIndex>,
         scan_interval: Option<Duration>,
     },
-    /// An MDT without a configured user has a reader that fails, which raises an alert.
+    /// Reads the changelog of an MDT. If no changelog user is configured for the MDT, this job fails and so
+    /// raises an alert.
     Reader {
         mdt: MdtIndex,
         user: Result<String>,
@@ -74,8 +75,8 @@ pub(super) enum Job {
         rule: String,
         notify: Notify,
     },
-    /// After a crash, returns the files that were used during their purge from the quarantine to their names.
-    /// Also withdraws the lists of purge rules that were removed from the policy.
+    /// Cleans up after a crash: a file that was used during its purge is moved from the quarantine back to
+    /// its path. Also withdraws the lists of purge rules that were removed from the policy.
     PurgeCleanup {
         policy: Arc<Policy>,
     },
@@ -282,7 +283,7 @@ fn clean_up_after_purges(engine: &Engine, term: &Term, policy: &Policy) -> Resul
     );
     withdraw_lists_of_other_rules(policy, &term.index, &lists, &term.claim)?;
 
-    // Any other purge rule takes over the quarantine of a removed one.
+    // If a purge rule was removed, any remaining purge rule takes over its files in the quarantine.
     let has_purge_rule = policy.purge_rules().next().is_some();
     *engine.abandoned_files.lock() = if has_purge_rule { 0 } else { total_amount(&batches).files };
     rescue?;

@@ -114,7 +114,8 @@ fn wait_for_purge(engine: &Engine) {
     std::mem::forget(engine.purge_turn.try_lock_for(PURGE_STOP_TIMEOUT));
 }
 
-/// A worker that hangs raises an alert instead: restarting does not help while a Lustre server is down.
+/// Feeds systemd's watchdog even while a worker hangs. Such a worker only raises an alert, because a restart
+/// does not help while a Lustre server is down.
 async fn feed_watchdog() {
     let Some(interval) = systemd::watchdog_interval() else { return };
     loop {

@@ -37,8 +37,8 @@ impl Probe {
             return Ok(());
         }
 
-        // The reader notices a wrong user only from records that are written after it has reached the end of
-        // the log.
+        // Probe only after the reader has reached the end of the log. The reader can detect a wrong changelog
+        // user only from records that are written after that.
         let cursor: Cursor = documents::load(index, &Cursor::key(self.mdt))?;
         if cursor.read_to_end_at == self.first_read_to_end_at {
             return Ok(());
@@ -61,7 +61,8 @@ impl Probe {
                 engine.changelog_faults.lock().insert(self.mdt, fault);
                 RETRY_INTERVAL
             }
-            // This raises no alert: the changelog may be fine, and an MDT can forbid `lfs mkdir` for good.
+            // A probe that cannot run raises no alert. The changelog may be fine, and an MDT can be
+            // configured to always reject `lfs mkdir`.
             Err(error) => {
                 let error = error.to_string();
                 if self.last_error.as_ref() != Some(&error) {

@@ -22,8 +22,8 @@ const CHECK_INTERVAL: Duration = Duration::from_secs(1);
 /// An engine that cannot read its index for this long releases its claim on the file system, because a
 /// standby may be able to read the index.
 const MAX_INDEX_OUTAGE: Duration = Duration::from_secs(30);
-/// The time between two attempts to load invalid rules. A name service that was down at boot comes back by
-/// itself.
+/// The time between two attempts to load invalid rules. A retry can succeed without an edit, for example if
+/// the name service was down at boot.
 const RULES_RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
 pub(super) struct Reload;

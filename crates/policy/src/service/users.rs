@@ -24,7 +24,8 @@ use crate::coordinator::tls_paths;
 
 /// The time in which an undelete that has lost its client may finish its batch of files.
 const UNDELETE_STOP_TIMEOUT: Duration = Duration::from_secs(60);
-/// The total time for which an undelete may wait for a slow reader. It can hold a lock meanwhile.
+/// The total time for which an undelete may wait for a client that reads its output slowly. The limit is
+/// needed because the undelete can hold a lock meanwhile.
 const MAX_UNDELETE_WRITE_WAIT: Duration = Duration::from_secs(10);
 
 /// Binds `user_listen`, if it is set, and starts its thread.
@@ -112,8 +113,8 @@ fn failed(cause: impl std::fmt::Display) -> Refusal {
     RefusalKind::Failed.because(format!("cannot run the command: {cause}"))
 }
 
-/// Sends the exit code of the process, or kills it if nobody waits for that. The slot stays taken until the
-/// process has ended, even if it hangs in Lustre.
+/// Sends the exit code of `child` to `exit`. Kills the process if the receiver of `exit` is dropped. `slot`
+/// is held until the process has ended, even if the process hangs in Lustre.
 async fn supervise(
     mut child: Child,
     (slot, _exit_guard): (Slot, ExitGuard),
@@ -158,7 +159,7 @@ async fn forward(
     let mut is_stdout_open = true;
     let mut is_stderr_open = true;
     while is_stdout_open || is_stderr_open {
-        // A warning usually comes before the output to which it refers.
+        // Read standard error first, because a warning usually comes before the output to which it refers.
         tokio::select! {
             biased;
             () = client.disconnected() => return Err(failed("the client has disconnected")),

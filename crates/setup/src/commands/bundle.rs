@@ -23,7 +23,8 @@ pub(super) fn run(options: &BundleOptions) -> Result {
     let created = DirBuilder::new().recursive(true).mode(0o700).create(directory);
     created.with_context(|| format!("cannot create {}", directory.display()))?;
 
-    // This also finds a missing secret, before a step of the replacement is taken.
+    // Build the bundles even with `--replace-authority`, so that a missing secret is reported before the
+    // replacement advances.
     let mut bundles = keys.bundles(&site, &hosts, if options.renew { Renewal::All } else { Renewal::Due })?;
     if options.replace_authority {
         if keys.is_new() {

@@ -67,7 +67,8 @@ fn read_standard_input() -> io::Result<Vec<u8>> {
     read_up_to(io::stdin().lock(), MAX_BUNDLE_BYTES)
 }
 
-/// Prints the result as one line of JSON, also if it is an error. The exit code is left to ssh and the shell.
+/// Prints the result as one line of JSON, also if it is an error. A failed step exits with 0, so any other
+/// exit code means that the step could not be run at all.
 pub(super) async fn run_step() -> Result {
     let result: Result<Report, String> = requested_step().await.map_err(|error| error.to_string());
     say(&serde_json::to_string(&result)?);

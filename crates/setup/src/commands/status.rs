@@ -17,7 +17,8 @@ use crate::output;
 use crate::report::{Change, Report};
 use crate::site::{Role, Site};
 
-/// The services and `ctool doctor` begin to warn at the same time.
+/// How long before a certificate expires this command warns. The services and `ctool doctor` use the same
+/// period.
 const WARNING_PERIOD: Duration = Duration::from_secs(30 * 86_400);
 
 pub(super) async fn run(access: &SiteAccess) -> Result {

@@ -30,7 +30,8 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
     let generated = |change| Some(Decision { change, content: wanted.content.clone() });
     let Some(found) = found else { return generated(Change::Create) };
 
-    // The mode of a configuration file is the administrator's choice, but that of a key is not.
+    // The administrator may change the mode of a configuration file. The mode of any other file, such as a
+    // private key, is restored.
     if found.content == wanted.content {
         if found.has_other_permissions && !wanted.kind.is_editable() {
             return generated(Change::RestorePermissions);
@@ -64,21 +65,23 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
     }
 }
 
-/// Returns whether a file has only comments, or only the setting with which coordinatool's package has it.
+/// Returns whether a file has no setting other than the one that coordinatool's packages install.
 pub(crate) fn has_no_settings(text: &str) -> bool {
     text.lines()
         .map(str::trim)
         .all(|line| line.is_empty() || line.starts_with('#') || line == PACKAGED_SETTING)
 }
 
-/// A manager that was not running during a change writes that change into its own file, in its own layout and
-/// with a comment that must stay. So the values are compared before the lines.
+/// Merges the HA configuration. If a manager was down during a configuration change, it later writes the
+/// change into its own file. It uses its own formatting, and adds a comment that must stay. This function
+/// therefore compares the YAML values first, and merges line by line only if necessary.
 fn merge_ha(base: &str, found: &str, wanted: &str) -> Option<String> {
     if has_same_values(found, wanted) {
         return Some(found.to_owned());
     }
 
-    // Comments at the ends of lines cannot be carried over, so the lines decide if there are any.
+    // Merge line by line if a value was edited, or if an edited line ends with a comment. Otherwise take
+    // `wanted`, and put the added comment lines before it.
     let is_comment = |line: &&str| line.trim_start().starts_with('#');
     let mut own_lines = found.lines().filter(|line| !base.lines().any(|other| other == *line));
     if !has_same_values(found, base) || own_lines.any(|line| !is_comment(&line) && line.contains('#')) {

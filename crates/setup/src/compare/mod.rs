@@ -79,7 +79,8 @@ pub(crate) fn compare<'a>(
 
 impl<'a> Comparison<'a> {
     fn check_origin(&mut self, bundle: &Bundle) {
-        // A host that has left its site may join another one.
+        // Check the origin only if setup still has files or units on the host. A host that has left its site
+        // may join another one.
         let is_in_use = !self.state.files.is_empty() || !self.state.units.is_empty();
         match self.state.origin.replace(bundle.origin.clone()) {
             Some(origin) if is_in_use && origin.site != bundle.origin.site => {
@@ -109,7 +110,8 @@ impl<'a> Comparison<'a> {
             }
         }
 
-        // The comments of a package's file would fill the screen.
+        // When a package's default file is replaced, do not show its old content. Its comments would fill the
+        // screen.
         let old = match found {
             Some(found) if change != Change::ReplaceDefault => found.content.as_str(),
             _ => "",
@@ -129,7 +131,8 @@ impl<'a> Comparison<'a> {
         self.writes.push(Write { file, content, change });
     }
 
-    /// Makes the units read a file again that may have had edits. Their digests cover only generated content.
+    /// Makes the units that use `file` restart or reload. The file may have had manual edits, which the
+    /// units' digests do not show: they cover only generated content.
     fn forget_settings(&mut self, bundle: &Bundle, file: &File) {
         for active in self.state.units.values_mut() {
             if !bundle.unit(active.service).is_some_and(|unit| unit.configuration.contains(&file.path)) {

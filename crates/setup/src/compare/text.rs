@@ -60,7 +60,8 @@ fn hunks<'a>(old: &[&str], new: &'a str) -> Vec<Hunk<'a>> {
     let end = old.iter().rev().zip(new.iter().rev()).take_while(|(old, new)| old == new).count();
     let (old, new) = (&old[..old.len() - end], &new[..new.len() - end]);
 
-    // Each hunk lies between two common lines. The ends of the texts count as one more.
+    // Each hunk ends before a common line. Treat the end of the texts as one more common line, so that the
+    // last hunk is found too.
     let mut hunks = Vec::new();
     let mut next = (0, 0);
     for (in_old, in_new) in common_lines(old, new).into_iter().chain([(old.len(), new.len())]) {

@@ -27,7 +27,7 @@ pub(crate) enum Activity {
 pub(crate) enum SeedState {
     Missing,
     PackageDefault,
-    /// Setup, for this site.
+    /// Setup has written the file for this site.
     Own,
     Foreign,
 }

@@ -74,7 +74,7 @@ impl Authorities {
         self.stage
     }
 
-    /// Returns the certificate of a current authority that does not exist.
+    /// Returns the path of a current authority's certificate if that file is missing.
     pub(super) fn missing(&self) -> Option<PathBuf> {
         let certificates =
             SIGNERS.map(|signer| Authority::paths(&self.directory(CURRENT, signer)).certificate);
@@ -183,7 +183,7 @@ impl Authorities {
 
 impl Drop for Authorities {
     fn drop(&mut self) {
-        // The next `open` deletes the drafts too, and reports the error.
+        // Ignore an error. The next `open` tries again to delete the drafts, and reports a failure.
         let _ = delete(&self.parent.join(DRAFTS));
     }
 }

@@ -65,7 +65,8 @@ impl Keys {
             return Err(format!("other users can access {directory}; run chmod 700 {directory}").into());
         }
 
-        // A new authority would cut each host off from those that do not have it yet.
+        // Do not replace a lost authority silently. The hosts with the new authority could not connect to
+        // those that still have the old one.
         let stored = load_record(&directory.join(RECORD_FILE))?;
         let mut authorities = Authorities::open(parent)?;
         if let (Some(_), Some(missing)) = (&stored, authorities.missing()) {
@@ -97,8 +98,8 @@ impl Keys {
         self.authorities.issued_by_hand()
     }
 
-    /// Takes the next step of replacing the authority. Except for the first step, it takes effect at once, so
-    /// all hosts must have the bundles of the previous one.
+    /// Takes the next step of replacing the authority. Every step except the first takes effect at once, so
+    /// all hosts must already have the bundles of the previous step.
     pub(crate) fn advance(&mut self, site: &Site) -> Result {
         self.record.origin.generation += 1;
         if self.stage() != Stage::Single {
@@ -199,7 +200,7 @@ fn load_record(path: &Path) -> Result<Option<Record>> {
         json => json.with_context(|| format!("cannot read {}", path.display()))?,
     };
 
-    // The parser's message could quote a key.
+    // Omit the parser's message, because it could contain a private key.
     match serde_json::from_slice::<Record>(&json) {
         Ok(record) if record.format <= FORMAT => Ok(Some(record)),
         _ => Err(format!("{} is damaged, or a newer ctool has written it", path.display()).into()),

@@ -133,7 +133,8 @@ impl Activation<'_> {
     /// Returns when the service works again, so that its next instance can restart.
     async fn restart(&self) -> Result {
         if self.unit.service == Service::Etcd {
-            // A member that serves nobody can restart at any time, but may have to wait for the others.
+            // A member that is not part of a majority serves no client, so it can restart at any time. It may
+            // become ready only after the other members have restarted too.
             if etcd::check(&self.bundle.host).await.is_err() {
                 systemd::control(&["stop"], self.name).await?;
                 return self.start().await;
@@ -154,8 +155,8 @@ impl Activation<'_> {
         match self.unit.service {
             Service::Redis => match redis::reload_certificates(bundle).await {
                 Ok(()) => Ok(()),
-                // Its certificate has expired, or it has missed a change of the authority. It then rejects
-                // all other clients too, so a restart interrupts nothing.
+                // redis has an expired certificate, or has missed a change of the authority. All other
+                // clients then fail to connect too, so a restart interrupts nothing.
                 Err(_) => systemd::control(&["restart"], self.name).await,
             },
             Service::Sentinel => redis::forget_former_sentinels(bundle).await,

@@ -117,12 +117,14 @@ async fn admit_through(bundle: &Bundle, contact: &str) -> Result<Admission> {
     let members = bundle.members.etcd.iter().filter(is_member).cloned().collect();
 
     match present.iter().find(|member| member.is_on(&bundle.host)) {
-        // The other founding members were faster, or an interrupted installation has added this host.
+        // This host is a member that has never run. Either the other members have started the new cluster
+        // first, or an interrupted installation has added this host.
         Some(own) if own.client_urls.is_empty() => {
             let state = if own.name.is_empty() { ClusterState::Existing } else { ClusterState::New };
             return Ok(Admission { members, state });
         }
-        // This host has lost its data. With its old id, it could vote against what it had confirmed.
+        // This host has lost its data, so remove it and add it again. Under its old member id, it could cast
+        // votes that contradict what it had acknowledged before.
         Some(own) => remove(contact, own).await?,
         None => {}
     }

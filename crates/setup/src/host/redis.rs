@@ -89,7 +89,8 @@ pub(super) async fn forget_former_sentinels(bundle: &Bundle) -> Result {
         return Ok(());
     }
 
-    // A reset also forgets the replicas, and only a running master can name them again.
+    // `SENTINEL RESET` also makes the Sentinel forget the replicas, which it can learn again only from a
+    // running master. So check the master first.
     retry(async || check_sentinel(bundle).await).await?;
     ask(bundle, &bundle.host, SENTINEL_PORT, &["SENTINEL", "RESET", MASTER_NAME]).await?;
     retry(async || check_sentinel(bundle).await).await

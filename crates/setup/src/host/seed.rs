@@ -49,7 +49,8 @@ async fn is_as_packaged(path: &str, platform: Platform) -> bool {
         command("rpm", &["--verify", "--nodeps", "--noscripts", "--file", path])
     };
 
-    // Both print a line for each changed file, whose first word has a 5 if the digest differs.
+    // dpkg and rpm both print a line for each changed file. The first word of the line contains a 5 if the
+    // file's digest differs.
     let Ok(changes) = output(&mut verify, QUERY_TIMEOUT).await else { return false };
     let is_changed =
         |line: &str| line.ends_with(path) && line.split(' ').next().is_some_and(|flags| flags.contains('5'));

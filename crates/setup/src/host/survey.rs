@@ -49,7 +49,7 @@ fn files(bundle: &Bundle, state: &State) -> Result<BTreeMap<String, Found>> {
     for path in paths.collect::<BTreeSet<_>>() {
         let Some((content, access)) = disk::read(path)? else { continue };
 
-        // A group is missing if its package is, which the comparison reports.
+        // Ignore an unknown group. It means that a package is not installed, which the comparison reports.
         let wanted = bundle.files.iter().find(|file| file.path == *path);
         let wanted = wanted.and_then(|file| Access::of_root(file.group.as_deref(), file.mode()).ok());
         let has_other_permissions = wanted.is_some_and(|wanted| wanted != access);
@@ -73,7 +73,8 @@ pub(super) async fn obstacles(bundle: &Bundle) -> Vec<Obstacle> {
         return vec![Obstacle::OtherHost { expected: bundle.host.clone(), found }];
     }
 
-    // The daemon listens on the address of its name, which Debian's installer sets to 127.0.1.1.
+    // The daemon listens on the address of its host name, so that must not be a loopback address. Debian's
+    // installer maps the name to 127.0.1.1.
     let mut obstacles = Vec::new();
     if bundle.unit(Service::Daemon).is_some()
         && addresses(&bundle.host).first().is_some_and(IpAddr::is_loopback)

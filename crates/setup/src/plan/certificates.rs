@@ -27,7 +27,7 @@ pub(crate) enum Purpose {
     Policy,
     /// The web UI as the client of the other services.
     Web,
-    /// The web UI towards browsers.
+    /// The web UI as the HTTPS server for browsers.
     Https,
     /// `ctool`.
     Admin,
@@ -104,7 +104,8 @@ impl Purpose {
             Self::Web => (WEB_DIRECTORY, "web"),
             Self::Https => (WEB_DIRECTORY, "https"),
             Self::EtcdClient => ("/etc/coordinatool/etcd", "manager"),
-            // /etc/coordinatool may be closed to these users, and they may own /etc/etcd and /etc/redis.
+            // The users etcd and redis get directories of their own. They may have no access to
+            // /etc/coordinatool, and they may own /etc/etcd and /etc/redis.
             Self::Etcd => ("/etc/coordinatool-etcd", "etcd"),
             Self::Redis => ("/etc/coordinatool-redis", "redis"),
         };

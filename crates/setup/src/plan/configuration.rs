@@ -174,7 +174,8 @@ pub(super) fn ha_yaml(site: &Site) -> Yaml {
     cluster.push(entry("name", string(&site.name)));
     cluster.extend(cluster_settings(site).iter().cloned());
 
-    // The hosts come first, so that a new host does not conflict with keys that were appended by hand.
+    // Put `hosts` at the top of the file. A new host then causes no merge conflict with keys that were
+    // appended by hand.
     let mut entries = vec![entry("hosts", list(hosts)), entry("cluster", mapping(cluster))];
     entries.extend(site.ha.iter().filter(|(key, _)| key.text != "cluster").cloned());
     Yaml::new(HEADER, &entries)

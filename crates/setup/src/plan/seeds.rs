@@ -7,7 +7,8 @@ use crate::service::{ETCD_CLIENT_PORT, ETCD_PEER_PORT, REDIS_PORT, SENTINEL_PORT
 /// The name under which the Sentinels monitor the master.
 pub(crate) const MASTER_NAME: &str = "coordinatool";
 
-/// It differs from the packages' directories, where etcd may have created a cluster of its own.
+/// This is not the data directory of the distributions' packages, because etcd may already have created a
+/// cluster of its own there.
 pub(crate) const ETCD_DATA_DIRECTORY: &str = "/var/lib/etcd/coordinatool";
 
 /// The length of a Sentinel's id (`CONFIG_RUN_ID_SIZE` in redis's server.h).

@@ -182,7 +182,7 @@ impl Host<'_> {
     }
 }
 
-/// Formats the settings of `coordinatool.conf`, without those that only `ignored` reads.
+/// Formats the settings of `coordinatool.conf`. Omits the keys that only the program `ignored` reads.
 fn lines(settings: &[Setting], ignored: Owner) -> String {
     let is_ignored = |name: &str| KEYS.iter().any(|key| key.name == name && key.owner == ignored);
     settings

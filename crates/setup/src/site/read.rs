@@ -107,7 +107,7 @@ fn read_root(reader: &mut Reader<'_>, root: &Node, site: &mut Site) {
 fn check_sections(reader: &mut Reader<'_>, root: &Node, site: &Site) {
     use Role::{Hsm, Managers, Movers, Policy, Web};
 
-    // Each key with the roles that require it, and those that use it.
+    // Each entry has a key, the roles that require the key, and the roles that use it.
     let sections: [(&str, &[Role], &[Role]); 7] = [
         ("mount", &[Hsm, Movers, Policy], &[Hsm, Movers, Policy]),
         ("archive", &[Movers], &[Movers, Policy]),

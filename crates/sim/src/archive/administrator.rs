@@ -45,7 +45,7 @@ impl Site {
 
         for index in 0..destinations {
             self.world().storages[index].owner.take_if(|owner| *owner != id);
-            // Ignore the result, because the callers have stopped the faults before an adoption.
+            // Ignore the result, because no faults are injected during an adoption.
             let _ = self.on_mover(Task::Administer, |mover| {
                 mover.archive.adopt_destination(index, Adopt::EvenIfEmpty)
             });
@@ -73,13 +73,15 @@ impl Site {
 
     /// Creates a released placeholder, and gives it the copies of `old` that hold `bytes`.
     fn recover(&self, old: Fid, bytes: Vec<u8>) {
-        // After a reformat, the placeholder of this or another file can get the old FID.
+        // After a reformat, FIDs are reused. Create further placeholders, so that `old` can become the FID of
+        // this file's placeholder or of an unrelated one.
         while self.world().wants_another_placeholder(old) {
             self.create_placeholder(old, &bytes);
         }
         let new = self.create_placeholder(old, &bytes);
 
-        // Another tool overwrites the copy that has the FID of its placeholder.
+        // Look for the source only now. If another tool has archived a placeholder with the FID `old`, it has
+        // overwritten the old copy.
         let source = self.world().find_source(old, &bytes);
         let is_released = self.world().lustre.files[&new].is_released;
         let is_rebound =

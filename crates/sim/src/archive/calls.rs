@@ -1,7 +1,7 @@
 //! The faults of a single call to Lustre or a destination.
 //!
-//! A caller freezes by running other events inside its call. A call that times out can take effect at any
-//! later time, which also gives the orders that nesting cannot produce.
+//! To freeze a caller, the simulator runs other events inside its call. A call that times out can take effect
+//! at any later time. This adds the orders of events that nested calls alone cannot produce.
 
 use std::time::{Duration, SystemTime};
 
@@ -26,7 +26,7 @@ pub enum Task {
 pub enum Condition {
     Undisturbed,
     Disturbed,
-    /// All its further calls fail without an effect.
+    /// All further calls of this caller fail without an effect.
     Crashed,
 }
 

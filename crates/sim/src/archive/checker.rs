@@ -15,7 +15,8 @@ use super::world::World;
 #[derive(Debug, Default)]
 pub struct Checker {
     pub violation: Option<String>,
-    /// The index of a destination, and the file and the bytes that it no longer has to hold.
+    /// The copies whose loss is no violation. Each entry has the index of a destination, a file and its
+    /// bytes.
     destroyed: BTreeSet<(usize, Fid, Vec<u8>)>,
     /// The files for which a fault may have removed all evidence that identifies a copy written by another
     /// tool.
@@ -158,7 +159,8 @@ impl World {
         }
     }
 
-    /// The new file inherits what the simulator has done to the copies of the old one.
+    /// Records a rebind. The faults that the checker has noted for the old file now apply to the new file
+    /// too.
     pub fn note_rebind(&mut self, source: &Source, new: Fid) {
         let Checker { destroyed, tampered, without_records, archived_by_other_tools, .. } = &mut self.checker;
         for files in [tampered, without_records, archived_by_other_tools] {
@@ -183,13 +185,13 @@ impl World {
         }
     }
 
-    /// Excuses the loss of these bytes, unless the destination has another copy of them that the product must
-    /// use.
+    /// Records that a fault has destroyed a copy with these bytes, so that their loss is no violation. The
+    /// loss still is a violation if the destination has a spare copy that the product must use.
     pub fn note_destroyed_copy(&mut self, index: usize, fid: Fid, bytes: Vec<u8>) {
         self.checker.tampered.insert(fid);
 
-        // While a mover is working, the loss is excused even if there is a spare copy, because the mover may
-        // already have decided to delete that copy.
+        // While a mover is working, tolerate the loss even if there is a spare copy. The mover may already
+        // have decided to delete that copy.
         let file = self.lustre.files.get(&fid);
         let is_needed = file.is_some_and(|file| file.is_or_can_be_released() && file.bytes == bytes);
         if !(is_needed && self.is_idle() && self.has_spare_copy(index, fid, &bytes)) {
@@ -208,7 +210,8 @@ impl World {
     /// Records that the MDT was restored from a backup. The copies of the file versions in that backup may
     /// have been deleted from the trash since the backup was made.
     pub fn note_restored_mdt(&mut self) {
-        // Another tool's later copy looks the same whether or not the MDT has lost that archive.
+        // A later copy from another tool looks the same whether or not the restored MDT has lost the request
+        // that wrote it.
         for (fid, file) in &mut self.lustre.files {
             if self.checker.archived_by_other_tools.contains(fid) && file.archiver == Tool::Mover {
                 file.archiver = Tool::PreviousMover;

@@ -60,8 +60,8 @@ enum Transfer {
     Rename,
 }
 
-/// The entry gets its name and time before the call, and takes whichever copy is current when the call
-/// arrives.
+/// Moves or links a copy into the trash. The name and time of the trash entry are chosen before the call. The
+/// entry gets whichever copy is current when the call takes effect.
 fn add_to_trash(port: &Port, fid: Fid, transfer: Transfer) -> Result<bool> {
     let (time, random) = {
         let mut world = port.site.world();

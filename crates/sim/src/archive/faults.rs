@@ -71,8 +71,8 @@ impl World {
         let references: Vec<_> = xattrs.values().filter_map(|value| reference::decode(value).ok()).collect();
         let [(owner, reference)] = references[..] else { return };
 
-        // A running archive may be about to replace the reference, and an MDT from a backup brings back
-        // another one.
+        // The file's reference must stay as it is. A running archive request could replace it, and so could
+        // the restore of an MDT from a backup.
         let may_lose_reference =
             !self.is_idle() || self.scenario.restores_mdt || self.scenario.has_other_tools();
         let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };
@@ -106,7 +106,8 @@ impl World {
         }
     }
 
-    /// The keys of a bucket hold the records, so only a directory can lose them.
+    /// Deletes the checksum records, which a directory stores in xattrs. A bucket cannot lose them, because
+    /// they are part of its object keys.
     fn lose_xattrs(&mut self, index: usize) {
         if self.storages[index].kind == Kind::Bucket {
             return;

@@ -45,7 +45,8 @@ pub struct LustreFile {
     pub stamp: Option<Stamp>,
     pub request: Option<Request>,
 
-    /// The tool whose archive Lustre has accepted last. Lustre does not know this and the following fields.
+    /// The tool whose archive request Lustre has accepted last. This field and the following ones exist only
+    /// in the model, not in real Lustre.
     pub archiver: Tool,
     /// The last write has set a new mtime, so no copy with other content has the same mtime.
     pub has_telling_mtime: bool,

@@ -108,7 +108,8 @@ impl Site {
             && let Some(file) = world.lustre.files.get_mut(&fid)
         {
             let has_ended = file.request.take_if(|current| *current == request).is_some();
-            // Skip released files: the HSM simulator checks that no archive error reaches the MDT for them.
+            // Skip released files. The HSM simulator checks that a failed archive request for such a file is
+            // never reported to the MDT.
             if has_ended && dirties && file.archived_version.is_some() && !file.is_released {
                 file.is_dirty = true;
             }

@@ -62,7 +62,8 @@ impl World {
         self.storages[0].contents.copies.insert(directory::path(fid), copy);
         self.report.posix_archives += 1;
 
-        // While the first destination is unavailable, only the mtime shows that the second one is outdated.
+        // While the first destination is unavailable, only the mtime shows that the copy in the second
+        // destination is outdated.
         if self.storages.len() > 1 && !file.has_telling_mtime {
             self.checker.tampered.insert(fid);
         }

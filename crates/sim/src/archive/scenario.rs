@@ -1,5 +1,5 @@
-//! The choices that hold for a whole seed. Most seeds have only some kinds of faults, so that their effects
-//! add up.
+//! The choices that hold for a whole seed. Most seeds enable only a few kinds of faults, so that the effects
+//! of those faults can accumulate.
 
 use super::storage::Kind;
 use crate::lustre_version::LustreVersion;
@@ -25,7 +25,8 @@ const LATE_CALLS: [&str; 4] =
 /// `docs/internals/archive-format.md`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Mtimes {
-    /// A write sets a new mtime or keeps the old one. A released file can get a new one.
+    /// A write sets a new mtime or keeps the old one. Without a write, only a released file can get a new
+    /// mtime.
     OfReleasedFiles,
     /// Any file can get a new mtime.
     OfAllFiles,
@@ -101,8 +102,8 @@ impl Scenario {
             Mtimes::Reused
         };
 
-        // Only timestamps show whether a copy of the earlier mover is newer than a reference. The manual
-        // therefore requires correct clocks at a site with that mover.
+        // A copy from the earlier version of the mover can be compared with a file's reference only by
+        // timestamps. The manual therefore requires correct clocks at a site that runs that version.
         Self {
             has_wrong_clocks: scenario.has_wrong_clocks && !scenario.has_previous_mover,
             mtimes,
@@ -116,7 +117,8 @@ impl Scenario {
 
     /// Returns whether two versions of a file can have the same mtime.
     pub fn writes_keep_mtimes(&self) -> bool {
-        // An MDT from a backup would give the earlier version the mtime of the later one's copy.
+        // With an MDT from a backup, a file could return to an earlier version that has the same mtime as the
+        // copy of a later version.
         self.mtimes == Mtimes::Reused || !self.restores_mdt
     }
 }

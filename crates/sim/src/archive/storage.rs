@@ -61,7 +61,8 @@ pub struct Storage {
     pub is_full: bool,
     /// The staged copies of a directory, each with the number of its attempt.
     pub staged: Vec<(Fid, u64)>,
-    /// A directory does not sync deletions, so a power loss can undo the last one.
+    /// The last deleted copy. A directory destination does not sync its deletions, so a power loss can bring
+    /// that copy back.
     pub last_deleted: Contents,
     /// Set for a bucket with cold objects. The value determines which objects are cold.
     pub cold_salt: Option<usize>,

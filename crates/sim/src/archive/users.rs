@@ -43,7 +43,7 @@ impl World {
             4..7 => return Some(self.submit(fid, Task::Remove)),
             30..34 => self.write(fid),
             34..40 if is_clean => self.write(fid),
-            // Also archive unchanged files, which happens on Lustre after a completion was lost.
+            // Also archive unchanged files. Real Lustre does so after the completion of a request was lost.
             7..13 if is_clean => return self.archive(fid),
             _ if is_clean => drop(self.release(fid)),
             _ if has_request => return Some(fid),
@@ -53,7 +53,8 @@ impl World {
     }
 
     fn archive(&mut self, fid: Fid) -> Option<Fid> {
-        // A failed archive would leave a copy whose mtime is that of the file, but not that of the reference.
+        // Do not archive this file again. If the request failed, it would leave a copy whose mtime matches
+        // the file, but not the file's reference.
         let file = &self.lustre.files[&fid];
         if self.scenario.mtimes == Mtimes::OfReleasedFiles
             && file.is_or_can_be_released()

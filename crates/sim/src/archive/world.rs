@@ -176,7 +176,8 @@ impl Site {
         self.world().calm_down();
         self.adopt();
 
-        // The first pass can reinstate a copy, and the second one then deletes its duplicates.
+        // Empty the trash twice. The first pass can move a copy back out of the trash, and the second pass
+        // then deletes its duplicates.
         let destinations = self.world().storages.len();
         for _ in 0..2 {
             (0..destinations).for_each(|index| self.empty_trash(index));

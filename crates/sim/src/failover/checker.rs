@@ -43,7 +43,7 @@ pub struct TermFacts {
 pub struct Checker {
     pub scenario: Scenario,
     pub terms: Vec<TermFacts>,
-    /// For each node, the highest epoch that its process has been shown.
+    /// For each node, the highest epoch that redis, Lustre or a mover has reported to its process.
     shown: Vec<Epoch>,
     /// For each mover, the highest epoch that it has accepted.
     accepted: Vec<Epoch>,

@@ -17,8 +17,8 @@ crate::coverage::checks! {
 
     /// A term sends nothing after its lease has expired or was granted again.
     SenderHasLease: Common,
-    /// A term sends nothing after a witness check has found another daemon's epoch that is not lower than
-    /// its own.
+    /// A term sends nothing after a witness check has found that another daemon has the same or a higher
+    /// epoch.
     SenderIsNotSuperseded: Common,
     /// A remove is dispatched only after a recent test for higher epochs.
     RemoveFollowsEpochTest: Common,

@@ -40,7 +40,7 @@ pub struct Process {
     pub election: Election,
     pub term: Option<Term>,
     pub paused_until: u64,
-    /// The epoch of the current or last term, which each witness check locks.
+    /// The epoch of the current or last term. Each witness check locks this epoch in Lustre.
     own_epoch: Option<Epoch>,
     /// For the checker: the master of the last exchange, when it was sent, and the last epoch in that redis.
     pub last_exchange: Option<(MasterId, u64, Epoch)>,

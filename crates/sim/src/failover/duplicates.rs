@@ -27,13 +27,13 @@ pub struct Dispatch {
     pub at: u64,
 }
 
-/// A recovery that may have lacked earlier writes: the first on a master, or one from a snapshot that was
-/// made with another master.
+/// A recovery of the queue in which earlier writes may have been missing. This is the first recovery on a
+/// redis master, or a recovery from a snapshot that was made with another master.
 #[derive(Debug)]
 pub struct Takeover {
     master: MasterId,
     at: u64,
-    /// The movers that the recovered queue had to list.
+    /// The movers that the recovered queue should list as working.
     listed: BTreeSet<usize>,
 }
 
@@ -79,9 +79,9 @@ impl Checker {
         }
     }
 
-    /// Checks that a daemon's call to the MDT does not resubmit a remove. The MDT forgets no request in this
-    /// simulator, so the original one has completed, and a new remove would delete a later copy. `is_wanted`
-    /// means that the user's last request for the file is a remove too.
+    /// Checks that a daemon's call to the MDT does not resubmit a finished remove. A new remove would delete
+    /// a later copy. No resubmission is ever needed, because the MDT forgets no request in this simulator.
+    /// `is_wanted` means that the user's last request for the file is a remove too.
     pub fn check_not_resubmitted(&self, call: &LustreCall, is_wanted: bool) -> Step {
         let key = match call {
             LustreCall::Request { item, .. } => item.key(),
@@ -151,8 +151,9 @@ impl Checker {
         Ok(())
     }
 
-    /// Returns the terms on another master for which the first mover has worked, and that were active after
-    /// the master of the second dispatch had granted its first lease.
+    /// Returns the terms that competed with the redis master of `second`. Such a term used another master,
+    /// had the mover of `first` as a client, and was still active after the master of `second` had granted
+    /// its first lease.
     fn rivals(&self, first: &Dispatch, second: &Dispatch) -> Vec<&TermFacts> {
         let master = self.terms[second.term.0].master;
         let since = self.terms.iter().find(|term| term.master == master).map_or(0, |term| term.began);
@@ -182,7 +183,8 @@ impl Checker {
         self.lustre_cuts.iter().any(|(node, from, until)| *node == term.node && overlaps(*from, *until))
     }
 
-    /// Returns the takeover that may have lost the first assignment before the second dispatch.
+    /// Returns the last takeover between the two dispatches. It may have lost the assignment that `first`
+    /// made.
     fn loss_between(&self, first: &Dispatch, second: &Dispatch) -> Option<&Takeover> {
         let master = self.terms[second.term.0].master;
         self.takeovers
@@ -190,7 +192,8 @@ impl Checker {
             .rfind(|takeover| takeover.master == master && (first.at..=second.at).contains(&takeover.at))
     }
 
-    /// Returns whether the first mover stayed away for `settle_ms` after lost writes, or was not listed.
+    /// Returns whether redis may have lost writes between the two dispatches, and the mover of `first` then
+    /// stayed away for `settle_ms` or was missing from the recovered list of movers.
     fn was_absent_after_loss(&self, first: &Dispatch, second: &Dispatch) -> bool {
         let Some(takeover) = self.loss_between(first, second) else { return false };
         !takeover.listed.contains(&first.mover) || second.at - takeover.at >= at_least(self.scenario.settle)

@@ -246,8 +246,8 @@ impl World {
         let keeps_running = self.fault_rng.one_in(2);
         self.note(format_args!("fault: {old:?} is lost, keeps_running={keeps_running}"));
 
-        // A master that keeps running causes a split: mostly, the active daemon stays with it while the
-        // standbys follow the new master.
+        // If the old master keeps running, redis has two masters. In most cases, the active daemon stays with
+        // the old master while the standbys follow the new one.
         if keeps_running {
             self.redis.replaced = Some(old);
             for node in &mut self.nodes {
@@ -271,7 +271,7 @@ impl World {
         let delay = self.fault_rng.between(MILLI, TIMEOUT);
         self.after(delay, Task::Fault(Fault::Promote(replica)));
 
-        // Further faults during the failover make it harder.
+        // Make the failover harder by adding further faults.
         if self.fault_rng.one_in(2) {
             self.hide_mover_from_standbys();
         }

@@ -135,8 +135,8 @@ impl World {
         }
         self.deliver_to_mover(id)?;
 
-        // Deliver from the mover to the daemon. A closed connection is removed once no term still has to be
-        // told that it is closed.
+        // Deliver from the mover to the daemon. A closed connection is removed only when no term is waiting
+        // to be notified of the close.
         let Some(link) = self.links.get(&id) else { return Ok(()) };
         let target = &self.nodes[link.target];
         let is_closed = link.closed_by_daemon || link.closed_by_mover;
@@ -256,7 +256,8 @@ impl World {
         Ok(())
     }
 
-    /// Closes a connection that the mover has given up, even if a partition hides that.
+    /// Closes the daemon's end of a connection that the mover has closed, even if a partition separates the
+    /// two.
     pub fn probed(&mut self, node: usize, id: LinkId) -> Step {
         let is_dead = self.links.get(&id).is_some_and(|link| link.closed_by_mover);
         if is_dead { self.disconnect(node, id) } else { Ok(()) }

@@ -59,7 +59,8 @@ impl Scenario {
         let mover = |rng: &mut Rng| (has_c_movers && rng.one_in(2)).then(|| rng.below(daemons) as usize);
         let lease = rng.between(5, 12) * SECOND;
 
-        // Removes start after the first election and the first hold.
+        // The first remove request is submitted after the first election, and after the period in which a new
+        // daemon holds removes back.
         let first_remove = 2 * TIMEOUT + lease + SECOND;
         let faults_begin = if rng.one_in(8) { 0 } else { first_remove };
 

@@ -131,8 +131,8 @@ impl Selection {
 
     fn kind(self) -> OwnerKind {
         match self {
-            // Users, groups and projects add up to the same total. Projects are read because sites have fewer
-            // projects than users.
+            // Users, groups and projects add up to the same total. Use the sums by project, because sites
+            // have fewer projects than users.
             Self::Total => OwnerKind::Project,
             Self::All(kind) | Self::One(kind, _) => kind,
         }

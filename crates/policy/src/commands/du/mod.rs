@@ -74,7 +74,8 @@ fn survey_with_answer(site: &Site, options: &DuOptions, query: &Query) -> Result
     let has_answer = match (options.report.largest, options.report.by) {
         (Some(count), _) => top.is_empty() && usize::from(count) <= LARGEST_FILES,
         (None, Grouping::Directory) => {
-            // The search handles a file, a missing path, and a directory that is newer than the survey.
+            // The survey has no answer if `top` is a file, does not exist, or is newer than the survey. The
+            // normal search handles these cases.
             let file_type = site.lustre.entry_at(top)?.map(|entry| entry.attributes.file_type);
             file_type == Some(FileType::Directory)
                 && survey.directories.has_subdirectories_of(top)

@@ -95,8 +95,8 @@ impl<'a> Summation<'a> {
         }
     }
 
-    /// Takes the sums of a survey in place of single files. Unless the grouping is by directory, these sums
-    /// cover the whole file system.
+    /// Adds the sums of a survey, as an alternative to adding the files one by one. Unless the grouping is by
+    /// directory, these sums cover the whole file system.
     pub(super) fn add_survey(&mut self, survey: survey::Report) {
         let survey::Report { profiles, largest, directories } = survey;
         self.surveyed = Some(profiles.time);

@@ -6,8 +6,9 @@ use coordinatool_policy_core::decision::{Decider, Verdict};
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::time::Timestamp;
 
-/// Returns the present verdict, except that [`Verdict::NotBefore`] is the first time at which the file is
-/// due, for whatever reason. `decide` returns the verdict at the time of its argument.
+/// Returns the present verdict. If the file will become due later, for whatever reason, returns
+/// [`Verdict::NotBefore`] with the earliest such time. `decide` returns the verdict at the time `now` of its
+/// argument.
 pub(super) fn forecast(
     decider: Decider<'_>,
     file: &Attributes,

@@ -170,8 +170,8 @@ fn decide<'a>(site: &Site, rule: &'a Rule, subject: &Subject) -> Result<Decision
     let now = site.now;
     let changes_applied_until = site.indexer()?.changes_applied_until;
 
-    // `forecast` calls the closure for now, and for each later time at which the verdict can change. That
-    // time is `decider.now`.
+    // `forecast` calls the closure for the present time, and for each later time at which the verdict can
+    // change. The closure gets that time as `decider.now`.
     let verdict = forecast(Decider { policy, rule, now }, subject.attributes(), |decider| match subject {
         Subject::Living { file, .. } => purge::decide(decider, file),
         Subject::Deleted(file) => {

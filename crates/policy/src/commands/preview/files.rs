@@ -45,7 +45,8 @@ impl Preview<'_> {
         Ok(expected)
     }
 
-    /// Moves a file from `uncertain` to the amount for Lustre's verdict.
+    /// Moves a file from `uncertain` to `matching` or `waiting`, or drops it, according to `verdict`. The
+    /// verdict is based on the file's attributes in Lustre.
     fn reclassify(&mut self, file: &Candidate, verdict: Verdict) {
         match verdict {
             Verdict::Unknown => return,

@@ -107,7 +107,8 @@ pub(super) fn choose(
         .because("all catalogs are damaged; give another destination with --from, or use --without-catalog"))
 }
 
-/// Reads and checks a catalog. One that has any of the `damaged_files` fails without being read.
+/// Reads and checks a catalog. Fails without reading its entries if the catalog uses one of the
+/// `damaged_files`.
 fn read(
     store: &dyn CatalogStore,
     id: CatalogId,

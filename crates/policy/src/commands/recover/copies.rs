@@ -23,7 +23,8 @@ const FIDS_PER_LISTING: usize = 10_000;
 /// The permission bits of a mode. Anybody who can write to the archive could have set the other bits, such as
 /// setuid.
 const PERMISSIONS: u32 = 0o777;
-/// For a copy that cannot be inspected. Any size above zero makes the recovery report the file.
+/// The size that is assumed for a copy that cannot be inspected. It is not zero, so that the recovery reports
+/// a problem and does not take the file for an empty one.
 const UNKNOWN_SIZE: u64 = 1;
 
 /// Returns the tree of all files that have a copy outside the trash of any destination. It is held in memory.
@@ -69,8 +70,9 @@ fn add_files(
     }
 }
 
-/// Combines two descriptions of a file. It prefers the later one, and then the one with a path. If the
-/// preferred one has no path, as after its object was overwritten, it gets the other's.
+/// Combines two descriptions of a file. The description with the later generation wins, or in a tie the one
+/// with a path. If the winner has no path, as after its object was overwritten, the path comes from the other
+/// description.
 fn better_description(earlier: Option<ArchivedFile>, file: ArchivedFile) -> ArchivedFile {
     let Some(earlier) = earlier else { return file };
     let (better, other) = if rank(&file) > rank(&earlier) { (file, earlier) } else { (earlier, file) };
@@ -87,7 +89,7 @@ fn describe(destination: &dyn Destination, fid: Fid, id: ArchiveId) -> archive::
     match read_attributes(destination, fid) {
         Ok(attributes) => Ok(attributes.map(|attributes| Attributes { hsm, ..attributes })),
         Err(error @ archive::Error::Unavailable(_)) => Err(error),
-        // One bad copy must not stop the others.
+        // One bad copy must not stop the recovery of the other files.
         Err(_) => Ok(Some(Attributes { size: UNKNOWN_SIZE, hsm, ..Attributes::default() })),
     }
 }
@@ -107,7 +109,7 @@ fn read_attributes(destination: &dyn Destination, fid: Fid) -> archive::Result<O
 }
 
 fn attributes_of(copy: &CopyInfo) -> Attributes {
-    // The record of a copy that another copytool has rewritten describes the earlier data.
+    // If another copytool has rewritten the copy, its checksum record still describes the earlier data.
     let version = if copy.mtime_was_reset { None } else { copy.version };
     let stored = copy.attributes;
     Attributes {

@@ -144,8 +144,8 @@ impl<'a> Directories<'a> {
         })
     }
 
-    /// Returns the directory at `path`, or `None` if there is none. If an interrupted undelete has created
-    /// it, this first gives it the attributes of `original`.
+    /// Returns the directory at `path`, or `None` if there is none. A directory that an interrupted undelete
+    /// has left unfinished first gets the attributes of `original`.
     fn find_or_complete_existing(
         &self,
         path: &[u8],
@@ -271,7 +271,8 @@ impl<'a> Directories<'a> {
     pub(super) fn finish_before(&mut self, last_path: Option<&[u8]>) -> Vec<ports::Error> {
         let mut errors = Vec::new();
         for (path, directory) in std::mem::take(&mut self.unfinished).into_iter().rev() {
-            // Not only ancestors stay unfinished: `a.txt` sorts between `a` and `a/b`.
+            // Compare by plain prefix, not by path components. `a.txt` sorts between `a` and `a/b`, so the
+            // directory `a` must stay unfinished when `last_path` is `a.txt`.
             if last_path.is_some_and(|last_path| last_path.starts_with(&path)) {
                 self.unfinished.insert(path, directory);
             } else if !self.dry_run {
@@ -283,7 +284,8 @@ impl<'a> Directories<'a> {
 
     fn finish(&self, path: &[u8], directory: Directory) -> ports::Result<()> {
         let Some(record) = directory.record else { return Ok(()) };
-        // Another user's undelete can be at work in the same directory.
+        // An ordinary user does not finish another user's directory, because that user's undelete may still
+        // be working in it.
         if self.site.requester.as_ref().is_some_and(|requester| requester.uid() != directory.owner) {
             return Ok(());
         }
@@ -292,7 +294,8 @@ impl<'a> Directories<'a> {
             self.site.lustre.set_times(path, &record.attributes)?;
         }
 
-        // The record stays while deleted files below it remain, because it proves who owned their directory.
+        // Keep the directory's record while the index has deleted files below that directory. The record
+        // proves who owned the directory.
         let mut remaining = record.path.iter().flat_map(|path| self.site.deleted_below(path));
         let is_needed = remaining.any(|file| !file.is_ok_and(|file| file.path == record.path));
         let state = if is_needed { Some(CopyState::Absent) } else { None };

@@ -137,8 +137,8 @@ impl FileRecreator<'_> {
             _ => None,
         };
 
-        // The new file takes the length of its copy, which would hide that the copy is truncated. The lengths
-        // must agree only if the file had not changed since it was archived.
+        // The new file would get the length of its copy, so a truncated copy would go unnoticed. Compare the
+        // lengths, but only if the file had not changed since it was archived.
         if let Some((_, copy)) = &copy
             && copy.attributes.size != attributes.size
             && matches!(attributes.hsm.state(), HsmState::Archived | HsmState::Released | HsmState::Lost)
@@ -151,7 +151,7 @@ impl FileRecreator<'_> {
         }
 
         let copy = copy.map(|(archive, copy)| stored_copy(archive, &copy));
-        // A file without data is created directly, so an interrupted undelete can have left it at `target`
+        // A file without data is created directly at `target`. An interrupted undelete may have left it there
         // without its attributes.
         let needs_no_copy = copy.is_none() && !matches!(Undeleted::without_copy(file), Undeleted::Refused(_));
         let result = if self.options.dry_run {

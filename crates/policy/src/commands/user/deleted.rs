@@ -19,7 +19,8 @@ use super::{
 use crate::commands::Result;
 use crate::commands::site::Site;
 
-/// The number of deleted directories above a file. Records from different times can form a cycle.
+/// The maximum number of deleted directories that are followed upwards from a file. The limit is needed
+/// because records from different times can form a cycle.
 const MAX_DELETED_DEPTH: usize = 256;
 const MAX_CACHED_DIRECTORIES: usize = 10_000;
 
@@ -85,7 +86,8 @@ impl Requester {
             return Ok(Some(Denial::DirectoryClosed));
         }
 
-        // The record of a hard link has the attributes from the time at which that name was deleted.
+        // For a hard link, check the linked file itself. The link's record has only the attributes from the
+        // time when that name was deleted.
         let may_have_data = match record.copy {
             CopyState::HardLinkOf(fid) => match undeleter.linked_file(fid)? {
                 LinkedFile::Lost => return Ok(Some(Denial::LinkedFileLost)),
@@ -99,8 +101,8 @@ impl Requester {
         Ok(if may_have_data { None } else { Some(Denial::DataOutOfReach) })
     }
 
-    /// Returns whether the deleted file certainly belonged to the user. After a change of the owner it does
-    /// not count, because the changelog does not show the new owner.
+    /// Returns whether the deleted file certainly belonged to the user. Returns `false` if its owner changed
+    /// after it was last indexed, because the changelog does not show the new owner.
     fn owned(&self, record: &Deleted) -> bool {
         record.attributes.uid == self.uid() && record.accuracy < Accuracy::OwnerChanged
     }
@@ -130,7 +132,8 @@ impl Requester {
             }
         }
 
-        // Without a complete changelog, the file can have got another owner and other data unnoticed.
+        // If changelog records are missing, the file's owner and data may have changed without the index
+        // showing it. In that case, check the owner of the copy too.
         let is_proven = matches!(file.evidence, Evidence::DeletionProven | Evidence::PathProven);
         if is_proven || file.attributes.file_type != FileType::File {
             return Ok(true);
@@ -171,8 +174,8 @@ impl<'a> RecordFilter<'a> {
             return Ok(true);
         }
 
-        // A directory was renamed after the deletion, so the recorded path has names that were not checked.
-        // The path is shown only if its deepest existing directory belongs to the user.
+        // A directory was renamed after the deletion. The checks above covered only the present path, not the
+        // recorded one. Show the recorded path only if its deepest existing directory belongs to the user.
         let mut view = self.requester.view.lock();
         let Some(directory) = deepest_directory_above(&mut view, recorded_path)? else { return Ok(false) };
         let owner = none_if_hidden(view.directory(directory))?.map(|directory| directory.permissions.uid);
