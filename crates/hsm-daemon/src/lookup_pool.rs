@@ -134,9 +134,8 @@ impl<O: Resolver> Pool<O> {
         Ok(Self { shared })
     }
 
-    /// Queues lookups without blocking. Cached results are delivered immediately.
-    ///
-    /// For those, `on_result` runs on the calling thread.
+    /// Queues lookups without blocking. Cached results are passed to `on_result` immediately, on the calling
+    /// thread.
     pub(crate) fn look_up(&self, queries: Vec<O::Query>) {
         let config = &self.shared.config;
         let now = Instant::now();
@@ -201,7 +200,7 @@ fn resolve_batches<O: Resolver>(shared: &Shared<O>) {
     }
 }
 
-/// Reports batches that have timed out as unknown.
+/// When a batch times out, reports the results of its queries as unknown.
 fn report_timeouts<O: Resolver>(shared: &Shared<O>) {
     let mut state = shared.state.lock();
     while !state.closed {

@@ -35,7 +35,7 @@ impl<K: Copy + Ord, T: Clone> Recent<K, T> {
             || self.order.front().is_some_and(|(at, _)| now.duration_since(*at) >= self.lifetime)
         {
             let Some((at, key)) = self.order.pop_front() else { break };
-            // Keep the entry if it has been replaced by a newer value.
+            // Remove the value only if it has not been replaced by a newer value for the same key.
             if self.values.get(&key).is_some_and(|(added_at, _)| *added_at == at) {
                 self.values.remove(&key);
             }

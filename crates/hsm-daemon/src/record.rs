@@ -247,8 +247,8 @@ impl OpenFile {
 }
 
 impl Files {
-    /// Returns the size at which a file is rotated. It is a fraction of the total, so that deleting the
-    /// oldest file leaves several others.
+    /// Returns the size at which a file is rotated. This size is a fraction of `record_max_size`, so that
+    /// several files remain when the oldest file is deleted.
     fn file_size(&self) -> u64 {
         (self.settings.size / 8).min(MAX_FILE_BYTES)
     }

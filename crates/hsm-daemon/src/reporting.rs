@@ -111,8 +111,8 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
     }
 }
 
-/// Moves the next queued lines of the file `name` to `text`, so that one write is enough for them. Returns
-/// the first job that is not such a line, because that job has already been taken from the queue.
+/// Moves the next queued lines for the file `name` to `text`, so that one write is enough for them. If this
+/// function takes any other job from the queue, it stops and returns that job, which the caller must run.
 fn join_queued_lines(
     name: &str,
     text: &mut String,

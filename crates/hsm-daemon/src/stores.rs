@@ -158,8 +158,8 @@ pub(crate) fn open_for_term(settings: &Settings, fsname: &str, tenure: Tenure) -
         .map_err(|error| refused(settings, &error, SEE_MANUAL))
 }
 
-/// Deletes the changes that an earlier term or run saved on the local disk, because another daemon has
-/// continued without them.
+/// Deletes the changes that an earlier term or run has saved on the local disk. They are outdated, because
+/// another daemon has served the queue without them.
 pub(crate) fn discard_spill(settings: &Settings, fsname: &str) {
     let path = state_dir(settings, fsname).join(SPILL_DIR);
     match Spill::open(&path, 0) {
@@ -257,8 +257,8 @@ fn open_redis(
         }
     };
 
-    // This file names the redis server. It keeps a later run from silently starting without the requests in
-    // that redis.
+    // Record which redis server this run uses. If a later run does not use that server, it finds this file,
+    // and warns or refuses to start, because the server may still hold requests.
     if let Err(error) = std::fs::write(spill.join(USED_MARKER_FILE), format!("{description}\n")) {
         tracing::debug!("cannot save the address of the redis server in {}: {error}", spill.display());
     }

@@ -19,8 +19,8 @@ pub struct Epoch(pub u64);
 impl Epoch {
     /// The highest number that a double represents exactly.
     const MAX: u64 = 1 << 53;
-    /// The highest epoch that a daemon accepts from a mover, which is a time in the year 2112. Without this
-    /// limit, one faulty mover could use up all epochs.
+    /// The highest epoch that a daemon accepts from a mover. As a time, this epoch is in the year 2112.
+    /// Without this limit, one faulty mover could use up all epochs.
     pub const MAX_FROM_MOVER: Self = Self(Self::MAX / 2);
 
     /// Returns `None` for a number that no daemon uses as an epoch.
@@ -59,7 +59,7 @@ pub struct Exchange {
 pub struct Swap {
     /// See [`Observation::process`].
     pub process: String,
-    /// `None` expects that there is no lease record.
+    /// The lease record that redis must currently have. `None` means that redis must have no lease record.
     pub expected: Option<String>,
     pub new: String,
 }
@@ -75,6 +75,7 @@ pub struct Observation {
     pub lease: Option<String>,
     /// The name and the member record of each daemon.
     pub members: Vec<(String, String)>,
-    /// The generation of the last daemon that wrote to the queue, or 0. With failover, it equals the epoch.
+    /// The generation of the last daemon that wrote to the queue, or 0. With failover, a daemon's generation
+    /// equals its epoch.
     pub generation: u64,
 }

@@ -37,7 +37,8 @@ pub trait Near {
     fn near(&self) -> u64;
 }
 
-/// Returns the hash of key `number` within a `run` of up to 16 keys that get adjacent slots.
+/// Returns the hash of one key in a group of up to 16 keys that get adjacent slots. `run` identifies the
+/// group, and `number` is the key's position in the group.
 #[inline]
 pub fn near(run: impl Hash, number: u8) -> u64 {
     let number = u64::from(number & 15);
@@ -62,8 +63,9 @@ impl<A, B> Near for (Fid, A, B) {
 }
 
 impl Near for RequestKey {
-    /// Cookies usually increase in step with object ids, so their difference is constant within a run.
-    /// Different requests for one file are not adjacent.
+    /// Cookies usually increase in step with object ids. The difference between cookie and object id is then
+    /// the same for consecutive files, so their requests get adjacent slots. Different requests for one file
+    /// do not get adjacent slots.
     #[inline]
     fn near(&self) -> u64 {
         let Fid { seq, oid, ver } = self.fid;

@@ -19,8 +19,11 @@ pub enum Message {
     /// `done`: the mover completed a request.
     Done(Done),
     /// `done` from our mover library: the copytool succeeded, but reporting the completion to the MDT failed.
-    /// The status is the MDT's error. It is also sent for a restore that seemed to have no copy, if the MDT
-    /// no longer had the request. A copytool reports such a request with ENOENT, just like a missing copy.
+    /// The status is the MDT's error.
+    ///
+    /// The library also sends this message if a restore seemed to have no copy and the MDT no longer had the
+    /// request. A copytool reports ENOENT both for a request that the MDT no longer has and for a missing
+    /// copy.
     Unheard(Done),
     /// `done` for a restore whose copytool found no usable copy. The mover library has not reported the error
     /// to the MDT, so the request is still active there and blocked readers keep waiting.
@@ -68,8 +71,8 @@ pub struct Ehlo {
 pub struct Features {
     /// The peer accepts `hai_data_b64` for user data that is not UTF-8.
     pub binary_data: bool,
-    /// The peer holds a lease and stops its work when the lease expires. It also supports `refused` in the
-    /// `ehlo` reply.
+    /// The peer holds a lease and stops its work when the lease expires. Such a peer also supports `refused`
+    /// in the `ehlo` reply.
     pub lease: bool,
     /// The peer knows other hosts, so a standby rejects its `ehlo` with EREMOTE instead of forwarding it.
     pub other_hosts: bool,
@@ -130,8 +133,8 @@ pub enum Lock {
 pub struct WorkList {
     pub archive_id: u32,
     pub flags: u64,
-    /// The requests in the order in which the mover should start them. Their user data is the version
-    /// intended for the mover.
+    /// The requests in the order in which the mover should start them. Their user data is what the mover must
+    /// receive, which can differ from the original user data.
     pub items: Vec<ActionItem>,
     /// Whether the peer accepts `hai_data_b64`.
     pub binary_data: bool,

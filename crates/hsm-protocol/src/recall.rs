@@ -26,15 +26,16 @@ pub enum DeferralCause {
     RecallStarted,
     /// The destination shows the recall as running.
     Recalling,
-    /// The copy of a recovered file is in an old destination that the mover cannot use.
+    /// The file was recovered from a lost file system, and its copy is in an `old_destination` that the mover
+    /// cannot use.
     OldDestinationUnavailable {
         /// The cause, as text for operators.
         error: String,
     },
 }
 
-/// A restore that a mover has deferred. The fields from `destination` to `bytes` describe a cold copy, and
-/// are otherwise empty.
+/// A restore that a mover has deferred. The fields from `destination` to `bytes` describe the copy if it is
+/// in cold storage. For any other copy, these fields are empty.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeferredRestore {
     pub cookie: u64,

@@ -11,7 +11,8 @@ use crate::recall::DeferredRestore;
 const MAX_UNAVAILABLE: usize = 64;
 /// The daemon keeps at most this many characters of a text from a mover.
 const MAX_TEXT_CHARS: usize = 1024;
-/// Users choose archive ids, so their number must be bounded. This is four times Lustre's limit per agent.
+/// Maximum number of archive ids in [`UsedArchives`]. A limit is needed because users choose archive ids. The
+/// value is four times Lustre's limit per agent.
 const MAX_USED_IDS: usize = 4096;
 
 /// A mover's own statistics. The counters start at zero when the mover starts.
@@ -29,7 +30,8 @@ pub struct MoverReport {
     /// Damaged or missing copies that were rewritten from the other destination.
     pub repaired_copies: u64,
     pub unavailable: Vec<UnavailableDestination>,
-    /// A removed copy can still be restored, so a REMOVE that this mover finishes late destroys no data.
+    /// Whether this mover can still restore a copy after removing it. If so, a REMOVE that this mover
+    /// finishes late destroys no data.
     pub keeps_removed_copies: bool,
     /// The restores that the mover gives back with this report. The daemon removes them from the report, so
     /// the API does not show them.
@@ -62,9 +64,9 @@ impl MoverReport {
     }
 }
 
-/// The archive ids that are known to have held copies. A mover does not adopt an empty directory as the
-/// destination of such an id, because the directory is probably the mount point of an archive that is not
-/// mounted.
+/// The archive ids that are known to have held copies. If the destination of such an id is an empty
+/// directory, a mover does not start to use it, because the directory is probably the mount point of an
+/// archive that is not mounted.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(transparent)]
 pub struct UsedArchives(BTreeSet<u32>);

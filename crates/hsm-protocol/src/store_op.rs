@@ -2,9 +2,9 @@
 
 use super::action::{ActionItem, RequestKey};
 
-/// Name of the record that marks a store's content as possibly incomplete. The record remains if the daemon
-/// stops before the movers have claimed their running requests, so that the next daemon does not treat that
-/// stop as a clean shutdown.
+/// Name of the record that marks a store's content as possibly incomplete. If the daemon stops before the
+/// movers have reported their running requests, the record stays in the store. The next daemon then does not
+/// treat that stop as a clean shutdown.
 pub const SETTLING: &str = "settling";
 
 /// One change to the durable state.

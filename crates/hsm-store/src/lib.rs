@@ -153,7 +153,7 @@ pub struct SyncWait<'a> {
     pub descriptor: BorrowedFd<'a>,
     /// Deadline for calling [`Store::go_on`], even if the descriptor is not readable.
     pub until: Instant,
-    /// Number of new operations that justifies starting another sync before then.
+    /// If this many new operations arrive before `until`, the caller should start another sync.
     pub enough: usize,
 }
 

@@ -177,8 +177,8 @@ impl MemoryDisk {
         if self.power == Some(0) { Err(power_lost()) } else { Ok(()) }
     }
 
-    /// Charges a write against the budget before the power failure. Returns how many of the `wanted` bytes
-    /// may be written.
+    /// Subtracts a write from the bytes that can be written before the simulated power failure. Returns how
+    /// many of the `wanted` bytes may be written.
     fn spend(&mut self, wanted: usize) -> usize {
         let granted =
             self.power.map_or(wanted, |left| usize::try_from(left).map_or(wanted, |l| l.min(wanted)));

@@ -303,7 +303,8 @@ fn find_frames_and_gaps(salt: u32, bytes: &[u8]) -> (Vec<FrameAt>, Vec<(usize, u
     (frames, gaps)
 }
 
-/// Compares whole pages, which is much faster than testing each byte. Spare segments consist of zeros.
+/// Returns whether all bytes are zero, as in a spare segment. Compares whole pages, which is much faster than
+/// testing each byte.
 fn is_all_zeros(bytes: &[u8]) -> bool {
     static ZEROS: [u8; 4096] = [0; 4096];
     bytes.chunks(ZEROS.len()).all(|page| page == &ZEROS[..page.len()])

@@ -10,10 +10,12 @@ use coordinatool_system::clock::Clock;
 /// The deadline of a term that has ended.
 const ENDED: u64 = 0;
 
-/// A term's right to write to redis and to send messages. Once it has ended, it never becomes valid again.
+/// A term's right to write to redis and to send messages. Once the tenure has ended, it never becomes valid
+/// again.
 ///
-/// It is checked against the clock directly before each write. A process that resumes after a pause therefore
-/// cannot act, even before its election has noticed that the lease has expired.
+/// The daemon compares the tenure's deadline with the clock directly before each write. A process that
+/// resumes after a pause therefore cannot act, even before its election has noticed that the lease has
+/// expired.
 #[derive(Debug, Clone)]
 pub struct Tenure(Arc<Shared>);
 
@@ -24,7 +26,7 @@ struct Shared {
     redis_process: String,
     clock: Clock,
     valid_until: AtomicU64,
-    /// The highest later epoch that a mover has reported, or 0.
+    /// The highest epoch that a mover has reported, if it is higher than this term's epoch. Otherwise 0.
     superseded_by: AtomicU64,
     store_failure: OnceLock<String>,
 }
@@ -82,8 +84,8 @@ impl Tenure {
         self.0.valid_until.store(ENDED, Ordering::SeqCst);
     }
 
-    /// Ends the term because the store cannot keep redis up to date. The cause is kept unless the term had
-    /// ended before.
+    /// Ends the term because the store cannot keep redis up to date. Records `cause` for
+    /// [`Self::store_failure`], unless the term had already ended.
     pub fn end_for_store(&self, cause: String) {
         if self.is_valid() {
             self.0.store_failure.get_or_init(|| cause);
@@ -96,7 +98,7 @@ impl Tenure {
         self.0.store_failure.get().map(String::as_str)
     }
 
-    /// Ends the term if a mover has seen a later one.
+    /// Handles an epoch that a mover has reported. Ends this term if the epoch belongs to a later term.
     pub fn mover_has_seen(&self, epoch: Epoch) {
         if self.epoch() < epoch && epoch <= Epoch::MAX_FROM_MOVER {
             self.0.superseded_by.fetch_max(epoch.0, Ordering::SeqCst);

@@ -24,9 +24,9 @@ pub fn errno(number: i32) -> String {
     }
 }
 
-/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. The word
-/// `waiting` of `Mover::state` is not used, because a mover also waits for more work while it runs
-/// requests.
+/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. This function
+/// avoids the state `waiting` that `Mover::state` returns, because a mover also waits for more work while it
+/// runs requests.
 pub fn mover_state(mover: &Mover) -> &'static str {
     let is_restricted = mover.quarantined.is_some() || mover.drained || mover.on_probation || mover.limited;
     if !mover.connected || is_restricted {
@@ -166,7 +166,7 @@ fn explain(
     }
 }
 
-/// Adds a line for each reason, with its end if that is in the future.
+/// Adds a line for each reason. If a reason lasts until a time in the future, the line also shows that time.
 fn add_reasons(explanation: &Explanation, now: i64, format_time: fn(i64) -> String, out: &mut String) {
     // The first reason is the most important one.
     let mut label = if explanation.request.state == "running" { "now" } else { "waiting" };

@@ -45,8 +45,8 @@ impl fmt::Display for HostPort {
     }
 }
 
-/// Parses a list of groups. A group is the managers of one cluster, or the daemons or policy engines of one
-/// file system, joined with `+`.
+/// Parses a list of groups. The members of a group are joined with `+`. They are the managers of one cluster,
+/// the daemons of one file system, or the policy engines of one file system.
 pub fn parse_groups(value: &str, usual_port: u16) -> Result<Vec<Vec<HostPort>>, ListError> {
     let groups = value.split([' ', '\t', ',']).filter(|group| !group.is_empty());
     groups.map(|group| group.split('+').map(|peer| HostPort::parse(peer, usual_port)).collect()).collect()

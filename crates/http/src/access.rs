@@ -10,7 +10,7 @@ use coordinatool_base::config::suggest::did_you_mean;
 pub enum Access {
     /// The role `viewer`: may only read, for example with `status`.
     ReadOnly,
-    /// The role `mover`: may also send `ehlo` with an id, `recv`, `done` and `lease`.
+    /// The role `mover`: may also send `recv`, `done`, `lease`, and an `ehlo` that has a mover id.
     Mover,
     /// The role `admin`: may use all commands.
     Admin,

@@ -147,7 +147,8 @@ struct Schemas {
 
 impl Schemas {
     fn new() -> Self {
-        // Request bodies are written out in place, so that their names cannot collide with those of responses.
+        // The schemas of request bodies are inlined instead of named, so that their names cannot collide with
+        // the names of response schemas.
         let requests = SchemaSettings::draft2020_12().with(|settings| settings.inline_subschemas = true);
         let responses = SchemaSettings::draft2020_12()
             .with(|settings| settings.definitions_path = "/components/schemas".into());
@@ -156,8 +157,8 @@ impl Schemas {
             responses: responses.for_serialize().with_transform(schema_forms::simplify).into_generator(),
         };
 
-        // Register this type first. If several types have the same name, only the first keeps it, and
-        // clients rely on the name `Error`.
+        // Register `ErrorEnvelope` first, because clients rely on its schema name `Error`. If several types
+        // have the same name, only the first registered type gets that name.
         schemas.responses.subschema_for::<ErrorEnvelope>();
         schemas
     }

@@ -153,7 +153,8 @@ impl LocationResolver {
     }
 }
 
-/// Returns locations that let any mover run the requests. Unlike a failure, they are not retried.
+/// Returns locations that let any mover run the requests. The core may repeat a query that has failed, but it
+/// treats these locations as a successful result.
 fn anywhere(queries: &[LocateQuery]) -> Locations {
     queries.iter().map(|query| (query.fid, Located::At(Location::default()))).collect()
 }

@@ -23,7 +23,8 @@ pub enum LocatorKind {
     Phobos {
         /// Name or path of the library.
         library: String,
-        /// Selects the Phobos 3 signature, which has a copy name, instead of that of Phobos 1.95 to 2.2.
+        /// Whether `phobos_locate` has the signature of Phobos 3, which takes a copy name as an extra
+        /// argument. If false, it has the signature of Phobos 1.95 to 2.2.
         copies: bool,
     },
 }
@@ -92,10 +93,10 @@ impl LocatorKeys {
         Ok(())
     }
 
-    /// Applies the settings to `hsm`. Returns the locator's settings, and warnings about keys that have no
-    /// effect.
+    /// Applies the settings to `hsm`. Returns the locator's settings and the warnings.
     ///
-    /// Without `locator`, leaves `hsm` unchanged, and warns only about the last such key.
+    /// Without `locator`, the other keys have no effect. `hsm` then stays unchanged, and one warning names
+    /// the last of these keys that was set.
     pub(crate) fn finish(self, hsm: &mut HsmConfig) -> (Option<LocatorSettings>, Vec<String>) {
         let Some(kind) = self.kind else {
             let warning = self

@@ -22,7 +22,8 @@ use coordinatool_lustre::copytools::{Copytools, MAX_UUID_BYTES};
 use super::AdoptionScope;
 use super::predecessors::StoreOf;
 
-/// Minimum time between the two listings that prove a departure.
+/// Minimum time between the two listings that must both lack a copytool before it counts as departed (no
+/// longer registered).
 pub(super) const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
 /// The value that replaces the copytool's UUID in a record that must not be adopted. It is not a valid UUID.
 const WITHHELD: &str = "(withheld)";
@@ -41,8 +42,8 @@ impl Departures {
         old.map(|(uuid, _)| uuid.clone()).collect()
     }
 
-    /// Applies a listing that has ended now. Returns the unregistered copytools whose requests it did not yet
-    /// adopt.
+    /// Updates the departures from a listing that has just ended. Returns the copytools that the listing
+    /// shows as unregistered, but that did not count as departed yet. Their requests have not been adopted.
     pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
         let absent = rule.seen.other_copytools.iter().filter(|uuid| copytools.is_absent(uuid));
         self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
@@ -63,8 +64,8 @@ pub(super) struct Rule {
     pub departed: BTreeSet<Box<str>>,
     /// Whether the movers have had `settle_ms` to claim the requests that they are running.
     pub is_claim_period_over: bool,
-    /// The listing has `active_requests` of every listed MDT, so the started records in `actions` are
-    /// duplicates.
+    /// The listing includes the list `active_requests` of every listed MDT. The started requests in the list
+    /// `actions` are then duplicates.
     pub has_active_requests: bool,
     pub seen: Seen,
 }
@@ -72,17 +73,21 @@ pub(super) struct Rule {
 /// The records that a [`Rule`] has processed.
 #[derive(Debug, Default)]
 pub(super) struct Seen {
-    /// The number of requests of predecessors and departed copytools, for archives that this daemon serves.
+    /// The number of requests that belong to a predecessor or to a copytool that is no longer registered.
+    /// Only the archives that this daemon serves are counted.
     pub orphaned_requests: u64,
-    /// The number of requests of predecessors, for other archives.
+    /// The number of requests that belong to a predecessor and are for archives that this daemon does not
+    /// serve.
     pub requests_for_other_archives: u64,
-    /// The copytools with requests for this daemon's archives, other than this mount and the predecessors.
+    /// The copytools that have requests for this daemon's archives. This daemon's mount and the predecessors
+    /// are left out.
     other_copytools: BTreeSet<Box<str>>,
     /// A record without a copytool was allowed, because no other copytool had been listed.
     assumed_no_other_copytool: bool,
 }
 
-/// An assumption about a listing that its later parts have disproved.
+/// The start of a listing led to an assumption, and a later part of the listing has disproved that
+/// assumption.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(super) enum Contradiction {
     #[error(
@@ -127,10 +132,11 @@ impl Rule {
         }
     }
 
-    /// Adds a listed request that the MDT has sent to a copytool to the counts in `seen`, from which the
-    /// alerts and the next listing learn about requests without a live copytool. Requests of this daemon's
-    /// own mount are not counted. For an archive that this daemon does not serve, only the requests of
-    /// predecessors are counted.
+    /// Counts in `seen` a listed request that the MDT has sent to a copytool. The alerts and the next listing
+    /// use these counts to find requests without a live copytool.
+    ///
+    /// Requests of this daemon's own mount are not counted. For an archive that this daemon does not serve,
+    /// only the requests of predecessors are counted.
     fn count_active_record(&mut self, record: &Listed, has_foreign_copytool: bool) {
         let agent = &record.agent;
         // `agent` is the client UUID of the copytool that has the request. `hsm.actions` does not name it.

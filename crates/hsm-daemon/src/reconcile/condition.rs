@@ -56,7 +56,7 @@ pub(super) struct Coverage {
 }
 
 impl Coverage {
-    /// Applies a query of all observers. Returns whether an MDT has appeared, moved or returned.
+    /// Records the results of querying all observers. Returns whether an MDT has appeared, moved or returned.
     pub(super) fn update(
         &mut self,
         served: BTreeMap<u32, String>,
@@ -77,7 +77,8 @@ impl Coverage {
         has_changed
     }
 
-    /// Returns the MDTs to report. `mdts` are those of the file system, or empty if they are not known.
+    /// Returns the MDTs that no observer has served for at least `UNSERVED_GRACE`, each with its last
+    /// observer. `mdts` holds the MDTs of the file system, and is empty if they are not known.
     pub(super) fn unserved(&self, mdts: &BTreeSet<u32>) -> Vec<(u32, Option<String>)> {
         let Some(surveyed_at) = self.surveyed_at else { return Vec::new() };
         // Every file system has MDT 0.

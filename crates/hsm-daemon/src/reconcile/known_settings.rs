@@ -14,8 +14,9 @@ const MAX_SEQUENCES: usize = 1024;
 pub(crate) enum RegistrationState {
     /// The daemon is registering. A renewal first removes the old registration.
     InProgress,
-    /// The daemon is registered. The time distinguishes this registration from the next. An inherited
-    /// registration has no time.
+    /// The daemon is registered. The value is the time at which it registered, which distinguishes one
+    /// registration from the next. The value is `None` if the registration was inherited from the previous
+    /// process.
     Complete(Option<Instant>),
 }
 
@@ -28,7 +29,8 @@ impl RegistrationState {
 #[derive(Debug, Default)]
 pub(super) struct KnownSettings {
     tunables: Tunables,
-    /// The MDTs that list no copytool, each with the registration that it has dropped.
+    /// The MDTs that list no copytool. The value identifies the daemon's registration that the MDT has
+    /// dropped.
     without_copytool: BTreeMap<String, RegistrationState>,
     /// The MDTs whose coordinator is not enabled, and when that was read.
     not_enabled: BTreeMap<String, Instant>,
@@ -41,8 +43,8 @@ impl KnownSettings {
         &self.tunables
     }
 
-    /// Records a reading. Returns the warnings that are new. `before` and `after` are the states of the
-    /// registration around the reading.
+    /// Records the settings that were read from the MDTs. Returns the warnings that are new. `before` and
+    /// `after` are the states of the daemon's registration before and after the settings were read.
     pub(super) fn record(
         &mut self,
         found: &Tunables,
@@ -94,7 +96,8 @@ impl KnownSettings {
         self.last_requests.insert(sequence, now);
     }
 
-    /// Returns the FID sequences whose MDTs [`Self::obstacles`] needs.
+    /// Returns the FID sequences of recent requests. [`Self::obstacles`] needs to know the MDT of each
+    /// sequence.
     pub(super) fn sequences(&self) -> BTreeSet<u64> {
         self.last_requests.keys().copied().collect()
     }

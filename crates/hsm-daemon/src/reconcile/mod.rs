@@ -131,7 +131,7 @@ struct State {
     waiters: Vec<oneshot::Sender<RunResult>>,
     lacks_request_list: bool,
     has_logged_uuid_error: bool,
-    /// Each upload of a listing holds a clone while it lasts.
+    /// Counts the uploads of listings that are in progress: each upload holds a clone of this `Arc`.
     uploads: Arc<()>,
 }
 
@@ -147,7 +147,8 @@ pub(crate) struct NoSource;
 #[derive(Debug, Default)]
 struct Sequences {
     known: Mutex<BTreeMap<u64, u32>>,
-    /// Held while Lustre is being queried. Counts the rounds of queries.
+    /// The lock is held while `find_mdts` queries Lustre. The value counts how many times `find_mdts` has
+    /// held it.
     query_lock: Mutex<u64>,
 }
 
@@ -206,7 +207,7 @@ impl Reconciler {
         uuid.ok()
     }
 
-    /// Adds the predecessors whose claims the guard has deleted.
+    /// Adds a predecessor for each claim file that the guard against a second daemon has deleted.
     fn add_predecessors_from_claim_files(&self) {
         let Some(mount) = &self.mount else { return };
         let claims = std::mem::take(&mut mount.health().predecessors);
@@ -251,7 +252,8 @@ impl Reconciler {
         std::mem::take(&mut self.state.lock().waiters)
     }
 
-    /// Postpones the listings from the configured source until the result is dropped.
+    /// Marks the start of an upload. No listing from the configured source starts until the returned value is
+    /// dropped.
     pub(crate) fn start_upload(&self) -> Arc<()> {
         Arc::clone(&self.state.lock().uploads)
     }
@@ -289,8 +291,8 @@ impl Reconciler {
         (listing, Feed::new(&self.fsname))
     }
 
-    /// Returns the adoption rule for a listing that overrides the configured one. Does the same I/O as
-    /// [`Reconciler::begin`].
+    /// Returns the adoption rule for a listing that uses `scope` instead of the configured scope. Does the
+    /// same I/O as [`Reconciler::begin`].
     pub fn adopt(&self, scope: AdoptionScope) -> Adopt {
         scope.on(self.mount.as_ref().map(CurrentMount::get).as_deref())
     }

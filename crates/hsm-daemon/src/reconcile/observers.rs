@@ -193,7 +193,8 @@ impl Observers {
         let mut survey = Survey::default();
         for (address, query) in self.addresses.iter().zip(queries) {
             match query.await.unwrap_or_else(|error| Err(error.into())) {
-                // The server has no MDT of this file system, or it is listed under two names.
+                // The server has no MDT of this file system, or the same server has already answered under
+                // another name.
                 Ok((_, copytools)) if copytools.mdts().is_subset(survey.copytools.mdts()) => {}
                 Ok((tunables, copytools)) => {
                     survey.servers.push((address.clone(), copytools.mdts().clone()));

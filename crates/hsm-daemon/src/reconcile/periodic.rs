@@ -3,8 +3,9 @@
 //! cleanly.
 //!
 //! A *round* is one such comparison. The *claim period* is the time after the start (`settle_ms`) in which
-//! movers reconnect and report the requests that they are still running. Until it is over, a request that the
-//! daemon does not know may still be running, so most are not adopted.
+//! movers reconnect and report the requests that they are still running. During that period, a mover may
+//! still be running a request that the daemon does not know, so the daemon leaves most unknown requests for a
+//! later round.
 
 use std::rc::Rc;
 use std::sync::Arc;
@@ -28,11 +29,12 @@ use crate::shell::Shell;
 const SYSFS_POLL_INTERVAL: Duration = Duration::from_secs(60);
 /// Interval between reads of the settings from the observers.
 const SURVEY_INTERVAL: Duration = Duration::from_secs(10);
-/// While listings are read in quick succession after a takeover, a listing is skipped if the counters in
-/// `hsm.agents` have not changed, but for no longer than this time. An MDT can skip entries of a list that
-/// changes while it is read.
+/// After a takeover, listings are read in quick succession, and a listing is skipped if the counters in
+/// `hsm.agents` have not changed. Listings are skipped for at most this long, because the last listing may
+/// have been incomplete: an MDT can omit entries of a list that changes while it is read.
 const MAX_COUNTER_AGE: Duration = Duration::from_secs(30);
-/// How often a due listing checks whether an administrator's upload has finished.
+/// While an administrator uploads a listing, the next round waits. It checks at this interval whether the
+/// upload has finished.
 const UPLOAD_POLL_INTERVAL: Duration = Duration::from_secs(1);
 
 /// The task that runs periodic reconciliation.
@@ -49,7 +51,7 @@ enum Source<'a> {
     Observers { observers: &'a Observers, survey: &'a Survey, lists: &'a [List] },
 }
 
-/// The circumstances of one run.
+/// The circumstances of one round of reconciliation.
 #[derive(Debug)]
 struct Round {
     settings: Settings,
@@ -65,14 +67,14 @@ struct Outcome {
     needs_follow_up: bool,
 }
 
-/// The state that one run passes to the next.
+/// The state that one round of reconciliation passes to the next.
 #[derive(Debug, Default)]
 struct History {
-    /// The time that the latest run spent reading lists.
+    /// The time that the latest round spent reading lists.
     reading_time: Duration,
     /// See [`Previous::unfinished_rounds`].
     unfinished_rounds: u32,
-    /// The request counts from before the last listing. Set only if that listing left nothing to do.
+    /// The request counts from before the last listing. Set only if that listing needs no follow-up round.
     counts_before_listing: Option<RequestCounts>,
 }
 
@@ -84,7 +86,7 @@ struct RequestCounts {
 }
 
 impl History {
-    /// Keeps the next round from skipping the lists.
+    /// Forces the next round to read the lists, even if the request counts have not changed.
     fn require_listing(&mut self) {
         self.counts_before_listing = None;
     }
@@ -102,8 +104,8 @@ impl Periodic {
         Self { shell, reconciler }
     }
 
-    /// Runs until the task is dropped. `first` is the time that movers get to reconnect and claim their
-    /// running requests. Until then, only requests that no mover can have are adopted.
+    /// Runs until the task is dropped. `first` is the time that movers get to reconnect and report their
+    /// running requests. During that time, the daemon adopts a request only if no mover can be running it.
     pub async fn run(self, first: Duration) {
         tokio::select! {
             () = self.reconcile_when_due(Instant::now() + first) => {}
@@ -113,10 +115,10 @@ impl Periodic {
         }
     }
 
-    /// Runs a round when one is scheduled or requested, when a predecessor is added, and when the settings
-    /// change. Returns only when the daemon stops.
+    /// Runs a round of reconciliation when a round is scheduled or requested, when a predecessor is added,
+    /// and when the settings change. Returns only when the daemon stops.
     ///
-    /// A change of the settings ends the claim period before `claim_period_end`.
+    /// The claim period ends at `claim_period_end`, or earlier if the settings change.
     async fn reconcile_when_due(&self, mut claim_period_end: Instant) {
         let predecessors = &self.reconciler.predecessors;
         let mut settings = self.reconciler.settings.clone();
@@ -130,7 +132,8 @@ impl Periodic {
                 () = predecessors.added() => history.require_listing(),
                 () = self.reconciler.listing_requested.notified() => {
                     history.require_listing();
-                    // A requested listing waits until the movers have claimed their requests.
+                    // A requested listing waits until the movers have had time to report their running
+                    // requests.
                     if Instant::now() < claim_period_end {
                         next_round_at =
                             Some(next_round_at.map_or(claim_period_end, |at| at.min(claim_period_end)));
@@ -147,7 +150,7 @@ impl Periodic {
                 }
             }
 
-            // A new listing would abort the upload.
+            // An administrator is uploading a listing. Starting another listing would abort that upload.
             if self.reconciler.has_upload() {
                 next_round_at = Some(Instant::now() + UPLOAD_POLL_INTERVAL);
                 continue;
@@ -169,8 +172,8 @@ impl Periodic {
         }
     }
 
-    /// Clears the failure of a source that a reload has removed, and fails the callers that still wait for
-    /// it.
+    /// Handles a reload that has removed the source of listings: clears the recorded error, and sends an
+    /// error to the callers that still wait for a reconciliation.
     fn report_no_source(&self) {
         self.reconciler.state.lock().failure = None;
         for waiter in self.reconciler.take_waiters() {
@@ -191,8 +194,8 @@ impl Periodic {
             Previous { reading_time: history.reading_time, unfinished_rounds: history.unfinished_rounds };
         let scheduled = schedule::pause(result, watch, previous.settings.interval).map(|pause| now + pause);
 
-        // A round during the claim period does not adopt some requests. The first round after that period
-        // adopts them.
+        // During the claim period, a round skips the requests that a mover may be running. Run a round when
+        // that period ends, to adopt them.
         if !previous.is_claim_period_over {
             return Some(scheduled.map_or(claim_period_end, |at| at.min(claim_period_end)));
         }
@@ -267,10 +270,11 @@ impl Periodic {
     }
 
     /// Asks the observers where the MDTs are, and reconciles with their lists. Returns `None` if no list
-    /// needs to be read, because the predecessors have got no new request.
+    /// needs to be read, because the predecessors have received no new request.
     ///
-    /// A round is urgent while new requests may be going to a predecessor. It reads only `active_requests`,
-    /// unless a caller waits for it (`is_requested`). Other rounds also read the long list `actions`.
+    /// A round is urgent while new requests may be going to a predecessor. An urgent round reads only
+    /// `active_requests`, unless a caller waits for its result (`is_requested`). All other rounds also read
+    /// the long list `actions`.
     async fn reconcile_from_observers(
         &self,
         observers: &Arc<Observers>,
@@ -289,8 +293,8 @@ impl Periodic {
             Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         if round.is_urgent {
             // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
-            // can take days, so a round that an administrator has requested reads all lists even while the
-            // predecessor is registered.
+            // can take days, and all rounds are urgent during that time. So if an administrator has requested
+            // this round, read all lists anyway.
             let source = if is_requested { all } else { active };
             return self.reconcile_unless_unchanged(source, &survey, round, history).await;
         }
@@ -305,8 +309,9 @@ impl Periodic {
         Some(result)
     }
 
-    /// Runs an urgent round. These come every few seconds, so it returns `None` without reading a list while
-    /// the MDTs send the predecessors no new requests.
+    /// Runs an urgent round. Urgent rounds run every few seconds. To save work, this function returns `None`
+    /// without reading a list if the MDTs have sent no new requests to the predecessors since a recent
+    /// listing.
     async fn reconcile_unless_unchanged(
         &self,
         source: Source<'_>,

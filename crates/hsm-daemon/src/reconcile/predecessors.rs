@@ -40,15 +40,15 @@ pub(crate) struct Predecessor {
     /// Whether a reconciliation has been able to adopt its requests.
     pub is_reconciled: bool,
     store: StoreOf,
-    /// When it was added, or when its registration was found to be gone.
+    /// When the predecessor was added, or when its registration was found to be gone.
     since: Instant,
 }
 
 /// Which store a predecessor has used.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum StoreOf {
-    /// The predecessor stored every request in this daemon's store before dispatching it, and listed every
-    /// mover there.
+    /// The predecessor used the same store as this daemon. It stored every request there before dispatching
+    /// the request, and it recorded every mover there.
     ThisDaemon,
     Unknown,
 }
@@ -58,8 +58,8 @@ pub(super) enum StoreOf {
 pub(crate) enum Registration {
     Unknown,
     Present,
-    /// One listing of all MDTs lacked the registration. A request may have arrived while that listing was
-    /// read.
+    /// One listing of all MDTs lacked the registration. A second listing is needed, because an MDT may have
+    /// sent the predecessor a request while the first listing was read.
     MissingOnce,
     /// Two listings in a row lacked the registration. From now on, a copytool on that mount counts as an
     /// unrelated copytool.
@@ -88,27 +88,28 @@ pub(super) struct Evidence<'a> {
     pub own_uuid: Option<&'a str>,
     /// The listing has the copytools of every MDT.
     pub covers_all_mdts: bool,
-    /// The listing has the requests, and none of them was held back or left undecided.
+    /// The listing includes the MDTs' requests, and the decision about each request has been made: none was
+    /// postponed or left undecided.
     pub is_conclusive: bool,
-    /// When the listing began. It proves nothing about a predecessor that was added later.
+    /// When the listing began. The listing proves nothing about a predecessor that was added after this time.
     pub began: Instant,
 }
 
 impl Predecessors {
-    /// Reports an earlier leader that used the same store as this daemon and may not have deregistered. Its
-    /// archive and restore requests are adopted at once, and its remove requests after `settle_ms`. If the
-    /// store may have lost writes, the coordinator holds the adopted requests until the movers have claimed
-    /// theirs.
+    /// Adds a previously active daemon that used the same store as this daemon and may still be registered.
+    /// Its archive and restore requests are adopted at once, and its remove requests after `settle_ms`. If
+    /// the store may have lost writes, the coordinator does not dispatch the adopted requests until the
+    /// movers have reported which requests they are running.
     ///
-    /// `client_uuid` is that daemon's [`super::Reconciler::client_uuid`]. It may be this daemon's own.
+    /// `client_uuid` is that daemon's [`super::Reconciler::client_uuid`]. It may equal this daemon's UUID.
     pub fn add(&self, client_uuid: &str, host: &str) {
         let uuid = Some(client_uuid).filter(|uuid| !uuid.is_empty());
         self.insert(uuid, host, StoreOf::ThisDaemon, Registration::Unknown);
         self.0.added.notify_one();
     }
 
-    /// Reports a daemon that left a claim file. Its store is unknown, unless it has also been reported with
-    /// [`Self::add`].
+    /// Adds an earlier daemon that left its claim file in Lustre. The store that this predecessor used is
+    /// unknown, unless the predecessor has also been added with [`Self::add`].
     pub(super) fn add_claim(&self, claim: &Claim, own_uuid: Option<&str>) {
         let is_known =
             self.0.list.lock().iter().any(|predecessor| predecessor.is(claim.client(), claim.host()));
@@ -117,7 +118,8 @@ impl Predecessors {
         }
 
         if own_uuid.is_some() && claim.client() == own_uuid {
-            // New requests reach this daemon, so the regular reconciliation after the start is early enough.
+            // The predecessor used the same mount, so new requests already reach this daemon. No extra
+            // reconciliation is needed before the regular one after the start.
             self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::ReplacedByOwn);
         } else {
             self.insert(claim.client(), claim.host(), StoreOf::Unknown, Registration::Unknown);
@@ -136,7 +138,7 @@ impl Predecessors {
         }
     }
 
-    /// Returns the predecessors whose registration no listing has shown to be gone.
+    /// Returns the predecessors that may still be registered: their registration is present or unknown.
     pub(super) fn possibly_registered(&self, archive_ids: &[u32]) -> Vec<StoredPredecessor> {
         let list = self.0.list.lock();
         list.iter()
@@ -165,7 +167,7 @@ impl Predecessors {
         });
     }
 
-    /// Completes when a predecessor has been added since the previous call.
+    /// Waits until a predecessor is added. Returns at once if one has been added since the previous call.
     pub(super) async fn added(&self) {
         self.0.added.notified().await;
     }
@@ -199,8 +201,8 @@ impl Predecessors {
         });
     }
 
-    /// Between reconciliations, checks whether the mount of a predecessor whose registration was gone has
-    /// registered again.
+    /// For each predecessor whose registration was gone, checks whether its mount has registered again. This
+    /// check runs between reconciliations.
     pub(super) fn update_gone(&self, copytools: &Copytools, now: Instant) {
         self.0.list.lock().retain_mut(|predecessor| {
             !predecessor.has_been_gone() || predecessor.update_gone(copytools, now)
@@ -243,10 +245,11 @@ impl Predecessor {
             return self.update_gone(evidence.copytools, now);
         }
 
-        // Without a UUID, no listing can show the end of its registration, so it is forgotten after a time.
+        // Without a UUID, no listing can show that the predecessor is no longer registered. So forget the
+        // predecessor when it has been reconciled and has expired.
         let Some(uuid) = self.uuid.as_deref() else { return !(self.is_reconciled && self.has_expired(now)) };
-        // The predecessor ran on the same mount, so this daemon's registration has replaced its registration.
-        // Only its requests still matter.
+        // The predecessor ran on the same mount, so this daemon's registration has replaced the
+        // predecessor's. Remember the predecessor only until its requests have been reconciled.
         if self.registration == Registration::ReplacedByOwn || evidence.own_uuid == Some(uuid) {
             return !self.is_reconciled;
         }
@@ -260,8 +263,8 @@ impl Predecessor {
         true
     }
 
-    /// Records that a listing lacks the registration. It counts as gone after two conclusive listings of all
-    /// MDTs in a row lack it.
+    /// Records that a listing lacks the predecessor's registration. The registration counts as gone when two
+    /// listings in a row lack it. Both listings must be conclusive and cover all MDTs.
     fn record_absence(&mut self, evidence: &Evidence<'_>, now: Instant) {
         if !evidence.covers_all_mdts || !evidence.is_conclusive {
             self.registration = Registration::Unknown;

@@ -7,8 +7,8 @@ use super::predecessors::Watch;
 
 /// The pause between listings while new requests may be going to a predecessor.
 const FAST_PAUSE: Duration = Duration::from_secs(2);
-/// The pause while no listing shows whether a predecessor is registered. It is also the longest pause while
-/// new requests may be going to a predecessor.
+/// The pause between listings while it is unknown whether a predecessor is registered. This value is also the
+/// upper limit of the pause while new requests may be going to a predecessor.
 const SLOW_PAUSE: Duration = Duration::from_secs(60);
 const MAX_RETRY_PAUSE: Duration = Duration::from_secs(300);
 /// A pause is at least this many times as long as the listing took, because an MDT holds a lock while it

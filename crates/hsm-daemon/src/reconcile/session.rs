@@ -44,8 +44,8 @@ pub(crate) struct Session {
 }
 
 impl Session {
-    /// Fixes the adoption rule for one listing. Returns the description with which the core starts the
-    /// reconciliation, and the session. It reads this mount's client UUID, so it can block.
+    /// Determines the adoption rule for one listing. Returns the session, and the description with which the
+    /// core starts the reconciliation. This function reads the mount's client UUID, so it can block.
     pub(crate) fn begin(reconciler: &Reconciler, plan: Plan) -> (Listing, Self) {
         let began = Instant::now();
         let scope = plan.scope.unwrap_or_else(|| reconciler.settings.borrow().adopt);
@@ -142,7 +142,7 @@ impl Session {
         is_unfinished || (can_adopt && !self.unconfirmed_departures.is_empty())
     }
 
-    /// Returns why requests without a live copytool were not adopted, if there are any.
+    /// If requests without a live copytool were not adopted, returns the reason.
     ///
     /// Only the first reason that applies is returned.
     fn reason_for_not_adopting(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
@@ -154,7 +154,8 @@ impl Session {
             ..
         } = *report;
 
-        // An orphaned request is one of a predecessor, or of a copytool that is no longer registered.
+        // A request is orphaned if it belongs to a predecessor, or to a copytool that is no longer
+        // registered.
         if !can_adopt
             && deferred_requests > 0
             && (orphaned_requests > 0 || !self.unconfirmed_departures.is_empty())
@@ -169,7 +170,7 @@ impl Session {
             return Some(Unadopted::MdtQueryFailed(failed_mdt_queries));
         }
 
-        // The other reasons explain why a request was left to another copytool.
+        // The reasons below apply only if the reconciliation has attributed a request to another copytool.
         if requests_of_other_copytools == 0 {
             return None;
         }

@@ -31,9 +31,9 @@ pub(super) async fn follow(reconciler: &Reconciler) {
     }
 }
 
-/// Adds the predecessors that are stored in Lustre to the list in memory. From then on, keeps the stored list
-/// equal to the predecessors that may still be registered, except any on this daemon's own mount. Returns
-/// only after an error.
+/// Adds the predecessors that are stored in Lustre to the list in memory. Then keeps the list in Lustre up to
+/// date: it holds the predecessors that may still be registered, except those that ran on this daemon's own
+/// mount. Returns only after an error.
 async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::Result<()> {
     let archive_ids = reconciler.state.lock().archive_ids.clone();
     let served_archive_ids = archive_ids.clone();
@@ -64,8 +64,8 @@ async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::R
     }
 }
 
-/// Makes a call that can block until Lustre has evicted a silent client. The daemon's exit does not wait for
-/// it.
+/// Runs `call` on a separate thread, because it can block until Lustre has evicted an unresponsive client.
+/// The daemon does not wait for that thread when it exits.
 async fn on_thread<T: Send + 'static>(
     mount: &CurrentMount,
     call: impl FnOnce(&Mount) -> io::Result<T> + Send + 'static,

@@ -1,5 +1,5 @@
-//! Performs the I/O for [`coordinatool_hsm_core::restore_ahead`]. It runs on a dedicated thread, because all
-//! its calls block while an MDT is unavailable.
+//! Performs the I/O for [`coordinatool_hsm_core::restore_ahead`]. The I/O runs on a dedicated thread, because
+//! every call blocks while an MDT is unavailable.
 
 mod hint_index;
 mod sets;
@@ -136,7 +136,8 @@ impl Worker {
             // `None` stands for a file that is not released, was deleted or cannot be queried. It is not
             // restored.
             let released_size = mount.released_size(file).unwrap_or_default();
-            // This takes the file off the plan, and counts its restore as running if one is wanted.
+            // `looked` removes the file from the files that wait for a restore. If it returns true, it has
+            // also counted the file's restore as running.
             let is_restore_wanted = self.plan.looked(released_size);
 
             // The hint marks the request, so that it does not count as a user's read.

@@ -111,8 +111,8 @@ impl Credentials {
         hosts.clone_into(&mut self.state().daemon_hosts);
     }
 
-    /// Gives the role `admin` to the certificates of this daemon and its standbys. Clients and movers on
-    /// their hosts present them, if they share the daemon's configuration file.
+    /// Gives the role `admin` to the certificates of this daemon and its standbys. A client or mover presents
+    /// such a certificate if it runs on a daemon's host and shares the daemon's configuration file.
     pub(crate) fn with_effective_role(&self, mut peer: Peer) -> Peer {
         let state = self.state();
         if let Some(own) = &state.loaded.certificate

@@ -136,7 +136,7 @@ impl Listeners {
         })
     }
 
-    /// Returns the listeners for one term. The ports stay bound after it.
+    /// Returns the listeners for one term. The ports stay bound after the term has ended.
     pub(crate) fn for_term(&mut self, settings: &Settings, fsname: &str) -> io::Result<Self> {
         let local = if settings.failover.enabled {
             bind_local(settings, fsname).map_err(io::Error::other)?

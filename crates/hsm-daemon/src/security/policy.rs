@@ -121,7 +121,7 @@ impl Policy {
     /// Checks whether a principal with this access may send this message.
     ///
     /// # Errors
-    /// Returns the refusal to send to the peer.
+    /// Returns a [`Refusal`], which the caller sends to the peer.
     pub fn may(&self, principal: &Principal, access: Access, message: &Message) -> Result<(), Refusal> {
         let refuse = |why| Err(Refusal { command: command(message), why });
         if access < required_access(message) {

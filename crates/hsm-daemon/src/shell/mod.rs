@@ -80,7 +80,8 @@ pub struct Shell {
     /// Notified when the copytool registration has ended.
     pub lustre_stopped: Notify,
     stopping: Cell<bool>,
-    /// The store has been taken for closing. Events are ignored, because their changes could not be stored.
+    /// [`Shell::take_outputs`] has been called to close the store. Later events are ignored, because their
+    /// changes could not be stored.
     are_outputs_taken: Cell<bool>,
     max_client_buffer: usize,
     /// The time limit of a failover term. After it has ended, no effect reaches a peer or Lustre.
@@ -93,9 +94,10 @@ struct Inner {
     fsname: String,
     connections: BTreeMap<ConnId, Rc<Connection>>,
     committer: Option<Committer>,
-    /// Tracks commits, and holds back effects that do not go to a connection until their commit is durable.
+    /// Tracks commits, and delays each effect until its commit is durable. Output for a connection waits in
+    /// that connection's outbox instead.
     gate: Gate<Effect>,
-    /// The number and operation count of each commit that is not durable yet.
+    /// For each commit that is not durable yet: the commit's number, and how many operations it has.
     unstored: VecDeque<(u64, usize)>,
     unstored_ops: usize,
     /// Connections that have something to send once a commit is durable, by commit.
@@ -224,8 +226,9 @@ impl Shell {
         result
     }
 
-    /// Passes a peer's messages to the core until `next` returns `None`. Returns a message that must wait
-    /// until the store has been recovered. The peer's own task calls this and then sends the replies.
+    /// Passes a peer's messages to the core until `next` returns `None`. If a message must wait until the
+    /// store has been recovered, stops and returns that message. The peer's own task calls this function and
+    /// then sends the replies.
     ///
     /// Movers report completions in bursts, so consecutive `done` messages and the message after them are
     /// handled in one step.
@@ -396,8 +399,8 @@ impl Inner {
         }
     }
 
-    /// Handles consecutive `done` messages and the first message after them. Returns a message that must wait
-    /// for recovery.
+    /// Handles consecutive `done` messages and the first message after them. If a message must wait until the
+    /// store has been recovered, stops and returns that message.
     fn handle_burst(
         &mut self,
         now: Now,

@@ -22,7 +22,8 @@ impl Epochs {
     }
 
     /// Checks the epoch of a daemon that has answered the handshake. A daemon without failover has no epoch
-    /// and is always accepted, because its claim file in Lustre already keeps a second daemon from serving.
+    /// and is always accepted. Such a daemon has a claim file in Lustre, which already prevents a second
+    /// daemon from serving.
     pub(super) fn accept(&mut self, leadership: Option<Leadership>) -> Result<(), StaleEpoch> {
         let Some(Leadership { epoch: offered, .. }) = leadership else { return Ok(()) };
         if let Some(highest) = self.highest.filter(|highest| offered < *highest) {

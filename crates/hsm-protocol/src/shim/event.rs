@@ -33,8 +33,9 @@ pub enum Event<'a> {
     /// A restore found no usable copy, and this was not reported to the MDT. The daemon tries another mover
     /// or reports the error itself.
     Withheld(MoverCompletion),
-    /// An attempt was abandoned without a report to the MDT, because its begin was rejected or the lease had
-    /// expired at its completion. The request is returned to the daemon.
+    /// The mover has abandoned an attempt without reporting to the MDT. For example, the call that begins the
+    /// request was rejected, or the lease had expired when the copytool finished. The mover gives the request
+    /// back to the daemon.
     Abandoned { key: RequestKey },
     /// Result of [`Effect::Probe`].
     Probed {
@@ -82,14 +83,14 @@ pub enum Effect {
     /// The request has completed or the daemon has assigned it to another mover. Any running attempt must
     /// stop, and its result must not reach the MDT.
     Refused { key: RequestKey },
-    /// The daemon dispatched a refused request again. New attempts may begin, but earlier attempts stay
-    /// blocked.
+    /// The request may run again after [`Effect::Refused`], for example because the daemon has dispatched it
+    /// again. New attempts may begin, but the results of earlier attempts must still not reach the MDT.
     Revived { key: RequestKey },
     /// Check whether the file of a request that the copytool never began still exists, then send
     /// [`Event::Probed`].
     Probe { key: RequestKey },
     /// Report to the MDT that a request failed with `errno`, because the copytool silently dropped it. This
-    /// effect comes with [`Effect::Refused`], which blocks any later begin.
+    /// effect comes with [`Effect::Refused`], which prevents the copytool from beginning the request later.
     EndAtLustre {
         item: Box<ActionItem>,
         /// A positive errno.

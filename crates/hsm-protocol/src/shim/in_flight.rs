@@ -16,11 +16,11 @@ struct HeldRequest {
     idle: IdleTimeouts,
 }
 
-/// The begin timeouts of a request that have expired since the copytool's last activity.
+/// Counts how many `begin_timeout` periods a request has waited since the copytool's last activity.
 #[derive(Debug, Clone, Copy, Default)]
 struct IdleTimeouts {
     count: u32,
-    /// The value of [`InFlight::activity_count`] during these timeouts.
+    /// The value of [`InFlight::activity_count`] during the counted periods.
     activity_count: u64,
 }
 
@@ -29,7 +29,8 @@ struct IdleTimeouts {
 enum Stage {
     /// Received from the daemon, but not yet read by the copytool.
     Waiting,
-    /// Read by the copytool. The request is probed at this time unless it has begun.
+    /// Read by the copytool. If the copytool has not begun the request by this time, the mover checks whether
+    /// the file still exists.
     Taken(Mono),
     Begun,
 }
@@ -103,9 +104,9 @@ impl InFlight {
         }
     }
 
-    /// Returns how many consecutive begin timeouts of this request expired while the copytool was completely
-    /// idle. This is a count rather than a duration, because a process that resumes after being suspended
-    /// would see any duration as expired.
+    /// Returns for how many consecutive `begin_timeout` periods this request has waited while the copytool
+    /// was completely idle. The result is a count rather than a duration: after the process has been
+    /// suspended, a long time may have passed although the copytool had no chance to run.
     pub(super) fn idle_timeouts(&self, key: &RequestKey) -> u32 {
         let Some(HeldRequest { idle, .. }) = self.requests.get(key) else { return 0 };
         let is_idle = idle.activity_count == self.activity_count
@@ -124,7 +125,7 @@ impl InFlight {
         self.completions.push_back(PendingCompletion { completion, report, item });
     }
 
-    /// Removes a request without a completion and returns its item.
+    /// Removes a request and returns its item. No completion is queued for the request.
     pub(super) fn forget(&mut self, key: &RequestKey) -> Option<ActionItem> {
         self.requests.remove(key).map(|request| request.item)
     }
@@ -140,8 +141,8 @@ impl InFlight {
         self.completions.retain(|pending| pending.completion.key != *key);
     }
 
-    /// Returns the next unsent completion and whether the MDT has got it, and marks it as sent on
-    /// this connection.
+    /// Returns the next completion to send to the daemon, and whether that completion was reported to the
+    /// MDT. Marks the completion as sent on this connection.
     pub(super) fn take_next_unsent(&mut self) -> Option<(MoverCompletion, MdtReport)> {
         let pending = self.completions.get(self.sent_count)?;
         self.sent_count += 1;

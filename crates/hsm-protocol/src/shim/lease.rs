@@ -65,8 +65,8 @@ impl Lease {
         self.until = Some(self.until.map_or(sent + granted, |until| until.max(sent + granted)));
     }
 
-    /// Returns when to close a connection that does not confirm renewals. A third of the lease then remains
-    /// for reconnecting.
+    /// Returns the time at which to close the connection if the daemon has not confirmed the oldest pending
+    /// renewal. This leaves a third of the lease, or more, for reconnecting.
     pub(super) fn reply_deadline(&self) -> Option<Mono> {
         self.pending.front().map(|(_, sent)| *sent + self.granted / 3)
     }
@@ -76,8 +76,9 @@ impl Lease {
         self.silence_deadline().is_some_and(|at| at <= now)
     }
 
-    /// A third of the failover timeout can pass before a renewal is sent, which leaves two thirds for its
-    /// reply.
+    /// Returns the time at which the daemon counts as silent if it has not confirmed the oldest pending
+    /// renewal. A third of the failover timeout can pass before a renewal is sent, so the daemon gets the
+    /// other two thirds to reply.
     fn silence_deadline(&self) -> Option<Mono> {
         let (_, sent) = self.pending.front()?;
         Some(*sent + self.failover_timeout? / 3 * 2)

@@ -14,17 +14,19 @@ const MAX_BACKOFF: Duration = Duration::from_secs(5);
 /// Addresses older than this are resolved again after a failed round.
 const MAX_ADDRESS_AGE: Duration = Duration::from_secs(30);
 
-/// Delay between two rounds if the servers are failover peers. It bounds the delay after a takeover.
+/// Delay between two rounds of connection attempts if the servers are failover peers. It is short, so that
+/// the mover reconnects soon after a takeover.
 const FAILOVER_BACKOFF: Duration = Duration::from_millis(200);
-/// The initial timeout of an attempt if there are several servers and none has answered yet. One of them may
-/// be silent while another is active.
+/// The timeout of the first connection attempts if there are several servers and none has answered yet. It is
+/// short, because one server may not respond while another server is the active one.
 const FIRST_CONTACT_TIMEOUT: Duration = Duration::from_secs(3);
-/// A shortened timeout grows by its initial value after this many failed rounds, so that a mover eventually
-/// connects to a slow server.
+/// With several servers, connection attempts start with a short timeout. Each time that this many rounds have
+/// failed, the timeout grows by its initial value, so that a mover eventually connects to a slow server.
 const ROUNDS_PER_TIMEOUT_STEP: u32 = 4;
 
-/// After this many rejections by standbys per server, the active daemon is evidently not among the servers
-/// that this mover reaches. The mover then lets a standby forward its connection.
+/// The mover counts how often standbys have rejected it. When the count reaches this value multiplied by the
+/// number of servers, the mover assumes that it cannot reach the active daemon directly. The mover then lets
+/// a standby forward its connection.
 const MAX_REDIRECTS_PER_SERVER: usize = 4;
 
 /// The kind of server that last accepted a handshake.
@@ -117,7 +119,8 @@ impl Link {
         initial.saturating_mul(1 + self.rounds() / ROUNDS_PER_TIMEOUT_STEP).min(longest)
     }
 
-    /// Returns how often every server has failed since the last successful attempt.
+    /// Returns the number of failed rounds since the last successful attempt. A round is one attempt per
+    /// server.
     fn rounds(&self) -> u32 {
         self.failures / u32::try_from(self.servers.max(1)).unwrap_or(u32::MAX)
     }
@@ -147,7 +150,8 @@ impl Link {
         let retry_at = if let State::Ready { since, .. } = self.state {
             self.failures = 0;
             let (stable_after, delay) = if let ServerKind::Failover(_) = self.kind {
-                // It is now more likely that another server is the active one.
+                // The connection to the active daemon has failed, so another server has probably taken over.
+                // Try the next server first.
                 self.current = (self.current + 1) % self.servers.max(1);
                 (FAILOVER_BACKOFF, Duration::ZERO)
             } else {
@@ -167,8 +171,9 @@ impl Link {
         self.state = State::Idle { retry_at };
     }
 
-    /// Returns whether a standby should reject this mover, so that it tries its other servers. A direct
-    /// connection to the active daemon does not depend on the standby.
+    /// Returns whether a standby should reject this mover instead of forwarding its connection. The mover
+    /// then tries its other servers. A direct connection to the active daemon is better, because it does not
+    /// depend on the standby.
     pub(super) fn wants_redirect(&self) -> bool {
         self.servers > 1 && self.redirects < self.servers * MAX_REDIRECTS_PER_SERVER
     }

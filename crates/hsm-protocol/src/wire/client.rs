@@ -192,8 +192,8 @@ pub struct ReceivedList {
 /// A reply from the server.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum ServerMessage {
-    /// Reply to `ehlo`. The lease is 0 if the server grants none: a C server never does, and ours does not if
-    /// the peer announced no features.
+    /// Reply to `ehlo`. The lease duration is 0 if the server grants no lease. A C server never grants one.
+    /// Our server grants none to a peer that announced no features.
     Ehlo(Result<EhloReply, Failure>),
     Recv(Result<ReceivedList, Failure>),
     /// Reply to `done`. A C server also uses it to reject an `ehlo` with invalid archive ids.
@@ -247,7 +247,8 @@ pub fn parse_reply(object: &[u8]) -> Result<ServerMessage, ReplyError> {
     fields.ok_or_else(|| ReplyError::UnknownCommand(String::new()))?.into_message()
 }
 
-/// Returns whether the reply to a report comes from a daemon that takes back the report's `cold_restores`.
+/// Returns whether the reply to a report shows that the daemon supports `cold_restores`, the deferred
+/// restores that a mover gives back in a report.
 pub(crate) fn takes_cold_restores(reply: &[u8]) -> bool {
     matches!(
         parse_complete(reply, Any(Fields::default())),

@@ -354,7 +354,7 @@ impl Decoder {
                 break;
             }
 
-            // In any other block, only the brackets outside strings matter.
+            // This block has none of the unusual bytes above, so only the brackets outside strings matter.
             let mut brackets = block.brackets & !strings;
             while brackets != 0 {
                 let at = offset + brackets.trailing_zeros() as usize;

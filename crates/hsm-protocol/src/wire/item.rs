@@ -18,8 +18,8 @@ use crate::action::{Action, ActionItem};
 /// Selects the items that the parser accepts.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Accept {
-    /// Requests that peers may submit: archive, restore and remove, with an archive id. Only `REMOVE` may
-    /// have id 0, and must state it explicitly.
+    /// The requests that peers may submit: archive, restore and remove. Each must have the member
+    /// `hal_archive_id`, and only a `REMOVE` may set it to 0.
     Requests,
     /// Any item that a server may send, including cancel requests. `hal_archive_id` and `hal_flags` are
     /// optional.

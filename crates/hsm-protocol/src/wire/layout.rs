@@ -45,8 +45,8 @@ pub(super) fn readable_by_c(json: &str) -> bool {
     integer_fits(&number)
 }
 
-/// Returns false only if `digits` is an integer that overflows `i64`. A lone `e` comes from `true` or
-/// `false`.
+/// Returns false only if `digits` is an integer that overflows `i64`. `digits` can also be just `e`, because
+/// the caller takes the last letter of `true` and `false` for part of a number.
 fn integer_fits(digits: &str) -> bool {
     let integer = digits.bytes().any(|b| b.is_ascii_digit()) && !digits.contains(['.', 'e', 'E']);
     !integer || digits.parse::<i64>().is_ok()

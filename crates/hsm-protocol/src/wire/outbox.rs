@@ -38,7 +38,7 @@ pub enum Next<'a> {
 /// The send queue of one connection.
 #[derive(Debug, Default)]
 pub struct Outbox {
-    /// Each entry has the number of the commit that must be durable before it is sent.
+    /// The queued entries, each with a commit number. An entry is sent only after its commit is durable.
     parts: VecDeque<(u64, Part)>,
     /// The size of the encoded entries in `parts`.
     queued_bytes: usize,

@@ -147,9 +147,9 @@ impl<'de> Member<'de> for Fields<'_> {
             "command" => self.command = Some(next(map, Text)?),
             "fsname" => self.fsname = next(map, Text)?,
 
-            // The members of `done`. `goes_on` means that the mover cannot cancel the request, `unheard` that
-            // the MDT has rejected its completion, and `withheld` that it has not reported its error to the
-            // MDT.
+            // The members of `done`. `goes_on` means that the mover cannot cancel the request. `unheard`
+            // means that the MDT has rejected the completion. `withheld` means that the mover has not
+            // reported the request's error to the MDT.
             "hai_cookie" => self.cookie = next(map, Integer)?,
             "hai_dfid" => self.dfid = next_fid(map)?,
             "status" => self.status = next(map, Integer)?,

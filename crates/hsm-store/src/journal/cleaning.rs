@@ -53,8 +53,8 @@ impl<S: Segments> Journal<S> {
         moved
     }
 
-    /// Returns whether the oldest segment should be cleaned. It always should be if it has no live records.
-    /// Otherwise the answer depends on the dead space in the whole journal, and not only in the oldest
+    /// Returns whether the oldest segment should be cleaned. The answer is yes if that segment has no live
+    /// records. Otherwise the answer depends on the dead space in the whole journal, not only in the oldest
     /// segment.
     pub(super) fn wants_cleaning(&self) -> bool {
         // The last segment receives the new records, so it is never cleaned.
@@ -70,8 +70,8 @@ impl<S: Segments> Journal<S> {
         let capacity_bytes: u64 =
             self.segments.iter().map(|segment| u64::from(segment.size) - FIRST_FRAME as u64).sum();
         let usable_segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
-        // With all spare segments in place, the disk is not full. Tolerate as much dead data as live data,
-        // plus three segments.
+        // If all spare segments are allocated, the disk is not full. Then clean only if the unused and dead
+        // space exceeds the size of the live data plus three segments.
         if self.spares.len() >= SPARE_SEGMENTS {
             return capacity_bytes > 2 * live_bytes + 3 * usable_segment_bytes;
         }

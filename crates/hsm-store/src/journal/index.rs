@@ -29,7 +29,8 @@ impl Location {
 pub(super) struct Entry {
     /// Sequence number in order of arrival. Recovery returns requests in this order.
     pub(super) sequence: u64,
-    /// `None` only during recovery, where an assignment can precede a request record that cleaning has moved.
+    /// The location of the request's `Put` record. It is `None` only during recovery, which can find an
+    /// assignment before the `Put` if cleaning has moved the `Put`.
     pub(super) put: Option<Location>,
     pub(super) assign: Option<Location>,
 }

@@ -3,7 +3,8 @@
 //! Records are appended to the newest segment, and the in-memory index only keeps the location of each
 //! request's records. Segments are cleaned strictly oldest first. The live records of the oldest segment are
 //! copied to the end of the journal, a few at each sync, and the segment is deleted once the copies are
-//! durable. Its removal records can be discarded safely, because no older segment remains.
+//! durable. The `Remove` records of that segment need no copy, because no older segment remains that could
+//! hold the removed requests.
 //!
 //! Two spare segments are always preallocated: one for new records, and one so that cleaning can make
 //! progress. If that allocation fails, the disk is full. New requests are then rejected, while updates of
@@ -197,8 +198,8 @@ impl<S: Segments> Journal<S> {
 
     // Appending.
 
-    /// Appends all of the operations or none of them. Operations on a request that is not stored, because it
-    /// was rejected for lack of space, are skipped.
+    /// Appends all of the operations or none of them. An operation on a request that is not stored is
+    /// skipped. That happens if the request was rejected for lack of space.
     ///
     /// The operations are durable only after `sync`. If the spare segments cannot be allocated, a batch with
     /// any `Put` fails as a whole.
@@ -222,7 +223,8 @@ impl<S: Segments> Journal<S> {
             return Ok(());
         }
 
-        // New requests must leave the last free space to cleaning and to the updates of stored requests.
+        // New requests must not use the last free space, because cleaning and the updates of stored requests
+        // need it.
         if has_new_requests {
             self.allocate_spares(SPARE_SEGMENTS)?;
         }

@@ -23,7 +23,7 @@ const READ_AHEAD_BYTES: usize = 256 << 10;
 struct Replay {
     /// Sequence number and location of every `Put` record, including those of completed requests.
     puts: Vec<(u64, Location)>,
-    /// Requests whose assignment was found before their record.
+    /// Requests whose `Assign` record was found before their `Put` record.
     assigned_before_put: Vec<RequestKey>,
     /// The state of each segment after its last valid frame.
     tails: Vec<Tail>,
@@ -187,7 +187,8 @@ impl<S: Segments> Journal<S> {
                 replay.puts.push((sequence, location));
             }
             Kind::Assign => {
-                // Cleaning may have moved the request's record behind its assignment.
+                // The request may be unknown so far, because cleaning may have moved its `Put` record to a
+                // later position than this assignment.
                 if self.index.add_placeholder(key) {
                     replay.assigned_before_put.push(key);
                 }
@@ -223,9 +224,9 @@ impl<S: Segments> Journal<S> {
         kept
     }
 
-    /// Selects the segment for new records. This is the last segment with frames, unless leftover data
-    /// follows those frames: that data must never be mistaken for frames written later. `tails` has this
-    /// state for each segment.
+    /// Selects the segment for new records. Normally this is the last segment that has frames. If leftover
+    /// data follows those frames, it must never be mistaken for frames that are written later, so another
+    /// segment is selected or the data is erased. `tails` describes what follows the frames of each segment.
     fn select_active_segment(&mut self, tails: &[Tail]) -> Result<(), StoreError> {
         // The unused segments at the end are the spares of the previous run.
         while self.segments.back().is_some_and(|s| s.end as usize == FIRST_FRAME)
@@ -233,7 +234,7 @@ impl<S: Segments> Journal<S> {
         {
             self.spares.extend(self.segments.pop_back());
         }
-        // The spares were taken from the back of the list, but are used in ascending order.
+        // The loop has collected the spares in descending order, but they must be used in ascending order.
         self.spares.make_contiguous().reverse();
 
         let tail = self.segments.len().checked_sub(1).and_then(|last| tails.get(last));

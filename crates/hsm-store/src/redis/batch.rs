@@ -69,15 +69,16 @@ impl Places {
         old
     }
 
-    /// Records that a request's assignment is in the separate hash, because the C coordinatool cannot read
-    /// its mover id.
+    /// Records that the C coordinatool cannot read the id of the request's mover. The assignment is therefore
+    /// in the hash `OwnAssigned`, which the C coordinatool does not use.
     pub fn set_mover_unreadable_for_c(&mut self, key: RequestKey) {
         if self.odd_movers.insert(key) {
             self.before.push_back(UndoEntry::OddMover(key, false));
         }
     }
 
-    /// Reverts [`Places::set_mover_unreadable_for_c`]. Returns whether the mark was set.
+    /// Reverts [`Places::set_mover_unreadable_for_c`]. Returns whether the request's mover was recorded as
+    /// unreadable.
     fn clear_mover_unreadable_for_c(&mut self, key: &RequestKey) -> bool {
         let was = !self.odd_movers.is_empty() && self.odd_movers.remove(key);
         if was {

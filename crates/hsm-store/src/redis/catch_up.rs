@@ -1,13 +1,14 @@
 //! Brings redis up to date after an outage or data loss.
 //!
-//! The missing changes are in the spill files on the local disk. If redis returns with its data intact, they
-//! are replayed in order. If it has lost data or cannot be trusted, it is rebuilt: a snapshot of all requests
-//! is written to the spill, replayed into temporary keys, and renamed over the real keys in one transaction.
+//! The missing changes are in the spill files on the local disk. If redis returns with its data intact, the
+//! changes are replayed in order. If redis has lost data or cannot be trusted, its data is rebuilt: a
+//! snapshot of all requests is written to the spill and replayed into temporary keys. One transaction then
+//! renames the temporary keys to the real keys.
 //!
-//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
-//! stamp in redis, so an unexpected stamp reveals lost data or another daemon. *Notes* are the stored records
-//! that are not requests. The store has a *tenure* only with failover; it is the permission to write during
-//! one term.
+//! A *stamp* identifies a transaction: it names the run of the daemon and the number of the transaction in
+//! that run. Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or
+//! another daemon. *Notes* are the stored records that are not requests. The store has a *tenure* only with
+//! failover; the tenure is the permission to write during one term.
 
 use std::time::{Duration, Instant};
 
@@ -114,7 +115,7 @@ pub(super) struct CatchUp {
     is_server_checked: bool,
     replay: Option<Replay>,
     replayed_changes: u64,
-    /// Size of the spill after its last snapshot, in bytes.
+    /// Size that the spill had when its last snapshot was completed, in bytes.
     snapshot_bytes: u64,
 }
 
@@ -142,7 +143,8 @@ impl CatchUp {
 /// The position of the spill replay.
 #[derive(Debug)]
 struct Replay {
-    /// Number of the spill file being replayed. `file` is its content when it was read.
+    /// The sequence number of the spill file that is being replayed. `file` holds the content that was last
+    /// read from that file.
     file_number: u32,
     file: SpillFile,
     next_frame: usize,
@@ -184,9 +186,9 @@ impl RedisStore {
             connecting: None,
             next_attempt_at: now,
             snapshot: if needs_snapshot { SnapshotState::ScheduledAt(now) } else { SnapshotState::NotNeeded },
-            // If the fault is `WrongData`, the server's stamp has just been read, so `check_server` need not
-            // read it again. But if that stamp was another daemon's, the check must run, because it stops
-            // this daemon from overwriting the keys. A new connection is checked in any case.
+            // After a data loss, the server's stamp has just been read, so `check_server` need not run.
+            // `has_lost_data` is false if that stamp was another daemon's: `check_server` must then run,
+            // because it stops this daemon from overwriting the keys. A new connection is always checked.
             is_server_checked: has_lost_data,
             replay: None,
             replayed_changes: 0,
@@ -278,8 +280,8 @@ impl RedisStore {
         match behind.snapshot {
             SnapshotState::ScheduledAt(at) if now >= at => {
                 self.last_snapshot_number += 1;
-                // The committer sees this request through `wants_snapshot`, and asks the coordinator for the
-                // snapshot's parts.
+                // The committer learns from `wants_snapshot` that a snapshot is needed, and asks the
+                // coordinator for the snapshot's parts.
                 behind.snapshot = SnapshotState::Requested(self.last_snapshot_number);
                 return Ok(IDLE);
             }
@@ -324,8 +326,8 @@ impl RedisStore {
 
     /// Checks whether the server still has the expected data and whether another daemon has written to it.
     ///
-    /// Returns the delay until the next step. If the keys are not this daemon's, drops the connection and
-    /// leaves the server unchecked. If data may be missing, schedules a snapshot.
+    /// Returns the delay until the next step. If the keys do not belong to this daemon, drops the connection,
+    /// and the next attempt repeats the check. If data may be missing, schedules a snapshot.
     fn check_server(&mut self, behind: &mut CatchUp, now: Instant) -> Result<Duration, RedisError> {
         let Some(link) = &mut self.link else { return Ok(RECONNECT_INTERVAL) };
         let found = Meta::read(link, &self.names)?;
@@ -371,7 +373,8 @@ impl RedisStore {
         }
     }
 
-    /// Returns the reason why replaying the spill would not restore all data, if any.
+    /// Checks whether replaying the spill is enough to restore all data. If it may not be enough, returns the
+    /// reason.
     fn check_for_loss_during_outage(&mut self, found: &Meta) -> Result<Option<&'static str>, RedisError> {
         if !self.spill_head().follows(found.stamp_if_complete()) {
             return Ok(Some(
@@ -382,8 +385,8 @@ impl RedisStore {
         if found.stamp == Some(self.confirmed_stamp) && fields < self.field_count.expected {
             return Ok(Some(EVICTED));
         }
-        // Some changes were sent without a reply, so the expected number of fields is inexact and may not
-        // reveal an eviction.
+        // Redis may have executed changes whose replies never arrived. The expected number of fields is
+        // therefore inexact, and may not reveal an eviction.
         if may_evict(self.usable_link()?)? {
             return Ok(Some("redis may have evicted keys during the outage; rewriting all requests"));
         }

@@ -34,7 +34,7 @@ pub enum ConnectError {
     TlsOnUnixSocket,
     #[error("{key}: {0}", key = .0.key)]
     TlsFile(#[from] TlsFileError),
-    /// `prefix` is the start of the login keys: `redis` or `redis_sentinel`.
+    /// `prefix` is the prefix of the configuration keys for the login: `redis` or `redis_sentinel`.
     #[error(
         "the server requires a password ({reply}); set `{prefix}_password_file`, and `{prefix}_user` for an \
          ACL user"

@@ -58,7 +58,7 @@ impl ServerKind {
 pub(super) struct Dial<'a> {
     pub address: &'a Address,
     pub login: &'a Login,
-    /// The start of the configuration keys for `login`, for error messages.
+    /// The prefix of the configuration keys that set `login`. Error messages use it to name these keys.
     pub key_prefix: &'static str,
     pub tls: Option<&'a TlsFiles>,
     /// Applies to each connect, read and write, and stays in force on the connection.
@@ -138,8 +138,8 @@ impl Dial<'_> {
     }
 
     fn client(&self, target: ConnectionAddr) -> Result<Client, ConnectError> {
-        // With a linger time of zero, closing the connection discards unsent commands. They cannot reach the
-        // server after those of the next connection.
+        // With a linger time of zero, closing the connection discards unsent commands. Otherwise these old
+        // commands could reach the server after the commands of the next connection.
         let tcp = TcpSettings::default().set_nodelay(true).set_linger_time(Duration::ZERO);
         let settings = RedisConnectionInfo::default().set_skip_set_lib_name();
         let info = target.into_connection_info().map_err(RedisError::from)?;

@@ -94,7 +94,8 @@ fn evicting_policy<'a>(info: &HashMap<&str, &'a str>) -> Option<&'a str> {
     (limited && !policy.starts_with("noeviction") && !policy.starts_with("volatile-")).then_some(policy)
 }
 
-/// Returns whether the server's settings allow evicting the store's keys, as far as `INFO` is permitted.
+/// Returns whether the server's settings allow evicting the store's keys. Returns `false` if the redis user
+/// may not run `INFO`.
 pub(super) fn may_evict(link: &mut Link) -> Result<bool, RedisError> {
     let info: Option<String> = if_allowed(link.query(redis::cmd("INFO").arg("memory")))?;
     Ok(info.is_some_and(|info| evicting_policy(&info_fields(&info)).is_some()))

@@ -160,7 +160,7 @@ impl Endpoint {
     }
 }
 
-/// The address and credentials of a redis server without TLS and Sentinels.
+/// The address and credentials of a redis server that uses neither TLS nor Sentinels.
 #[derive(Clone, PartialEq, Eq)]
 pub struct Server {
     /// Host name, IP address, or the absolute path of a Unix socket.

@@ -1,8 +1,9 @@
 //! Detects that redis has evicted a hash, or that another client has deleted fields.
 //!
-//! The stamp does not show such a loss, because it is in a key of its own. However, `HSET` and `HDEL` return
-//! the number of fields that they added or removed. The sum of these replies is the number of fields that the
-//! hashes must have, and a lost field stays missing from that sum until the hashes are rewritten.
+//! The stamp does not show such a loss, because the stamp is stored in a separate key. However, `HSET` and
+//! `HDEL` return the number of fields that they added or removed. From these replies, the store computes the
+//! number of fields that the hashes must have. After a loss, the real number stays below the computed number
+//! until the hashes are rewritten.
 
 use redis::{Arg, Cmd, Pipeline, Value};
 
@@ -24,7 +25,8 @@ pub(super) struct FieldCountSigns(Vec<i64>);
 #[derive(Debug)]
 pub(super) struct FieldCount {
     pub expected: i64,
-    /// The other keys that the store writes to.
+    /// The keys that the store also writes to, but whose fields are not counted: the metadata and the
+    /// quarantine hash.
     uncounted_keys: [String; 2],
 }
 

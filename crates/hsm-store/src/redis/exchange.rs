@@ -65,10 +65,10 @@ impl Request {
         }
     }
 
-    /// Like [`Request::receive`], for the only request in flight.
+    /// Like [`Request::receive`], but no other request may be in flight.
     ///
-    /// Stopping and continuing the process interrupts a read that has a timeout (signal(7)). The crate then
-    /// discards that reply, so a repeatable request is sent again.
+    /// If the process is stopped and continued, a read with a timeout is interrupted (signal(7)). The `redis`
+    /// crate then discards the reply, so this function sends the request again if it is repeatable.
     pub(super) fn receive_alone(&self, connection: &mut Connection) -> Reply {
         loop {
             match self.receive(connection) {

@@ -1,8 +1,9 @@
-//! Tracks the transactions that were sent to redis and have no reply yet. Redis replies in order, so they are
-//! pipelined: the next transaction is built while redis executes the previous one.
+//! Tracks the transactions that were sent to redis and have no reply yet. Redis replies in order, so the
+//! transactions are pipelined: the next transaction is built while redis executes the previous one.
 //!
-//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
-//! stamp in redis, so an unexpected stamp reveals lost data or another daemon.
+//! A *stamp* identifies a transaction: it names the run of the daemon and the number of the transaction in
+//! that run. Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or
+//! another daemon.
 
 use std::collections::VecDeque;
 use std::sync::Arc;

@@ -2,8 +2,8 @@
 //!
 //! This module only transports the records. The election in `coordinatool_hsm_core::failover` reads them.
 //!
-//! An *exchange* is one call of the election, which reads these keys and may replace the lease. That
-//! replacement is a *swap*: it succeeds only if the lease has not changed since it was last read.
+//! In an *exchange*, the election reads these keys and may replace the lease. Such a replacement is a *swap*.
+//! A swap succeeds only if the lease has not changed since the election last read it.
 
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
@@ -29,7 +29,7 @@ const JOIN_TIMEOUT: Duration = Duration::from_secs(5);
 /// The output of `INFO replication`, the lease, the member records, and the stamp of the queue.
 type ReadResults = (String, Option<Vec<u8>>, BTreeMap<String, Vec<u8>>, Option<String>);
 
-/// An error from an exchange. The connection is opened again for the next one.
+/// An error from an exchange with redis. The next exchange opens a new connection.
 #[derive(Debug, thiserror::Error)]
 pub enum LeaseError {
     #[error(transparent)]
@@ -70,10 +70,10 @@ impl std::fmt::Debug for LeaseClient {
 
 impl LeaseClient {
     /// Connects, and reads the id of the group of daemons that use these keys. The first daemon of a group
-    /// derives it from `random`.
+    /// derives the id from `random`.
     ///
-    /// The id comes from redis, not from the configuration. Two daemons whose configurations name `localhost`
-    /// therefore do not count as peers, and the guard against a second daemon stops one of them.
+    /// The id comes from redis, not from the configuration. Two daemons that each use their own redis on
+    /// `localhost` therefore do not count as peers, and the guard against a second daemon stops one of them.
     ///
     /// # Errors
     /// Fails if redis cannot be used, or if the keys belong to another file system.
@@ -145,10 +145,10 @@ impl LeaseClient {
         }
     }
 
-    /// Updates the member records and reads all keys. A swap's `WATCH` precedes the read of the lease.
+    /// Updates the member records and reads all keys. If the exchange has a swap, sends `WATCH` before it
+    /// reads the lease. Fails if the server is not a master.
     ///
-    /// The lease itself is not written here: `exchange` does that, and sets `swapped`. Fails if the server is
-    /// not a master.
+    /// This function does not write the lease. [`Self::exchange`] writes it, and sets `swapped`.
     fn update_and_read(&self, session: &mut Session, exchange: &Exchange) -> Result<Observation, LeaseError> {
         let names = &self.names;
         let mut pipe = redis::pipe();
@@ -167,7 +167,8 @@ impl LeaseClient {
             pipe.cmd("HDEL").arg(names.daemons()).arg(departed_members);
         }
         if exchange.swap.is_some() {
-            // This makes the later write of the lease fail if another daemon changes it after this read.
+            // With `WATCH`, the later write of the lease fails if another daemon has changed the lease in the
+            // meantime.
             pipe.cmd("WATCH").arg(names.lease());
         }
 

@@ -20,8 +20,8 @@ use super::exchange::{Reply, Request};
 
 /// Timeout for each step of opening a connection.
 pub(super) const CONNECT_TIMEOUT: Duration = Duration::from_secs(3);
-/// Timeout for each later read and write. It allows for a server that is busy saving its data or running
-/// another client's slow command.
+/// Timeout for each read and write on an open connection. It is long enough for a server that is busy saving
+/// its data or running another client's slow command.
 pub(super) const SOCKET_TIMEOUT: Duration = Duration::from_secs(5);
 /// Interval between queries for the master's address.
 pub(super) const SENTINEL_POLL_INTERVAL: Duration = Duration::from_millis(250);
@@ -141,8 +141,9 @@ impl Context {
 
     /// Sends all queued requests before it waits for the oldest reply, so that redis stays busy.
     ///
-    /// Returns `Ok` when the link is closed or dropped, without reading the outstanding replies. An error
-    /// that is returned ends the connection; other error replies are reported like any reply.
+    /// Returns `Ok` when the link is closed or dropped, without reading the outstanding replies. Returns
+    /// `Err`, which ends the connection, after an I/O error and after an error reply to a job with
+    /// `close_on_error`. Any other error reply is reported like a normal reply.
     fn serve(&self, mut connection: Connection, jobs: &Receiver<Job>) -> Result<(), RedisError> {
         let mut awaiting_reply = VecDeque::new();
         loop {

@@ -111,9 +111,10 @@ impl Meta {
         Ok(Self { version, fsname, ..Self::default() })
     }
 
-    /// Returns the last stamp, but only if the server also has all earlier commits. A flushed server is
-    /// recognized by the missing version and file system name, which are only written at the start of a run.
-    /// Later commits restore only the stamp.
+    /// Returns the last stamp, but only if the server also has all earlier commits.
+    ///
+    /// The version and the file system name are written only at the start of a run. After the server has been
+    /// flushed, the next commit writes the stamp again, but these two fields stay missing.
     pub fn stamp_if_complete(&self) -> Option<CommitStamp> {
         if self.version.is_some() && self.fsname.is_some() { self.stamp } else { None }
     }
@@ -147,11 +148,11 @@ impl Meta {
         }
     }
 
-    /// Returns whether the last run stopped cleanly, and neither the C coordinatool has run nor redis has
-    /// restarted since.
+    /// Returns whether the last run stopped cleanly. Returns `false` if the C coordinatool has run or redis
+    /// has restarted after that stop.
     ///
-    /// `process` is the server's current id from [`server_run_id`]. A restarted server may have lost later
-    /// writes, including the record that another run started.
+    /// `process` is the server's current id from [`server_run_id`]. A restarted server may have lost its
+    /// latest writes, including the write that recorded the start of another run.
     pub fn is_clean(&self, process: Option<&str>) -> bool {
         let is_same_process = process.is_some() && self.clean_on.as_deref() == process;
         self.canary && self.clean.is_some() && self.clean == self.stamp && is_same_process

@@ -11,9 +11,9 @@ use lustreapi_sys::Fid;
 /// The namespace that the C coordinatool uses.
 pub const C_NAMESPACE: &str = "coordinatool";
 
-/// A dummy field that a clean shutdown and each failover term write to the shared assignments hash. The C
-/// coordinatool removes it at startup, like any assignment without a request. If it is missing afterwards,
-/// the C version has run in between.
+/// A dummy field that a clean shutdown and each failover term write to the shared assignments hash. When the
+/// C coordinatool starts, it removes this field, like any assignment without a request. A missing field
+/// therefore shows that the C coordinatool has run since the field was written.
 pub const CANARY: &str = "ffffffffffffffffffffffffffffffffffffffffffffffff";
 
 /// The hashes that hold requests, assignments and notes.
@@ -82,7 +82,7 @@ impl Names {
         format!("{}_rs_meta", self.namespace)
     }
 
-    /// Returns the key of the failover lease and of the id of the failover group.
+    /// Returns the key of the hash that holds the failover lease and the id of the failover group.
     pub fn lease(&self) -> String {
         format!("{}_rs_lease", self.namespace)
     }

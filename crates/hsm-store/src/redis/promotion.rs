@@ -16,8 +16,8 @@ const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error that may come from the loss of the master.
 pub trait MasterLoss: Display {
-    /// Returns whether the error means that the master has failed or was replaced. The next master may then
-    /// not give this error.
+    /// Returns whether the error means that the master has failed or was replaced. The operation may then
+    /// succeed on the next master.
     fn is_master_lost(&self) -> bool;
 }
 
@@ -56,7 +56,7 @@ impl MasterLoss for LeaseError {
     }
 }
 
-/// The wait of one operation for a new master.
+/// Tracks how long one operation may still wait for the Sentinels to promote a new master.
 #[derive(Debug, Default)]
 pub struct PromotionWait {
     /// Set by the first error.
@@ -64,8 +64,9 @@ pub struct PromotionWait {
 }
 
 impl PromotionWait {
-    /// Pauses and returns true if the operation that has failed with `error` should be repeated. That needs
-    /// Sentinels, and ends `PROMOTION_TIMEOUT` after the first error.
+    /// Returns whether to repeat the operation that has failed with `error`, and pauses before a retry. An
+    /// operation is repeated only if Sentinels are in use and the master was lost, and only for
+    /// `PROMOTION_TIMEOUT` after the first error.
     pub fn pause_for_retry(&mut self, server: &Endpoint, error: &impl MasterLoss) -> bool {
         if !server.uses_sentinels() || !error.is_master_lost() {
             return false;

@@ -1,10 +1,10 @@
-//! Startup when a previous run left a spill and redis is readable but rejects writes, for example because its
-//! memory is full. The requests are recovered by merging both in memory, and redis catches up once it accepts
-//! writes.
+//! Starts the store when a previous run has left a spill, and redis allows reads but rejects writes, for
+//! example because its memory is full. The store recovers the requests by merging the spill and the data from
+//! redis in memory. Redis catches up once it accepts writes.
 //!
 //! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
-//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
-//! redis, so an unexpected stamp reveals lost data or another daemon.
+//! identifies a transaction: it names the run of the daemon and the number of the transaction in that run.
+//! Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or another daemon.
 
 use std::collections::BTreeMap;
 
@@ -60,7 +60,8 @@ impl MergedRequests {
 }
 
 impl RedisStore {
-    /// Recovers the requests in redis with the spilled changes applied, and continues to spill.
+    /// Reads the requests from redis, applies the changes from the spill files in memory, and passes the
+    /// result to `on_request`. New changes also go to the spill files.
     pub(super) fn start_read_only(
         &mut self,
         rejected: &RejectedSpill,

@@ -1,10 +1,11 @@
 //! Recovers requests, assignments and notes from redis at startup.
 //!
 //! An *assignment* records which mover runs a request. *Notes* are the stored records that are not requests.
-//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
-//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
-//! redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases with each
-//! run that takes over the keys.
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them.
+//!
+//! A *stamp* identifies a transaction: it names the run of the daemon and the number of the transaction in
+//! that run. Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or
+//! another daemon. A stamp also has a *generation*, which increases with each run that takes over the keys.
 
 use std::collections::HashMap;
 
@@ -56,8 +57,9 @@ fn take_mover(movers: &mut HashMap<String, String>, place: Place, key: &RequestK
 }
 
 impl RedisStore {
-    /// Runs [`Self::recover_from_master`], and starts over if the Sentinels replace the master meanwhile. A
-    /// failover term does not wait for the new master, because its lease is on the old one.
+    /// Runs [`Self::recover_from_master`], and starts over if the Sentinels replace the master meanwhile.
+    /// With failover, the store does not wait for the new master, because the old master granted this term's
+    /// lease.
     pub(super) fn recover_all(
         &mut self,
         on_request: &mut dyn FnMut(ActionItem, Option<String>, bool),
@@ -70,7 +72,8 @@ impl RedisStore {
                 result => return result,
             }
 
-            // Without a connection, the next attempt fails at once.
+            // A failed connection can be ignored here. The next attempt then fails at once, and the loop
+            // retries.
             self.link = Link::open(&self.server).ok();
             self.request_places.clear();
             self.notes.clear();
@@ -115,7 +118,8 @@ impl RedisStore {
             }
         };
 
-        // Unless redis is known to have every assignment, a request without one may still run on a mover.
+        // Redis may have lost assignments, unless it is known to be complete. A mover may then be running a
+        // request that has no assignment in redis.
         let has_all_assignments = meta.is_clean(run_id.as_deref()) || self.previous_term_is_intact(&meta);
         recovery.suspect |= !has_all_assignments || spill_generation.is_some();
 
@@ -182,7 +186,8 @@ impl RedisStore {
         transaction.atomic();
         meta::read_stamp(&self.names, &mut transaction);
         meta::write_takeover(&self.names, &self.fsname, stamp, &mut transaction);
-        // The next term checks this field to learn whether the C coordinatool has run in between.
+        // The C coordinatool deletes the canary field when it starts. The next term checks the field to learn
+        // whether the C coordinatool has run since this term.
         if self.tenure.is_some() {
             meta::write_canary(&self.names, stamp, &mut transaction);
         }
@@ -201,11 +206,13 @@ impl RedisStore {
                 // Continue with the previous run's stamp, because that is the one in redis.
                 self.confirmed_stamp = meta.stamp.unwrap_or(self.confirmed_stamp);
                 self.last_sent_sequence = self.confirmed_stamp.sequence;
-                // Without a stamp, no spill can continue from the data in redis, so a snapshot is needed.
+                // If redis has no stamp, the spill cannot be matched to the data in redis later, so a
+                // snapshot is needed.
                 let fault = if meta.stamp.is_some() { Fault::Unavailable } else { Fault::WrongData };
                 self.start_spilling(&error.to_string(), fault);
             }
-            // Catching up rewrites all requests, unless the new master has received this transaction.
+            // The new master may or may not have received this transaction. If it has not, the store rewrites
+            // all requests when it catches up.
             Err(error) if self.awaits_promotion(&error) => {
                 self.confirmed_stamp = stamp;
                 self.last_sent_sequence = 0;
@@ -216,11 +223,12 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Passes all requests in redis to `on_request` in order of arrival, each with its mover and with
-    /// `recovery.suspect`, which means that redis may have lost assignments.
+    /// Passes all requests in redis to `on_request` in order of arrival. The other two arguments of
+    /// `on_request` are the request's mover and `recovery.suspect`, which means that redis may have lost
+    /// assignments.
     ///
-    /// Can set `recovery.suspect`, and moves invalid fields to the quarantine hash. Returns the second copies
-    /// of requests and the assignments without a request, which it does not delete.
+    /// Can set `recovery.suspect`, and moves invalid fields to the quarantine hash. Returns the duplicate
+    /// copies of requests, and the assignments that have no request. It does not delete either of them.
     pub(super) fn deliver_requests(
         &mut self,
         recovery: &mut Recovery,
@@ -290,8 +298,9 @@ impl RedisStore {
         take_mover(&mut assignments.shared, place, &key).or(own_mover)
     }
 
-    /// Deletes duplicate requests and assignments without a request. Call this only if redis has the complete
-    /// state. Otherwise an assignment may seem to have no request only because that request is in the spill.
+    /// Deletes the duplicate copies of requests, and the assignments that have no request. Call this only if
+    /// redis has the complete state. Otherwise an assignment may seem to have no request only because that
+    /// request is in the spill.
     fn delete_leftovers(
         &mut self,
         Leftovers { duplicates, assignments }: Leftovers,
@@ -308,14 +317,14 @@ impl RedisStore {
             for (key, place) in part {
                 let (requests, assigned) = place.hashes();
                 pipe.cmd("HDEL").arg(self.names.hash(requests)).arg(place.field(key));
-                // Keep the field in `OwnAssigned`: it may hold the current assignment, if the C coordinatool
-                // cannot read its mover id.
+                // Do not delete the field in `OwnAssigned`. It may hold the current assignment, because that
+                // hash is also used when the C coordinatool cannot read the mover id.
                 if matches!(place, Place::Shared(_)) {
                     pipe.cmd("HDEL").arg(self.names.hash(assigned)).arg(place.field(key));
                 }
             }
             match self.execute(&pipe) {
-                // The next start deletes them.
+                // Leave the duplicates in redis. The next start deletes them.
                 Err(error) if rejects_writes(&error) => return Ok(()),
                 result => drop(result?),
             }
@@ -338,7 +347,7 @@ impl RedisStore {
                 command.arg(field);
             }
             match self.execute(&command) {
-                // The next start deletes them.
+                // Leave the assignments in redis. The next start deletes them.
                 Err(error) if rejects_writes(&error) => return Ok(()),
                 result => drop(result?),
             }
@@ -377,8 +386,9 @@ impl RedisStore {
         requests.reserve(self.usable_link()?.query(redis::cmd("HLEN").arg(key))?);
         self.scan(recovery, hash, |field, value| {
             let item = values::parse_request(hash, field, value)?;
-            // A request in the wrong hash could never be found for removal. An earlier version may have
-            // stored it there. It may also be a value that the C coordinatool could not have written.
+            // Reject a request that is in the wrong hash, because the store would not find it when it must be
+            // removed. Either an earlier version has stored it there, or it is a value that the C
+            // coordinatool could not have written.
             if (values::place_of(&item) == Place::Own) != (hash == Hash::OwnRequests) {
                 return Err(ValueError::WrongHash);
             }
@@ -424,8 +434,8 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Passes each field of a hash to `take`. Fields that it rejects are moved to the quarantine hash, so
-    /// that both this daemon and the C coordinatool can start.
+    /// Passes each field of a hash to `take`. If `take` rejects a field, the field is moved to the quarantine
+    /// hash, so that both this daemon and the C coordinatool can start.
     fn scan(
         &mut self,
         recovery: &mut Recovery,
@@ -448,11 +458,10 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Moves invalid fields of the hash `key` to the quarantine hash, each with its value and in one
-    /// transaction.
+    /// Moves invalid fields and their values from the hash `key` to the quarantine hash, in one transaction.
     ///
-    /// Only the first `MAX_LOGGED_VALUES` values that this store finds are listed in `recovery`. It is not an
-    /// error if redis rejects writes.
+    /// Only the first `MAX_LOGGED_VALUES` values that this store finds are listed in `recovery`. If redis
+    /// rejects writes, this function still returns `Ok`.
     fn move_to_quarantine_hash(
         &mut self,
         key: &str,

@@ -83,7 +83,8 @@ pub trait FromValue: Sized {
     fn from_value(value: Value) -> Result<Self, RedisError>;
 }
 
-/// Implements [`FromValue`] with the crate's conversion, for the replies that match the pattern.
+/// Implements [`FromValue`] by calling the conversion of the `redis` crate. Only replies that match the given
+/// pattern are accepted.
 macro_rules! from_value {
     ($($target:ty: $accepted:pat,)*) => {$(
         impl FromValue for $target {
@@ -211,7 +212,7 @@ impl Batch {
     }
 }
 
-/// Converts an error from connecting as [`Server::connect`] documents it.
+/// Converts a [`ConnectError`] to the error that the documentation of [`Server::connect`] specifies.
 pub(super) fn connect_error(error: ConnectError) -> RedisError {
     match error {
         ConnectError::PasswordRequired { reply, .. }

@@ -1,9 +1,10 @@
 //! Replays, at startup, the spill that a previous run could not write to redis.
 //!
-//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them. A *stamp*
-//! identifies a transaction by its run of the daemon and its number. Each transaction replaces the stamp in
-//! redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases with each
-//! run that takes over the keys.
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them.
+//!
+//! A *stamp* identifies a transaction: it names the run of the daemon and the number of the transaction in
+//! that run. Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or
+//! another daemon. A stamp also has a *generation*, which increases with each run that takes over the keys.
 
 use coordinatool_hsm_protocol::store_op::StoreOp;
 
@@ -18,7 +19,7 @@ use crate::{Recovery, StoreError};
 pub(super) enum SpillReplay {
     /// There was no spill.
     Nothing,
-    /// Redis now has the changes. The value is the generation of that run.
+    /// Redis now has the changes. The value is the generation of the run that wrote the spill.
     Written(u64),
     /// Redis rejects writes, so the spill is kept.
     Rejected(RejectedSpill),
@@ -42,7 +43,7 @@ enum ReplayError {
 pub(super) struct RejectedSpill {
     /// The header of the spill.
     pub head: SpillHead,
-    /// Numbers of the spill files.
+    /// The sequence number of each spill file.
     pub file_numbers: Vec<u32>,
     /// How the spill was to be replayed.
     pub plan: ReplayPlan,
@@ -59,9 +60,11 @@ pub(super) enum ReplayPlan {
     Changes,
     /// A complete snapshot starts in the file at this index. Redis is cleared before the replay.
     Rebuild(usize),
-    /// Redis has also lost earlier changes. The spill is replayed as a best effort.
+    /// Redis lacks the spilled changes, and has also lost earlier changes. The spill is replayed anyway, but
+    /// the result may be incomplete.
     Incomplete,
-    /// Another run has written to redis since. The spill is merged without its assignments.
+    /// Another run has written to redis since the spill was written. The spill is replayed, except for its
+    /// assignments.
     Merge,
 }
 
@@ -93,12 +96,11 @@ impl ReplayPlan {
 }
 
 impl RedisStore {
-    /// Writes a previous run's spill to redis, and then deletes the spill. It is kept after an error, and if
-    /// redis rejects writes.
+    /// Writes a previous run's spill to redis, and then deletes the spill. The spill is kept after an error,
+    /// and if redis rejects writes. A spill of another namespace or file system is an error.
     ///
-    /// The spill is deleted without a replay if no file has a header, if redis already has its changes, or if
-    /// another run has written to redis since and this is a failover term. A spill of another namespace or
-    /// file system is an error.
+    /// The spill is deleted without a replay if no file has a header, or if redis already has its changes. In
+    /// a failover term, it is also deleted without a replay if a later run has written to redis.
     pub(super) fn replay_previous_spill(
         &mut self,
         meta: &Meta,
@@ -114,8 +116,8 @@ impl RedisStore {
         };
         self.check_owner_of_spill(&spill.head)?;
 
-        // The plan is `Merge` if another run has written to redis since. With failover, that daemon has
-        // served the queue, and may have completed the spilled requests.
+        // The plan is `Merge` if a later run has written to redis. With failover, that run has served the
+        // queue, and may have completed the spilled requests.
         let plan = ReplayPlan::choose(&spill, meta.stamp_if_complete());
         if plan == ReplayPlan::Merge && self.tenure.is_some() {
             self.spill.discard_as_outdated();
@@ -131,9 +133,9 @@ impl RedisStore {
                 Ok(count) => {
                     tracing::warn!("{}: replayed {count} buffered changes from a previous run", self.server)
                 }
-                // The daemon can start by merging the spill with the data of redis in memory. That is not
-                // possible if another run has written to redis since, because that merge cannot be computed
-                // without writing to redis.
+                // Redis rejects writes, but the daemon can still start by applying the spill in memory to the
+                // data from redis. That is not possible with the plan `Merge` (a later run has written to
+                // redis), because the result of that plan cannot be computed without writing to redis.
                 Err(ReplayError::Redis(error)) if rejects_writes(&error) && plan != ReplayPlan::Merge => {
                     let rejected =
                         RejectedSpill { head: spill.head, file_numbers, plan, reason: error.to_string() };
@@ -233,8 +235,8 @@ impl RedisStore {
         let mut batch = self.batch(KeySet::Live);
         let mut count = 0;
         for op in file.ops() {
-            // Skip the spilled assignments, because the run that has written to redis since has more recent
-            // ones.
+            // With `Merge`, skip the spilled assignments, because a later run has written more recent
+            // assignments to redis.
             if plan == ReplayPlan::Merge && matches!(op, StoreOp::Assign { .. } | StoreOp::Unassign { .. }) {
                 continue;
             }

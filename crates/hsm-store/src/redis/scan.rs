@@ -24,8 +24,8 @@ impl Page {
         Self::parse(link.finish()?)
     }
 
-    /// Passes each field and its value to `take` while redis prepares the next page. Returns that page, or
-    /// `None` after the last one.
+    /// Passes each field of this page and its value to `take`, while redis prepares the next page. Returns
+    /// the next page, or `None` if this page is the last.
     pub(super) fn read(
         self,
         link: &mut Link,

@@ -22,8 +22,9 @@ use super::tls::TlsFiles;
 const WAIT_AFTER_FIRST_REPORT: Duration = Duration::from_millis(250);
 /// How long to wait for the other Sentinels after a majority has reported a master.
 const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
-/// After this time, the last report of an unresponsive Sentinel can be overruled by a majority of the
-/// Sentinels. This matters only if the Sentinels were set up again, which resets their epochs.
+/// When the last report of an unresponsive Sentinel is older than this, a majority of the Sentinels can
+/// overrule it. This matters only if the Sentinels were set up from scratch, which resets their epochs, so
+/// that the old report has the highest epoch.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
 
 /// The Sentinels, and the name under which they monitor the master.
@@ -188,6 +189,8 @@ fn wait_for_reports(
     }
 }
 
+/// Asks one Sentinel for the master's epoch and address.
+///
 /// During a failover, `SENTINEL MASTER` returns the new epoch with the old address. Only
 /// `GET-MASTER-ADDR-BY-NAME` returns the promoted replica (`sentinelGetCurrentMasterAddress` in redis's
 /// `sentinel.c`). The epoch is read first, so that a new epoch is never paired with an old address.

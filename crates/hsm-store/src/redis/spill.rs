@@ -64,8 +64,8 @@ impl SpillHead {
     /// Returns whether the spill can be replayed on a server with this stamp: the server has all confirmed
     /// commits, and no other run has written since.
     pub fn follows(&self, stamp: Option<CommitStamp>) -> bool {
-        // Allow one extra commit. A replay ends with such a commit, and its spill files remain if they could
-        // not be removed.
+        // Allow one commit more than `attempted`. A replay of this spill ends with one extra commit, and the
+        // spill files can still exist afterwards if removing them has failed.
         stamp.is_some_and(|stamp| {
             stamp.at(0) == self.confirmed.at(0)
                 && (self.confirmed.sequence..=self.attempted.saturating_add(1)).contains(&stamp.sequence)
@@ -217,8 +217,8 @@ impl Spill {
         Ok(())
     }
 
-    /// Removes the files before `begun`, in which a complete snapshot starts. A failure to remove a file is
-    /// only logged.
+    /// Removes the files whose number is lower than `begun`. A complete snapshot must start in file `begun`.
+    /// A failure to remove a file is only logged.
     pub fn drop_before(&mut self, begun: u32) {
         while self.files.front().is_some_and(|first| *first < begun) {
             let Some(first) = self.files.pop_front() else { break };

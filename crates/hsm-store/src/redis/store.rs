@@ -1,9 +1,10 @@
 //! [`RedisStore`] and its implementation of the [`Store`] trait.
 //!
-//! A *stamp* identifies a transaction by its run of the daemon and its number. Each transaction replaces the
-//! stamp in redis, so an unexpected stamp reveals lost data or another daemon. Its *generation* increases
-//! with each run that takes over the keys. The *spill* is the files on the local disk that buffer changes
-//! while redis cannot accept them.
+//! A *stamp* identifies a transaction: it names the run of the daemon and the number of the transaction in
+//! that run. Each transaction replaces the stamp in redis, so an unexpected stamp reveals lost data or
+//! another daemon. A stamp also has a *generation*, which increases with each run that takes over the keys.
+//!
+//! The *spill* is the files on the local disk that buffer changes while redis cannot accept them.
 
 use std::collections::BTreeMap;
 use std::path::Path;
@@ -40,7 +41,7 @@ pub(super) const BATCH_BYTES: usize = 1 << 20;
 /// Interval between checks of the stamp in redis, which also run while the store is idle.
 const STAMP_CHECK_INTERVAL: Duration = Duration::from_secs(2);
 
-/// Settings of a redis store on a server without TLS and Sentinels.
+/// Settings of a redis store on a server that uses neither TLS nor Sentinels.
 #[derive(Debug, Clone)]
 pub struct Options {
     pub server: Server,
@@ -120,7 +121,7 @@ impl StampCheck {
 }
 
 impl RedisStore {
-    /// Like [`RedisStore::connect`], for a server without TLS and Sentinels.
+    /// Like [`RedisStore::connect`], for a server that uses neither TLS nor Sentinels.
     ///
     /// # Errors
     /// See [`RedisStore::connect`].
@@ -285,11 +286,11 @@ impl RedisStore {
     }
 
     /// Periodically checks the stamp, the number of fields and the server's settings, so that data loss is
-    /// also detected while the store is idle.
+    /// also detected while the store is idle. The stamp identifies the last commit and the run that wrote it.
+    /// No transaction may be in flight.
     ///
-    /// The stamp identifies the last commit and the run that wrote it. No transaction may be in flight.
-    /// Between two checks, this only fails if the link has failed or the term has ended, and otherwise
-    /// returns `Intact`. Another daemon's stamp is recorded in `other_daemon_stamp`, which blocks catching
+    /// If no check is due, returns `Intact`, or an error if the link has failed or the term has ended. If the
+    /// stamp is another daemon's, records it in `other_daemon_stamp`, which prevents this store from catching
     /// up.
     fn check_for_data_loss(&mut self, now: Instant) -> Result<StampCheck, RedisError> {
         self.usable_link()?.check_master()?;
@@ -298,8 +299,8 @@ impl RedisStore {
         }
         self.last_stamp_check = Some(now);
 
-        // Count the fields before reading the stamp. If another daemon has removed fields, the stamp then
-        // shows that daemon, and the loss is not mistaken for an eviction.
+        // Count the fields before reading the stamp. If another daemon has removed fields, that daemon has
+        // also replaced the stamp by then, so the loss is not mistaken for an eviction.
         let fields = self.count_fields()?;
         let mut pipe = redis::pipe();
         meta::read_stamp(&self.names, &mut pipe);
@@ -479,8 +480,8 @@ impl Store for RedisStore {
         if self.behind.is_some() {
             return Some(self.catch_up(now));
         }
-        // The check needs exclusive use of the connection. It can wait, because the reply to each transaction
-        // in flight is checked anyway.
+        // The periodic stamp check needs exclusive use of the connection. Postpone it while transactions are
+        // in flight, because the stamp in each of their replies is checked anyway.
         if !self.in_flight.is_empty() {
             return Some(STAMP_CHECK_INTERVAL);
         }

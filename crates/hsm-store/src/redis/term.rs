@@ -29,8 +29,9 @@ impl RedisStore {
         self.tenure.as_ref().is_some_and(|tenure| !tenure.is_valid())
     }
 
-    /// Ends the term unless the server with this `run_id` granted its lease. The store has its own
-    /// connection, which can lead to a new master while the lease is still on the old one.
+    /// Ends the term unless the redis server with this `run_id` granted the term's lease. The store and the
+    /// election use separate connections, so the store can reach a new master while the lease is still from
+    /// the old master.
     pub(super) fn check_master_of_lease(&self, run_id: Option<&str>) -> Result<(), RedisError> {
         match &self.tenure {
             Some(tenure) if !run_id.is_some_and(|run_id| tenure.was_granted_by(run_id)) => {

@@ -1,4 +1,5 @@
-//! Encodes requests in the format of the C coordinatool, and decides which of them that version can read.
+//! Encodes requests in the format of the C coordinatool, and decides which requests the C coordinatool can
+//! read.
 
 use std::string::FromUtf8Error;
 
@@ -46,8 +47,8 @@ pub enum Place {
 }
 
 impl Place {
-    /// Returns the default place, which applies to a request whose data FID equals its FID and that the C
-    /// coordinatool can read.
+    /// Returns the default place of a request. A request is stored there if its data FID equals its FID and
+    /// the C coordinatool can read the request.
     pub fn usual(key: &RequestKey) -> Self {
         Self::Shared(key.fid)
     }

@@ -1,8 +1,8 @@
-//! Gives restores whose copy cannot be read yet back to the daemon, without a reconnect.
+//! Defers a restore whose copy cannot be read yet: gives the request back to the daemon, without a reconnect.
 //!
-//! A deferral needs no acknowledgment. If its connection breaks, the next `ehlo` does not claim the request,
-//! which gives it back too. An older daemon ignores a deferral, and the mover can see that from the daemon's
-//! reply to the report. The mover then reconnects.
+//! A deferral needs no acknowledgment. If the connection breaks, the next `ehlo` does not claim the request,
+//! and the daemon takes the request back for that reason. An older daemon ignores deferrals. The mover
+//! detects such a daemon from its reply to the report, and then reconnects.
 
 use coordinatool_base::time::Mono;
 

@@ -114,8 +114,8 @@ impl Shim {
             Event::Ended(completion) | Event::Withheld(completion)
                 if self.stopped_requests.contains(&completion.key) => {}
             Event::Ended(completion) => self.completed(completion, effects),
-            // The completion was kept from the MDT, so that the daemon can let another mover look for the
-            // copy.
+            // The completion was not reported to the MDT, so that the daemon can let another mover look for
+            // the copy.
             Event::Withheld(completion) => self.in_flight.queue_completion(completion, MdtReport::Withheld),
             // The copytool will not run this request, so the daemon must dispatch it again.
             Event::Abandoned { key } => self.return_to_daemon(now, key),
@@ -163,13 +163,14 @@ impl Shim {
         earlier(connection, earlier(overdue, give_back))
     }
 
-    /// Requests work from now on even while the copytool is not in `llapi_hsm_copytool_recv`. For copytools
-    /// that poll a descriptor.
+    /// From now on, the mover asks for work even while the copytool is not in `llapi_hsm_copytool_recv`. This
+    /// is needed for copytools that poll a descriptor.
     pub fn set_eager(&mut self) {
         self.config.eager = true;
     }
 
-    /// Requests work for these archive ids from now on (all if empty), or no work at all for `None`.
+    /// Sets the archive ids for which the mover asks for work. An empty list means all archives, and `None`
+    /// means that the mover asks for no work.
     ///
     /// The protocol can neither change an `ehlo` nor withdraw a `recv`, so this may cause a reconnect.
     pub fn serve(&mut self, now: Mono, archive_ids: Option<Vec<u32>>) {
@@ -186,7 +187,8 @@ impl Shim {
     /// Returns the effect that sends a report, if the daemon accepts one now. The C daemon never does.
     pub fn report(&self, report: &MoverReport) -> Option<Effect> {
         let conn = self.link.ready_conn()?;
-        // A daemon that grants no lease may be the C daemon, which would close the connection.
+        // A daemon that grants no lease may be the C daemon, which closes the connection if it receives a
+        // report.
         self.lease.until()?;
         let mut bytes = Vec::new();
         client::write_report(report, &mut bytes);
@@ -198,7 +200,9 @@ impl Shim {
         self.used_archives.take()
     }
 
-    /// Returns whether the daemon has acknowledged all completions and got back all abandoned requests.
+    /// Returns whether the mover is connected and has nothing left to do: it holds no request, the daemon has
+    /// acknowledged all completions, and all abandoned or deferred requests have been given back to the
+    /// daemon.
     pub fn is_settled(&self) -> bool {
         self.is_ready()
             && self.reconnect_at.is_none()

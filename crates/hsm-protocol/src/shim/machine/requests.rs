@@ -11,8 +11,9 @@ use crate::shim::in_flight::MdtReport;
 use crate::shim::link::State;
 use crate::wire::client::ReceivedList;
 
-/// If the copytool is idle for this many `begin_timeout` periods, it has dropped the requests that it has
-/// read but not begun. An idle copytool would not keep them in an internal queue for so long.
+/// If the copytool is idle for this many `begin_timeout` periods, the mover assumes that the copytool has
+/// dropped the requests that it has read but not begun. An idle copytool would not keep them in an internal
+/// queue for so long.
 const MAX_IDLE_TIMEOUTS: u32 = 10;
 
 impl Shim {
@@ -97,21 +98,22 @@ impl Shim {
             self.stopped_requests.insert(key);
             effects.push(Effect::Refused { key });
         } else {
-            // The library blocked new attempts before it acknowledged the cancel. No attempt is pending, so
-            // lift the block.
+            // Before the library acknowledged the cancel, it blocked new attempts at this request. No attempt
+            // is waiting to begin, so the block is not needed any more.
             effects.push(Effect::Revived { key });
         }
     }
 
-    /// Returns an abandoned request to the daemon, which takes back the requests that an `ehlo` does not
-    /// claim.
+    /// Gives an abandoned request back to the daemon. To do so, the mover leaves the request out of its next
+    /// `ehlo`, and the daemon then takes the request back.
     pub(super) fn return_to_daemon(&mut self, now: Mono, key: RequestKey) {
         if self.in_flight.forget(&key).is_none() {
             return;
         }
         self.stopped_requests.insert(key);
 
-        // If this connection's `ehlo` was already sent, only a reconnect can return the request.
+        // Only an `ehlo` can give the request back. If this connection has already sent its `ehlo`,
+        // reconnect.
         if matches!(self.link.state, State::Handshake { .. } | State::Ready { .. }) {
             self.reconnect_at = self.reconnect_at.or(Some(now + RECONNECT_DELAY));
         }
@@ -127,9 +129,11 @@ impl Shim {
         }
     }
 
-    /// Gives up the removes that have not begun, if the lease from a daemon with `failover on` has expired.
-    /// Another mover may have received them since. If redis has lost that assignment, the daemon would still
-    /// accept this mover's claim, and the removes would run twice.
+    /// Gives up the REMOVE requests that have not begun, if the lease from a daemon with `failover on` has
+    /// expired.
+    ///
+    /// The daemon may have assigned these requests to another mover after the expiry. If redis has lost the
+    /// new assignment, the daemon would let this mover keep the requests, and they would run twice.
     pub(super) fn drop_expired_removes(&mut self, now: Mono, effects: &mut Vec<Effect>) {
         if self.epochs.highest().is_none() || self.lease.until().is_none_or(|until| now < until) {
             return;
@@ -151,7 +155,7 @@ impl Shim {
             || self.in_flight.idle_timeouts(key) >= MAX_IDLE_TIMEOUTS
     }
 
-    /// Fails a request that the copytool has dropped, because nothing else would complete it.
+    /// Reports a request that the copytool has dropped as failed. Otherwise the request would never complete.
     pub(super) fn fail_dropped(&mut self, key: &RequestKey, is_file_gone: bool, effects: &mut Vec<Effect>) {
         let Some(item) = self.in_flight.read_but_not_begun(key) else { return };
         let item = Box::new(item.clone());

@@ -48,7 +48,7 @@ enum SessionError {
     UnrequestedWork,
     #[error("the coordinator sent work for file system {received}, but this mover serves {expected}")]
     WrongFileSystem { received: String, expected: String },
-    /// Holds the name of the command.
+    /// The value is the name of the command to which the reply belongs.
     #[error("unexpected {0} reply from the coordinator")]
     UnexpectedReply(&'static str),
 }
@@ -105,11 +105,11 @@ impl Shim {
         }
     }
 
-    /// Sends the completions that have not been sent on this connection, a lease renewal and a request for
-    /// work, as far as they are due.
+    /// Sends each of these messages if it is due: the completions that have not been sent on this connection,
+    /// a lease renewal, and a request for work.
     ///
-    /// A completion stays queued until the daemon acknowledges it, and is sent again on the next connection
-    /// otherwise.
+    /// A completion stays queued until the daemon acknowledges it. If the connection ends before that, the
+    /// completion is sent again on the next connection.
     pub(super) fn send_pending(&mut self, now: Mono, conn: u64, effects: &mut Vec<Effect>) {
         let mut bytes = Vec::new();
         while let Some((completion, report)) = self.in_flight.take_next_unsent() {
@@ -241,7 +241,7 @@ impl Shim {
         for key in reply.refused {
             self.stop_unassigned(&key, effects);
         }
-        // A daemon that grants no lease gets no reports.
+        // Deferrals are sent in reports, and the mover sends no reports to a daemon that grants no lease.
         if reply.lease_ms == 0 {
             self.daemon_ignores_deferrals(now);
         }
@@ -253,7 +253,7 @@ impl Shim {
             // Accepting unsolicited lists would let the server exhaust this process's memory.
             return Err(SessionError::UnrequestedWork);
         }
-        // The same FID names another file in another file system.
+        // Reject work for another file system: its FIDs would refer to the wrong files in this one.
         if *list.fsname != *self.config.fsname {
             return Err(SessionError::WrongFileSystem {
                 received: list.fsname.to_string(),

@@ -1,6 +1,6 @@
-//! Fast parser for `queue` messages in the exact formatting of our command line, which make up most of the
-//! daemon's input. Any other formatting, and any message with an invalid item, falls back to the general JSON
-//! parser.
+//! Fast parser for `queue` messages in the exact formatting that our command line writes. These messages make
+//! up most of the daemon's input. A message with any other formatting, or with an invalid item, falls back to
+//! the general JSON parser.
 
 use super::item;
 use super::text::Text;
