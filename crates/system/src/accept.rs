@@ -99,7 +99,7 @@ impl<L: Listener> Incoming<L> {
 #[derive(Debug)]
 pub struct AddressLimit {
     max_per_address: usize,
-    /// Each [`AddressSlot`] holds one more reference to the value of its address.
+    /// A reference counter for each address. Each [`AddressSlot`] holds a clone of its address's `Arc`.
     open: HashMap<IpAddr, Arc<()>>,
 }
 

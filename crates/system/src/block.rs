@@ -10,7 +10,7 @@ use rustix::fs::{Advice, fadvise, ioctl_blksszget};
 use rustix::io::Errno;
 use rustix::ioctl::{Getter, Opcode, Setter, ioctl, opcode};
 
-/// From linux/fs.h. Both take an `int`, although their numbers name a `size_t`.
+/// From linux/fs.h. Both ioctls take an `int`, although their opcodes encode the size of a `size_t`.
 const BLKBSZGET: Opcode = opcode::read::<usize>(0x12, 112);
 const BLKBSZSET: Opcode = opcode::write::<usize>(0x12, 113);
 

@@ -16,9 +16,9 @@ pub struct FileCommand {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum FileVerb {
-    /// Results in the API's `FileReport`.
+    /// The result for each file is the API's `FileReport`.
     Explain,
-    /// Results in a [`Cancellation`].
+    /// The result for each file is a [`Cancellation`].
     Cancel,
 }
 

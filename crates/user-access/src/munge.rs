@@ -15,7 +15,8 @@ use tokio::net::UnixStream;
 pub const SOCKET_VARIABLE: &str = "COORDINATOOL_MUNGE_SOCKET";
 const DEFAULT_SOCKET: &str = "/var/run/munge/munge.socket.2";
 const TIMEOUT: Duration = Duration::from_secs(5);
-/// How long a credential is valid. It is also the largest difference between the clocks of two hosts.
+/// How long a credential is valid. The clocks of the client and the server may also differ by at most this
+/// much.
 const TIME_TO_LIVE_SECONDS: u32 = 60;
 const MAX_REPLY_BYTES: u64 = 1 << 16;
 
@@ -142,13 +143,13 @@ impl<'a> Fields<'a> {
         self.bytes(4)?.first_chunk().copied().map(u32::from_be_bytes).ok_or(Error::Format)
     }
 
-    /// Reads bytes that follow a length of one byte.
+    /// Reads a one-byte length, and then that many bytes.
     fn short_data(&mut self) -> Result<&'a [u8], Error> {
         let length = self.byte()?;
         self.bytes(length.into())
     }
 
-    /// Reads bytes that follow a length of four bytes.
+    /// Reads a four-byte length, and then that many bytes.
     fn data(&mut self) -> Result<&'a [u8], Error> {
         let length = self.number()?;
         self.bytes(length as usize)

@@ -22,7 +22,7 @@ pub enum FrameType {
     Output = 3,
     /// A part of the standard error.
     Diagnostics = 4,
-    /// One byte.
+    /// The exit code of the command, in one byte.
     ExitCode = 5,
     /// A [`Refusal`] in JSON.
     Refusal = 6,
@@ -67,7 +67,7 @@ pub struct Request<C> {
     pub command: C,
 }
 
-/// Why a service has not run a command, or not to its end.
+/// The reason why a service did not start a command, or did not finish it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, thiserror::Error)]
 #[error("{message}")]
 pub struct Refusal {
@@ -82,7 +82,7 @@ pub enum RefusalKind {
     Unauthenticated,
     /// The command has not started, and another host of the service may be able to run it.
     Unavailable,
-    /// The user or all users together run too many commands.
+    /// Too many commands are running, either for this user or in total.
     Busy,
     /// The command has taken too long, or has produced too much output.
     LimitReached,

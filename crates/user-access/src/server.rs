@@ -71,8 +71,8 @@ impl Client {
         Ok(())
     }
 
-    /// Waits until the client closes the connection. A client that sends more has broken the protocol, which
-    /// counts as the same.
+    /// Waits until the client closes the connection. Also returns if the client sends more data, which
+    /// violates the protocol.
     pub async fn disconnected(&mut self) {
         let _ = self.stream.read(&mut [0]).await;
     }
@@ -257,7 +257,8 @@ impl<H: Handler> Server<H> {
     }
 }
 
-/// Returns the user who has sent the request on this very connection.
+/// Returns the user id of the sender. The credential must have been made for this request and this
+/// connection.
 async fn authenticate(received: &Received) -> Result<u32, Refusal> {
     let decoded = munge::decode(&received.credential).await.map_err(|error| match error {
         munge::Error::Rejected(_) => RefusalKind::Unauthenticated.because(error),

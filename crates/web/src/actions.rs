@@ -446,8 +446,8 @@ impl Action {
         matches!((self.scope, self.verb.name), (FileSystem | ActionScope::Site, "start" | "nids"))
     }
 
-    /// Returns the check of the manager that the user can override with Force, as the label of the safe
-    /// option. `fence` and `deactivate` have that choice as their `value` instead.
+    /// If the user can choose Force to skip a check of the manager, returns the label of the option that
+    /// keeps the check. For `fence` and `deactivate`, the action's `value` holds this choice instead.
     pub(crate) fn forceable_check(&self) -> Option<&'static str> {
         match (self.scope, self.verb.name) {
             _ if self.stops_file_systems() => Some("Only if no clients are mounted"),
@@ -487,7 +487,8 @@ impl Action {
         }
     }
 
-    /// Returns the file if the action applies to the HSM requests of one.
+    /// Returns the file whose HSM requests the action applies to, or `None` if the action is not for a single
+    /// file.
     pub(crate) fn file(&self) -> Option<HsmFile> {
         if !matches!(self.scope, Failed | Request) {
             return None;
@@ -571,7 +572,7 @@ impl Action {
             (Failed, _) if self.name == "all" => json!({"select": {"all": true}}),
             (Failed | Request, _) => json!({"select": {"fids": [self.name]}}),
             (Parameter, "set") => json!({"name": self.item, "value": value}),
-            // The other verb of a parameter is `unset`.
+            // A parameter has only the verbs `set` and `unset`, so this is `unset`.
             (Parameter, _) => json!({"name": self.item, "value": null}),
             (Component, _) => {
                 let (plugin, component) = self.item.split_once('/').unwrap_or_default();

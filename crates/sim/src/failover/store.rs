@@ -35,7 +35,7 @@ pub struct Write {
 }
 
 impl World {
-    /// Reads the queue and takes over the keys.
+    /// Reads the queue from redis, and marks the redis keys as owned by this term.
     pub fn recover(&mut self, node: usize) -> Step {
         let reached = self.master_of(node);
         let is_valid = self.enforce_tenure(node);
@@ -133,7 +133,8 @@ impl World {
                 confirmed = Some(stamp);
                 data.queue.working_movers = working_movers;
             } else {
-                // The changes of two terms are mixed, and each may have deleted the listing of a mover.
+                // Redis now holds changes from two terms. Each term may have deleted a mover from the stored
+                // list of working movers.
                 data.queue.working_movers.retain(|mover| working_movers.contains(mover));
             }
         }

@@ -38,7 +38,8 @@ pub enum Phase {
     Serving {
         since: u64,
     },
-    /// A clean stop waits for the store. Without a successor, the process then exits.
+    /// The term stops cleanly, and waits until its changes are stored. If no successor is named, the process
+    /// then exits.
     Stopping {
         successor: Option<String>,
     },
@@ -48,7 +49,8 @@ pub enum Phase {
 #[derive(Debug)]
 pub enum TermTask {
     Recover,
-    /// The new stamp, or `None` if the transaction failed or found another stamp.
+    /// The [`Stamp`] that identifies the new transaction. It is `None` if the transaction failed, or if redis
+    /// held an unexpected stamp.
     Written(Option<Stamp>),
     /// An event from Lustre.
     Feed(Box<Event>),
@@ -78,7 +80,7 @@ pub struct Term {
     /// The store's content after all changes so far.
     pub queue: Queue,
     pub unsent: Vec<StoreOp>,
-    /// The last stamp that redis confirmed.
+    /// Identifies the last transaction that redis confirmed.
     pub stamp: Option<Stamp>,
     pub is_writing: bool,
     /// For the checker: the movers that this term must list in its store.
@@ -272,7 +274,8 @@ impl World {
         Ok(())
     }
 
-    /// Passes an event to a term's coordinator, and holds the effects until its changes are stored.
+    /// Passes an event to a term's coordinator. The resulting effects wait until the coordinator's changes
+    /// are stored.
     pub fn feed(&mut self, node: usize, event: Event) -> Step {
         if !matches!(event, Event::Tick | Event::Message { .. }) {
             self.note(format_args!("daemon{node}: {event:?}"));

@@ -26,8 +26,8 @@ use crate::rng::Rng;
 
 /// The wall-clock time at which a run starts, in seconds.
 pub const START_WALL: i64 = 1_795_216_572;
-/// All requests must complete within this time after the last fault. It is far below the MDT's timeout, which
-/// would end a lost request.
+/// All requests must complete within this time after the last fault. The limit is far below the MDT's
+/// timeout, because that timeout would end a lost request.
 const LIVENESS_LIMIT: u64 = 300 * SECOND;
 /// A run with more events is caught in a loop.
 const MAX_EVENTS: u64 = 1_000_000;
@@ -237,8 +237,8 @@ impl World {
             return Err("the simulation is stuck: no event is scheduled".into());
         };
 
-        // A task for a paused daemon waits. One for a process or term that has ended has no node, and is
-        // dropped.
+        // A task for a paused daemon waits. If the task's process or term has ended, no node is found, and
+        // the task is dropped.
         let node = match &task {
             Task::Election(id, _) => self.node_of_process(*id),
             Task::Term(id, _) => self.node_of_term(*id),
@@ -276,10 +276,13 @@ impl World {
         }
     }
 
-    /// Returns whether one daemon is active, all movers work for it, and all requests have completed.
+    /// Returns whether one daemon is active, all movers work for that daemon, and all requests have
+    /// completed.
     ///
-    /// The queue may keep a restore whose completion redis has lost. If the file was released again, the
-    /// daemon waits for a redelivery until the MDT's timeout, which is after the end of an overdue run.
+    /// If the run has exceeded its time limit (`is_overdue`), unassigned restores may remain in the queue.
+    /// Redis may have lost the completion of such a restore. If the file was released again, the daemon waits
+    /// for the MDT to deliver the restore again. This wait lasts until the MDT's timeout, which is longer
+    /// than the run.
     fn is_finished(&self, is_overdue: bool) -> bool {
         let mut terms = self.nodes.iter().filter_map(Node::term);
         let (Some(term), None) = (terms.next(), terms.next()) else { return false };

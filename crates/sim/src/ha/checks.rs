@@ -61,8 +61,8 @@ crate::coverage::checks! {
     FrozenGroupHasAlert: Rare,
     /// An agent reports a disk as in use only if another machine has written to it during the start.
     ReportedDiskUserIsAlive: Rare,
-    /// After a disk has refused a start, the resource is started on no host until it is cleared or found
-    /// running.
+    /// After a disk has refused a start, the manager does not start the resource again on any host, until the
+    /// resource is cleared or found running.
     RefusedStartIsNotRepeated: Rare,
     /// A resource whose start was refused by its disk has an alert.
     RefusedStartHasAlert: Rare,

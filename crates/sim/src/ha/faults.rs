@@ -84,8 +84,8 @@ impl World {
         }
     }
 
-    /// Simulates `reboot`. The agent gets some time to leave; then the host goes down, even with active
-    /// resources.
+    /// Simulates `reboot`. The agent is notified of the shutdown. Some time later the host goes down, even if
+    /// resources are still active.
     fn shut_down(&mut self, host: usize) {
         if self.hosts[host].kernel != Kernel::Up || self.hosts[host].agent.is_none() {
             return;
@@ -263,8 +263,8 @@ impl World {
     /// Restarts a manager with a lost, damaged or outdated state file.
     pub(super) fn state_fault(&mut self, number: usize) {
         self.kill_manager(number);
-        // Keep the state if it is the only record that a resource may be active on a host other than the
-        // configured ones.
+        // Without etcd, do not lose the manager's state in runs with reloads or floating groups. The state
+        // may then be the only record that a resource is active on a host other than the configured ones.
         let reloads =
             (self.scenario.faults.reloads || self.scenario.floats()) && self.scenario.lease().is_none();
         let kind = self.rng.faults.below(if self.scenario.lease().is_some() { 2 } else { 3 });

@@ -27,9 +27,10 @@ const OUTSIDER: &str = "outsider";
 #[derive(Debug)]
 pub(super) struct ProtectedDisks {
     rng: Rng,
-    /// The update times are simulation times.
+    /// The MMP block of each volume. The update times in the blocks are simulation times.
     blocks: BTreeMap<Volume, MmpBlock>,
-    /// Until when the outsider has each volume mounted. It then loses power.
+    /// For each volume that the machine outside the cluster has mounted, the time at which that machine loses
+    /// power.
     outsider_until: BTreeMap<Volume, u64>,
     /// The block that the agent has read before each running start.
     before_start: BTreeMap<OperationId, MmpBlock>,
@@ -128,7 +129,8 @@ impl World {
         }
     }
 
-    /// Describes who else is using a volume, after the failure of an operation that is a start.
+    /// Describes the other machine that is using a volume, after a start has failed. Returns `None` if no
+    /// such machine is found, or if the operation is not a start.
     pub(super) fn describe_other_user(
         &mut self,
         host: usize,
@@ -161,8 +163,8 @@ impl World {
 
 /// Faults that make the manager wrongly conclude that a resource is inactive on a host.
 impl World {
-    /// If the run has protected disks, injects in half of the calls a fault that makes the manager wrongly
-    /// conclude that a resource is inactive. Returns whether it injected a fault.
+    /// Injects a fault that makes the manager wrongly conclude that a resource is inactive. This happens only
+    /// in runs with protected disks, and in about half of the calls. Returns whether a fault was injected.
     pub(super) fn defeat_proofs(&mut self) -> bool {
         let rng = &mut self.protected_disks.rng;
         if self.scenario.protected_volumes.is_empty() || rng.one_in(2) {

@@ -62,7 +62,8 @@ impl World {
         for (number, host) in self.hosts.iter().enumerate() {
             let volumes = host.active.keys().filter(|volume| !known.contains(volume));
             unconfigured.extend(volumes.map(|volume| (number, volume.clone())));
-            // The manager does not stop resources on a host that was removed from the configuration either.
+            // Also stop all volumes on a host that was removed from the configuration, because the manager
+            // does not stop them.
             if !config.hosts.contains_key(&host.id) {
                 unconfigured.extend(host.active.keys().map(|volume| (number, volume.clone())));
             }

@@ -34,10 +34,10 @@ pub struct Scenario {
     pub sync_delay: u64,
     /// The hardware of each host, indexed by host number.
     pub wiring: Vec<Wiring>,
-    /// The volumes that have multi-mount protection. If there are any, faults also defeat the manager's
-    /// proofs.
+    /// The volumes that have multi-mount protection. If there are any, some faults make the manager wrongly
+    /// conclude that a resource is inactive.
     pub protected_volumes: BTreeSet<String>,
-    /// The names of the initial volumes are this prefix and the name of their resource.
+    /// The name of each initial volume consists of this prefix and the name of the volume's resource.
     pub volume_prefix: &'static str,
 }
 
@@ -118,8 +118,8 @@ impl Scenario {
         let mut wiring: Vec<Wiring> =
             (0..hosts).map(|number| Wiring::generate(number, hosts, &mut rng)).collect();
         if faults.rival {
-            // A watchdog lease is no proof for one manager if another manager can extend it. Sites with
-            // watchdogs must therefore have only one manager.
+            // A manager cannot rely on the expiry of a watchdog lease if another manager can extend that
+            // lease. Sites with watchdogs must therefore have only one manager.
             wiring.iter_mut().for_each(|wiring| wiring.watchdog = None);
         }
         for (number, wiring) in wiring.iter().enumerate() {
@@ -133,7 +133,8 @@ impl Scenario {
         if faults.devices && !faults.rival && names.one_in(4) {
             wiring.iter_mut().for_each(|wiring| wiring.unknown_name = names.one_in(3));
         }
-        // Only the state records where floating groups run, and a second manager has a different state.
+        // The host of a floating group is recorded only in the manager's state. A second manager has a
+        // different state, so runs with a second manager have no floating groups.
         if !faults.rival && names.one_in(4) {
             for group in config.groups.values_mut().map(Arc::make_mut).filter(|group| !group.auto_failback) {
                 let interval = Duration::from_secs(names.below(20));

@@ -176,9 +176,9 @@ impl World {
 
     /// Returns whether a monitor may falsely report an active volume as not running.
     ///
-    /// The manager could not detect the error if an earlier stop had also lied, or if an administrator
-    /// started the volume. Disks of simulated file systems are excluded, because the server checks their
-    /// mounts itself.
+    /// The false report is not allowed if an earlier stop has also lied, or if an administrator started the
+    /// volume, because the manager could not detect it. It is also not allowed for the disks of simulated
+    /// file systems, because the server checks their mounts itself.
     fn may_report_inactive(&self, host: usize, volume: &str) -> bool {
         let machine = &self.hosts[host];
         let ordered = matches!(machine.active.get(volume), Some((Cause::Operation(_), _)));

@@ -34,7 +34,7 @@ pub(super) struct Cgroup {
     acts: bool,
     /// The cgroup has received SIGKILL.
     killed: bool,
-    /// The agent must be notified when the cgroup becomes empty.
+    /// Whether to notify the agent when the cgroup becomes empty.
     watched: bool,
     pub(super) began: u64,
     /// The agent incarnation that started the operation.
@@ -271,7 +271,8 @@ impl World {
         self.main_ends(host, order, Outcome::Exited(code));
     }
 
-    /// Replaces the outcome of a failed start if the disk shows another user, as the agent's shell does.
+    /// Changes the outcome of a failed start to `DISK_IN_USE` if the MMP block shows that another machine
+    /// uses the disk. The real agent does the same.
     fn with_disk_refusal(&mut self, host: usize, order: OperationId, outcome: Outcome) -> Outcome {
         if outcome.succeeded() {
             return outcome;

@@ -40,8 +40,8 @@ impl Archives {
         Self { rng: Rng::stream(seed, "archives"), closed: Vec::new(), full: BTreeMap::new() }
     }
 
-    /// Resets the check when a mover connects. That mover may try the archive immediately, and another mover
-    /// may take over its trial request.
+    /// Forgets all reports of full archives when a mover connects. The daemon may immediately send that mover
+    /// a request to test whether an archive has space again, and another mover may take over this request.
     pub(super) fn mover_connected(&mut self) {
         self.full.clear();
     }

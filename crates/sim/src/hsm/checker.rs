@@ -97,8 +97,8 @@ impl World {
         self.fs.ledger().any(|e| e.action == Action::Cancel && e.mdt == entry.mdt && e.cookie == entry.cookie)
     }
 
-    /// Returns whether a restore cannot succeed because it is bound to a mover that the daemon has no record
-    /// of.
+    /// Returns whether a restore cannot succeed because the MDT has bound it to the volatile file of a mover,
+    /// and the daemon has no record of that mover.
     fn is_bound_unknown(&self, entry: &LedgerEntry) -> bool {
         self.bound_unknown.contains(&key_of(entry))
     }

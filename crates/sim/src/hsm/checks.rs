@@ -3,11 +3,12 @@
 crate::coverage::checks! {
     /// After the faults have stopped, all requests complete.
     AllWorkCompletes: Common,
-    /// An MDT ends a request as cancelled only if it was cancelled or forgotten, and not for a timeout.
+    /// An MDT ends a request as cancelled only if somebody cancelled the request, or if the MDT lost it in a
+    /// restart. No other request times out.
     NoRequestTimesOut: Common,
     /// Each start of a request has at most one accepted completion.
     OneCompletionPerStart: Common,
-    /// A file that its user has read in the end is not released.
+    /// At the end of a run, no file that its user has tried to read is still released.
     ReadersGetTheirData: Common,
     /// A request that an MDT has forgotten is submitted again.
     ForgottenRequestIsResubmitted: Common,

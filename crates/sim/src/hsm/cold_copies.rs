@@ -19,7 +19,8 @@ use crate::rng::Rng;
 
 const DAY: i64 = 86_400 * SECOND as i64;
 const MAX_COPY_BYTES: u64 = 3;
-/// The administrator lifts the limit this long after the last fault, so that a run need not last for days.
+/// The administrator lifts the daily recall limit this long after the last fault, so that a run need not last
+/// for days.
 const LIMIT_LIFTED_AFTER: u64 = 60 * SECOND;
 
 /// The cold storage of one run.
@@ -63,8 +64,8 @@ impl World {
         }
     }
 
-    /// Defers a restore whose copy is cold, after starting its recall if the daemon has permitted that.
-    /// Returns whether it did.
+    /// Defers a restore whose copy is cold. Starts the recall of the copy first, if the daemon has permitted
+    /// the recall. Returns whether the restore was deferred.
     pub(super) fn defer_if_cold(&mut self, mover: usize, number: u64, item: &ActionItem) -> Result<bool> {
         let Some(mut restore) = self.cold_restore(mover, item) else { return Ok(false) };
         if restore.cause == DeferralCause::Cold && recall::has_permit(item, &restore.location) {
@@ -114,9 +115,11 @@ impl World {
         self.now >= self.scenario.fault_period + LIMIT_LIFTED_AFTER
     }
 
-    /// Starts a recall, and checks that all recalls so far fit into the limits of the days that have begun.
+    /// Starts a recall. Checks that the bytes recalled so far do not exceed the daily limit, multiplied by
+    /// the number of calendar days that the run has touched.
     fn start_recall(&mut self, restore: &DeferredRestore) -> Result {
-        // The daemon can keep the daily limit only if its store loses nothing and its clock does not jump.
+        // The daemon can enforce the daily recall limit only if its store loses nothing and its clock does
+        // not jump.
         let has_memory = self.boots == 1 || (self.scenario.store && !self.scenario.redis);
         let must_keep_limit = has_memory && self.report.clock_jumps == 0 && !self.is_recall_limit_lifted();
         let (Some(cold), Some(&content)) = (&mut self.cold_storage, self.backend.get(&restore.fid)) else {

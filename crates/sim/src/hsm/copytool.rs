@@ -146,8 +146,8 @@ impl World {
         let now = self.clock().mono;
         let Some(shim) = &mut self.movers[mover].shim else { return Ok(None) };
 
-        // Lustre's binary format for action lists has no room for the permission to start a recall, so
-        // `coordinatool-mover` takes its requests without that format.
+        // Lustre's binary format for action lists has no field for the permission to start a recall.
+        // `coordinatool-mover` therefore takes its requests directly, without encoding them in that format.
         if self.cold_storage.is_some() {
             let Some(list) = shim.take_work(now) else { return Ok(None) };
             let items = list.items.into_iter().map(|item| ActionItem { archive_id: list.archive_id, ..item });
@@ -165,7 +165,7 @@ impl World {
         let state = &mut self.movers[mover];
         let incarnation = state.incarnation;
         match effect {
-            // The connection to the daemon.
+            // Effects on the connection to the daemon.
             Effect::Resolve => self.after(1_000_000, Task::Resolved { mover, incarnation }),
             Effect::Connect { conn, .. } => {
                 let delay = self.rng.below(10_000_000);
@@ -184,7 +184,7 @@ impl World {
                 }
             }
 
-            // The mover's requests.
+            // Effects on the mover's requests.
             Effect::Refused { key } => {
                 for attempt in state.attempts.values_mut().filter(|a| a.item.key() == key) {
                     attempt.dead = true;
@@ -498,7 +498,8 @@ impl World {
             return Ok(());
         }
 
-        // If the MDT rejects the error of an archive or remove, our library reports that as ENOENT.
+        // A mover may complete an ARCHIVE or REMOVE with an error. If the MDT rejects that completion, our
+        // library reports ENOENT to the daemon.
         let refused =
             errno != 0 && !c_library && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
         let status = match attempt.error {

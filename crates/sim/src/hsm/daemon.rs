@@ -70,7 +70,8 @@ pub struct Daemon {
     gate: Gate<Effect>,
     /// The last commit that was passed to the store.
     appended: u64,
-    /// The last commit that the store has synced. The checker uses this in place of the gate's record.
+    /// The last commit that the store has synced. The checker uses this value, and does not rely on the
+    /// daemon's own record of durable commits.
     synced: u64,
     /// The requests passed to the store, each with its commit number.
     put: BTreeMap<RequestKey, u64>,
@@ -127,7 +128,8 @@ impl Daemon {
                 .into());
             }
 
-            // Recovered requests are already durable, which commit 0 stands for.
+            // Recovered requests are already durable. Record them with the commit number 0, which means
+            // durable.
             put.extend(found.iter().map(|(item, _)| (item.key(), 0)));
             // The report files of recovered requests still exist.
             let hints = found.iter().filter_map(|(item, _)| item.data.strip_prefix(b"cr="));
@@ -397,15 +399,15 @@ impl Daemon {
         commit <= self.synced
     }
 
-    /// Returns whether the currently stored request with this key was stored by this commit.
+    /// Returns whether a request with this key is in the store, and `commit` is the commit that stored it.
     pub fn has_stored_since(&self, key: &RequestKey, commit: u64) -> bool {
         self.put.get(key) == Some(&commit)
     }
 
     /// Checks the messages that the daemon sends to a mover.
     ///
-    /// This must happen when they are sent. When a paused mover reads them, another process may be running,
-    /// whose store is in another state.
+    /// The check must run when the messages are sent. By the time a paused mover reads them, another daemon
+    /// process may be running, and the store may have changed.
     fn check_outgoing(&mut self, link: LinkId, bytes: &[u8]) -> Result {
         let Some(decoder) = self.conns.get_mut(&link).and_then(|conn| conn.replies.as_mut()) else {
             return Ok(());

@@ -114,9 +114,9 @@ impl World {
             );
         }
 
-        // A frozen mover can report a removal after a newer copy was written. A daemon that has started
-        // after both cannot tell which came first. It must then report success, because only that completion
-        // prevents the release of a file without a copy.
+        // A paused mover can report a removal after a newer copy was written. A daemon that started after
+        // both events cannot tell whether the removal or the new copy came first. The daemon must then report
+        // the REMOVE as successful, because otherwise Lustre could release a file that has no copy.
         let is_reported =
             self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
         let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);
@@ -182,15 +182,16 @@ impl World {
             return Ok(());
         }
 
-        // The daemon's query names the earlier file, or a FID of the same sequence that belongs to no file.
+        // The daemon's query names the file of the earlier request with this cookie. It may also name a
+        // decoy: that file's FID with bit 31 of the object id set, which belongs to no file.
         let is_earlier_file = |e: &LedgerEntry| e.fid.seq == dfid.seq && e.fid.oid == dfid.oid & !(1 << 31);
         if self.fs.ledger().any(|e| e.cookie == item.cookie && is_earlier_file(e)) {
             self.report.bound_by_reuse += 1;
         } else if self.scenario.redis && self.excused_requests.contains(&item.key())
             || !self.scenario.store && self.boots > 1
         {
-            // The daemon has lost the record that a mover without leases held the restore, and `actions` does
-            // not show data FIDs.
+            // A mover without a lease held the restore, but the daemon has lost its record of that. The
+            // daemon cannot learn it from `hsm.actions`, which does not show data FIDs.
             self.bound_unknown.insert(item.key());
         } else {
             return Err(format!(

@@ -58,8 +58,10 @@ impl World {
         Ok(())
     }
 
-    /// Returns whether the request has completed at the MDT. A mover that was paused meanwhile may still
-    /// claim it from a restarted daemon. That only wastes work, and other requests need not wait for it.
+    /// Returns whether the request has completed at the MDT.
+    ///
+    /// A mover that was paused in the meantime may still claim the request from a restarted daemon. Such a
+    /// claim only wastes work, and other requests need not wait for the completed request.
     fn is_over(&self, key: &RequestKey) -> bool {
         let mut entries = self.fs.ledger().filter(|e| e.fid == key.fid && e.cookie == key.cookie).peekable();
         entries.peek().is_some() && entries.all(|entry| entry.status.is_final())

@@ -19,7 +19,7 @@ impl World {
         let delay = 1 + self.rng.below(2 * self.scenario.fault_every);
         self.after(delay, Task::Fault);
 
-        // Changing the number of an arm changes the faults of every seed.
+        // Keep the numbers in this `match` as they are. Changing one changes the faults of every seed.
         match self.rng.below(20) {
             10 => self.pause_mover(),
             16 | 17 => self.lose_redis()?,

@@ -17,7 +17,7 @@ use super::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct RequestOrder {
-    /// For each file, the number of its requests in the ledger after a user's last REMOVE.
+    /// For each file, how many requests the ledger had for it when the MDT accepted a user's last REMOVE.
     requests_up_to_remove: BTreeMap<Fid, usize>,
     copy_written_by: BTreeMap<Fid, CopyWriter>,
 }
@@ -26,7 +26,7 @@ pub(super) struct RequestOrder {
 #[derive(Debug, Clone, Copy)]
 struct CopyWriter {
     cookie: u64,
-    /// How often the daemon had been started by then.
+    /// The number of daemon starts before the copy was written.
     boots: u64,
 }
 
@@ -67,7 +67,7 @@ impl World {
         })
     }
 
-    /// Checks a request that the daemon dispatches.
+    /// Checks that the daemon dispatches no REMOVE for a copy that was archived after the user's last REMOVE.
     pub(super) fn check_newer_copy_is_kept(&self, item: &ActionItem) -> Result {
         if item.action != action::Action::Remove || !self.has_kept_its_store() {
             return Ok(());
@@ -107,7 +107,8 @@ impl World {
         Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()).into())
     }
 
-    /// Checks a file after the MDT has processed a completion.
+    /// Checks that an archived file has the flag `exists` after the MDT has processed a completion. Without
+    /// this flag, Lustre never marks the file dirty.
     pub(super) fn check_can_become_dirty(&self, fid: Fid, file: &File) -> Result {
         if !file.has(HS_ARCHIVED) || !self.has_kept_its_store() {
             return Ok(());

@@ -44,7 +44,7 @@ pub struct Attempt {
     pub begun: bool,
     /// The daemon process that dispatched the request.
     pub boot: u64,
-    /// Whether the mover acknowledged a cancel, so that the daemon no longer counts the request.
+    /// Whether the mover acknowledged a cancel. The request then no longer counts as running on this mover.
     pub cancel_acked: bool,
     /// Whether the mover reported that it cannot cancel the request. The MDT and a restarted daemon both
     /// treat that report as the completion of the request.
@@ -115,10 +115,10 @@ impl Mover {
         !attempt.dead && shim.holds(&attempt.item.key()) && self.lease_holds(now)
     }
 
-    /// Returns whether the mover is running and has either a valid lease or no lease.
+    /// Returns whether the mover is running, and either has a valid lease or uses no lease.
     ///
-    /// The copytool continues for as long as its library considers the lease valid. So this tells whether the
-    /// mover really works, even if the library is wrong.
+    /// The copytool continues for as long as its library considers the lease valid. The result therefore
+    /// shows whether the copytool continues its work, even if the library is wrong about the lease.
     pub fn lease_holds(&self, now: Mono) -> bool {
         self.shim.as_ref().is_some_and(|shim| shim.lease_until().is_none_or(|until| until > now))
     }
@@ -130,7 +130,8 @@ impl Mover {
         let clash = |other: &ActionItem| {
             other.key() == item.key()
                 || (other.fid == item.fid
-                    // An archive may be blocked reading the released file, so a restore never waits for it.
+                    // A RESTORE never waits for an ARCHIVE, because the ARCHIVE may be blocked reading the
+                    // released file.
                     && !(other.action == Action::Archive && item.action == Action::Restore))
         };
         self.running(since).find(|attempt| clash(&attempt.item)).map(|attempt| attempt.item.key())

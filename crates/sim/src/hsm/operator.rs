@@ -24,6 +24,7 @@ pub enum ClientCommand {
     Status,
     /// `--lock`, `--unlock`.
     Lock(Lock),
+    /// Queues the MDTs' active requests again, like
     /// `lctl get_param mdt.*.hsm.active_requests | coordinatool-client -Q`.
     Requeue,
 }

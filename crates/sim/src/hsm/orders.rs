@@ -107,7 +107,8 @@ impl World {
             }
         };
 
-        // Commands for failed requests reject a filter by state, so leave that filter out for them.
+        // `Retry` and `Forget` apply to failed requests and reject a filter by state, so their selection has
+        // no such filter.
         let failed = Select { running: None, ..select.clone() };
         let order = match self.order_rng.below(10) {
             0..=2 => OperatorCommand::Drain { mover, on: true },

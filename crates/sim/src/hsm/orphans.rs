@@ -1,8 +1,9 @@
-//! Simulates copytools that fork. When the parent dies, its children continue until its lease expires. They
-//! report completions to the MDT but not to the daemon.
+//! Simulates copytools that fork. When the parent dies, its children continue until the parent's lease
+//! expires. The children report completions to the MDT but not to the daemon.
 //!
-//! A new process with the same mover id may connect much earlier and claim nothing, so the daemon dispatches
-//! the work again. The checker tolerates the concurrent work but still verifies its results.
+//! A new process with the same mover id may connect long before the lease expires. That process claims no
+//! requests, so the daemon dispatches them again. The checker tolerates the concurrent work but still
+//! verifies its results.
 
 use coordinatool_base::error::Result;
 use coordinatool_base::time::Mono;

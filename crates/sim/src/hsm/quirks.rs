@@ -55,7 +55,8 @@ impl World {
             return right;
         }
 
-        // The wrong MDT must not have this cookie, and must be past it, so that it will not assign it later.
+        // The wrong MDT must have no request with this cookie. It must also have assigned a higher cookie
+        // already, so that it will not assign this cookie later.
         let mut there = self.fs.ledger().filter(|e| e.mdt == wrong && e.action != mdt::Action::Cancel);
         // A cancelled request stays in the MDT's memory until it is completed.
         let mut has = self
@@ -116,8 +117,8 @@ impl World {
     pub(super) fn stop_mover(&mut self, mover: usize, time: u64) {
         let now = self.now;
         let Some(state) = self.movers.get_mut(mover).filter(|m| m.shim.is_some()) else { return };
-        // Work cannot be revoked from a mover without a lease, so keep its pause short enough that it keeps
-        // its work.
+        // The daemon cannot revoke requests from a mover without a lease. Pause such a mover so briefly that
+        // the daemon does not reassign its requests.
         let until = now + if state.plan.c_library { time.min(10 * SECOND) } else { time };
         state.paused_until = until;
         self.report.paused += u64::from(!state.attempts.is_empty());

@@ -2,8 +2,8 @@
 //! protocol.
 //!
 //! A change is durable once the server has it or, during an outage, once it is in the spill file on the
-//! daemon's disk. A server that returns intact receives the spill. A server that returns empty or outdated is
-//! rewritten from a snapshot of the coordinator's state.
+//! daemon's disk. If the server is intact after the outage, the store sends it the changes in the spill file.
+//! If the server is empty or outdated, the store rewrites it from a snapshot of the coordinator's state.
 
 use std::collections::BTreeMap;
 
@@ -137,7 +137,7 @@ impl Redis {
         self.copy = self.synced.clone();
     }
 
-    /// Returns whether the server's disk has a request but not yet its assignment to a mover.
+    /// Returns whether a request is synced to the redis server's disk, but its assignment to a mover is not.
     pub fn has_only_request(&self, key: &RequestKey) -> bool {
         self.synced.requests.get(key).is_some_and(|(_, mover)| mover.is_none())
     }

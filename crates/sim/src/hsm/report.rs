@@ -113,7 +113,8 @@ report! {
     ends_left: "completions left to the next daemon", true;
     /// Completion calls that were lost with the daemon before they reached the MDT.
     ends_died: "  lost before reaching the MDT", true;
-    /// Restores that were bound by a query about an earlier request with the same cookie.
+    /// Restores that the MDT bound to a wrong data FID, because the daemon queried an earlier request with
+    /// the same cookie.
     bound_by_reuse: "restores bound through a reused cookie", false;
     redis_away: "redis outages with requests", true;
     redis_older: "redis restarts with outdated data", true;

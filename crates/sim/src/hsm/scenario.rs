@@ -139,8 +139,8 @@ impl Scenario {
             sync_delay: *rng.pick(&[MILLI, 20 * MILLI, 500 * MILLI]).unwrap_or(&MILLI),
         };
 
-        // Each of these generators has its own random stream, so that it does not change the random numbers
-        // used above.
+        // Each `generate` function below has its own random stream, so that a change to one of them does not
+        // change the random numbers used above.
         super::orders::generate(seed, &mut scenario);
         super::timeouts::generate(seed, &mut scenario);
         super::scheduling::generate(seed, &mut scenario);
@@ -183,8 +183,8 @@ fn mappings(movers: &[MoverPlan], rng: &mut Rng) -> Vec<HostMapping> {
 }
 
 impl MoverPlan {
-    /// Generates a mover. The C library is used only with `long_grace`, because a live mover without a lease
-    /// must reconnect within the grace period.
+    /// Generates a mover. A mover with the C library has no lease, so it must always reconnect within the
+    /// grace period. The C library is therefore chosen only if `long_grace` is set.
     fn generate(number: u64, long_grace: bool, rng: &mut Rng) -> Self {
         let limit = |rng: &mut Rng| (!rng.one_in(3)).then(|| rng.between(1, 4) as u32);
         let c_library = long_grace && rng.one_in(3);
@@ -198,7 +198,8 @@ impl MoverPlan {
                 .unwrap_or(&OnCancel::Ignore),
             c_library,
             progress: !rng.one_in(3),
-            // The C library never detects a dropped request, which would occupy a slot permanently.
+            // With the C library, the copytool must not drop requests silently. The library would never
+            // detect that, and the request would occupy a slot permanently.
             silent_on_missing: !c_library && rng.one_in(3),
             hangs: number > 0 && rng.one_in(4),
             forks: false,

@@ -1,7 +1,7 @@
 //! Runs the sequences of events that only one seed in tens of thousands produces.
 //!
-//! A seed leads to another run after almost any change to the simulator. These tests inject the faults
-//! themselves, so they keep their meaning.
+//! After almost any change to the simulator, the same seed produces different events. These tests inject the
+//! faults themselves, so they keep testing the same sequences.
 
 use std::time::Duration;
 
@@ -94,8 +94,8 @@ impl World {
 
     #[track_caller]
     fn wait(&mut self, time: u64) {
-        // The clock moves only from one event to the next. This event has no effect while the daemon is
-        // running.
+        // The clock moves only from one event to the next, so schedule an event at `end`. `DaemonStart` has
+        // no effect while the daemon is running.
         let end = self.now + time;
         self.after(time, Task::DaemonStart);
         self.wait_until(|world| world.now >= end);
@@ -161,7 +161,8 @@ fn a_request_that_a_mover_reads_late_is_not_attributed_to_the_next_daemon() {
     world.wait(5 * SECOND);
     let key = key_of(world.last_request());
 
-    // The operator queues the request at the next daemon, whose sync is delayed until the mover has read it.
+    // The operator queues the request at the next daemon. That daemon does not sync its store until the mover
+    // has read the request from the first daemon.
     world.lose_daemon_and_redis(Loss::Everything);
     world.sync_planned = true;
     world.wait_until(|world| !world.movers[0].attempts.is_empty());
@@ -194,7 +195,7 @@ fn requests_that_the_client_of_a_killed_daemon_discards_are_recovered() {
     world.user_call(Call::Create { mdt: 1, file: NewFile::default() }, Continuation::Created { file: 1 });
     let second = world.users[1].fid.unwrap();
 
-    // Both MDTs send a list before the next daemon starts. Only the first of them gets an error.
+    // Both MDTs send a list before the next daemon starts. Only the MDT that sends first gets an error.
     world.end_daemon(false).unwrap();
     world.call(
         USERS,
@@ -255,7 +256,7 @@ fn an_archive_of_a_released_file_does_not_block_its_restore() {
     world.crash_mover(0).unwrap();
     world.pause_mover_at_work(250 * SECOND);
 
-    // The child completes the request, and the file is released before that process reads it.
+    // The child completes the request. The file is released before the new mover process reads the file.
     world.wait_until(|world| world.last_request().status == RecordStatus::Succeed);
     world.user_call(Call::Release { fid }, Continuation::Ignore);
 
@@ -288,7 +289,7 @@ fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     world.wait_until(|world| world.last_request().purged.is_some());
     world.user_call(Call::Write { fid: other, version: None }, Continuation::Wrote { fid: other });
 
-    // A RESTORE gets the same cookie, and is lost with the daemon.
+    // A RESTORE gets the cookie of the purged ARCHIVE. The RESTORE is lost when the daemon dies.
     world.restart_mdt_and_wait();
     world.pipe_at = world.now + 5 * SECOND;
     world.request(UserRequest::new(Action::Restore, [released], b""));
@@ -327,7 +328,8 @@ fn an_archive_whose_record_is_lost_in_a_crash_does_not_complete_the_restore_with
         world.after(SECOND, Task::MdtStart { mdt: 0 });
         world.wait(3 * SECOND);
 
-        // The restore waits, so it is not bound to a file when the archive would complete.
+        // Pause the mover, so that the MDT has not bound the RESTORE to a volatile file by the time the lost
+        // ARCHIVE would complete.
         world.stop_mover(0, 300 * SECOND);
         world.request(UserRequest::new(Action::Restore, [released], b""));
         assert_eq!(world.last_request().cookie, lost.cookie);

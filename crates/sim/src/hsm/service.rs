@@ -85,7 +85,7 @@ impl World {
     pub(super) fn daemon_output(&mut self, output: Output) -> Result {
         let boot = self.boots;
         match output {
-            // Connections.
+            // Outputs for the daemon's connections.
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);

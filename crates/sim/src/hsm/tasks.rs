@@ -240,7 +240,7 @@ impl World {
             | Task::Step { mover, incarnation, .. }
                 if !self.lives(mover, incarnation) => {}
 
-            // The daemon.
+            // Tasks of the daemon.
             Task::Crash { .. } => return self.end_daemon(false),
             Task::DaemonStart => return self.start_daemon(),
             Task::Register { boot } => self.register(boot),
@@ -253,7 +253,7 @@ impl World {
                 }
             }
 
-            // Movers.
+            // Tasks of the movers.
             Task::MoverStart { mover } => return self.start_mover(mover),
             Task::Resolved { mover, .. } => {
                 return self.shim(mover, coordinatool_hsm_protocol::shim::Event::Resolved { servers: 1 });
@@ -264,13 +264,13 @@ impl World {
             Task::Step { mover, attempt, .. } => return self.step(mover, attempt),
             Task::Orphan { number } => return self.orphan_step(number),
 
-            // Users and operators.
+            // Tasks of users and operators.
             Task::User { file } => self.user(file),
             Task::Operator(command) => return self.run_command(command),
             Task::Compare => return self.compare(),
             Task::Orders => return self.run_orders(),
 
-            // Faults, and the daemon's environment.
+            // Faults, and events in the daemon's environment.
             Task::Fault => return self.fault(),
             Task::MdtStart { mdt } => {
                 self.note(format_args!("MDT{mdt} is up"));
@@ -308,7 +308,7 @@ impl World {
     fn answer(&mut self, then: Continuation, result: Result<mdt::Answer, mdt::Errno>) -> Result {
         let errno = result.as_ref().err().map_or(0, |errno| i32::from(errno.0));
         match then {
-            // Calls of the daemon.
+            // Replies to the daemon's calls.
             Continuation::DaemonEnd { boot, key } => {
                 self.notify_daemon(boot, Event::LustreEnded { key, errno })?
             }
@@ -329,7 +329,7 @@ impl World {
                 self.after(SECOND, Task::Register { boot });
             }
 
-            // Calls of a mover. The reply is lost if the mover has restarted since.
+            // Replies to a mover's calls. A reply is lost if the mover has restarted since the call.
             Continuation::Begun { mover, incarnation, attempt } if self.lives(mover, incarnation) => {
                 let version = match result {
                     Ok(mdt::Answer::DataVersion(version)) => version,
@@ -357,7 +357,7 @@ impl World {
                 return self.cancel_ended(mover, &item);
             }
 
-            // Calls of users and of orphaned children.
+            // Replies to the calls of users and of orphaned children.
             Continuation::Created { file } => {
                 if let Ok(mdt::Answer::Fid(fid)) = result {
                     self.created(file, fid);

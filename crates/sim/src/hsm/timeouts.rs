@@ -100,8 +100,9 @@ impl World {
         Ok(())
     }
 
-    /// Handles a request that the daemon completes itself. It need not be resubmitted if the reason is true:
-    /// it was cancelled, or its file makes it harmful or needless.
+    /// Handles a request that the daemon completes itself. The request need not be resubmitted if it was
+    /// cancelled, if it would remove the copy of a released file, or if it would archive a file that is
+    /// already archived.
     pub(super) fn excuse_if_unwanted(&mut self, item: &ActionItem) {
         let is_unwanted = match item.action {
             action::Action::Remove => self.released_at.contains_key(&item.fid),
@@ -140,8 +141,8 @@ impl World {
 
         let cancelled = self.is_cancelled(entry);
         let Some(file) = self.fs.file(entry.fid) else { return Ok(false) };
-        // Another request of the same kind that succeeded after this one was created satisfies it, even if a
-        // later action undid the result.
+        // The lost request is satisfied if another request of the same kind succeeded after the lost request
+        // was created. This holds even if a later action undid the result.
         let by_another = self.fs.ledger().any(|other| {
             same(other)
                 && other.status == RecordStatus::Succeed
@@ -165,15 +166,16 @@ impl World {
         let key = RequestKey { cookie: entry.cookie, fid: entry.fid };
         let excused =
             cancelled || self.excused_requests.contains(&key) || (!self.scenario.store && self.boots > 1);
-        // A request that came only from a listing is resubmitted only if the MDT's log shows it, and that
-        // query returns just one action per file.
+        // If the daemon knows a request only from an operator's listing, it queries the MDT before it
+        // resubmits the request. The MDT returns just one action per file, so another action can hide the
+        // request.
         let hidden = self.operator.listed.contains(&key)
             && self.fs.ledger().any(|other| {
                 other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action
             });
         // After a completion with ENOENT or EIO, the daemon investigates a file at most once a day. Otherwise
-        // a copytool that always returns the error would cause endless resubmissions. Only C movers cannot
-        // report that the error came from the MDT.
+        // a copytool that always returns the error would cause endless resubmissions. This limit matters only
+        // for movers with the C library, because they cannot report that the error came from the MDT.
         let twice = self.unreported_refusals.contains(&key)
             && self.fs.ledger().any(|other| {
                 let errno = other.end.as_ref().and_then(|end| end.errno);
@@ -182,7 +184,7 @@ impl World {
                     && other.cookie != entry.cookie
                     && (was_investigated || self.forgotten.contains(&(other.mdt, other.cookie)))
             });
-        // The user removed the archive copy later, and another archive would recreate it.
+        // The user removed the archive copy later. A resubmitted ARCHIVE would create the copy again.
         let removed = self.fs.ledger().any(|other| {
             other.fid == entry.fid
                 && other.mdt == entry.mdt

@@ -28,7 +28,7 @@ impl World {
             self.after(delay, Task::User { file: number });
         }
 
-        // A user who has no file, or has given up the last one, creates a new one.
+        // A user creates a new file if the user has no file yet, or has finished with the previous file.
         let Some(file) = self.users.get(number).cloned() else { return };
         let (Some(fid), false) = (file.fid, file.retired) else {
             if self.faults_over {

@@ -105,13 +105,15 @@ pub(super) struct World {
     pub archives: Archives,
     /// The mover, if any, that does not find the copies.
     pub bad_view: Option<BadView>,
-    /// The files whose copy that mover has failed to read, until they are restored.
+    /// The files whose copy the mover in `bad_view` has failed to read. A file is removed from this set when
+    /// it is restored.
     pub missed_copies: BTreeSet<Fid>,
     /// Present if the copies of this run are cold.
     pub cold_storage: Option<ColdStorage>,
     /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
-    /// Restores that are bound to a mover whose assignment the daemon has lost.
+    /// Restores that the MDT has bound to a mover's volatile file, and whose assignment to that mover the
+    /// daemon has lost.
     pub bound_unknown: BTreeSet<RequestKey>,
     /// The requests that an MDT had in memory when it restarted, by MDT index and cookie.
     pub forgotten: BTreeSet<(u32, u64)>,
@@ -119,7 +121,8 @@ pub(super) struct World {
     pub excused_requests: BTreeSet<RequestKey>,
     /// Requests whose file had a current archive copy when the daemon queried its state.
     pub found_archived: BTreeSet<RequestKey>,
-    /// Requests whose completion the MDT rejected and whose mover could not tell the daemon so.
+    /// Requests for which the MDT rejected the completion, but the mover could not report the rejection to
+    /// the daemon.
     pub unreported_refusals: BTreeSet<RequestKey>,
     pub order: RequestOrder,
     pub faults_over: bool,
@@ -140,7 +143,8 @@ pub(super) struct World {
     pub trace: bool,
 }
 
-/// The process at the client end of a connection. `boot` is the daemon process that accepted it.
+/// The process at the client end of a connection. `boot` identifies the daemon process that accepted the
+/// connection.
 #[derive(Debug, Clone, Copy)]
 pub(super) enum Owner {
     Mover { mover: usize, incarnation: u64, conn: u64, boot: u64 },

@@ -9,8 +9,8 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 use super::site::Site;
 use super::thread::Thread;
 
-/// A flag in a content number. It marks another version of that content, which only a backup of the archive
-/// has.
+/// A flag in the number that stands for a file's data. With this flag, the number stands for another version
+/// of the data, which exists only in a backup of the archive.
 const FROM_BACKUP: u32 = 1 << 31;
 
 #[derive(Debug, Clone, Copy)]
@@ -61,8 +61,8 @@ impl Site {
         let fid = record.fid;
         let is_deleted = !self.namespace.inodes.contains_key(&fid) && !self.has_successor(fid);
 
-        // A file that had no reference when it was last read can have only one version, unless it was written
-        // since.
+        // Skip files that had no reference to their copy when the engine last read them. Such a file can have
+        // only one archived version, unless it was written after that read.
         if is_deleted
             && record.attributes.reference.is_some()
             && fid.oid.is_multiple_of(3)

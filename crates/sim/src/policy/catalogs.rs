@@ -1,4 +1,5 @@
-//! The destination that holds the catalogs, and the details that a catalog reads from Lustre.
+//! Simulates the storage that holds the catalogs, and the calls with which the catalog writer reads file
+//! details from Lustre.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -17,7 +18,8 @@ use crate::rng::Rng;
 pub const DESTINATION: &str = "archive";
 const FILE_SYSTEM_ID: u128 = 7;
 const SHORT_SERIES: Duration = Duration::from_secs(60);
-/// Longer than any run, so that the incremental catalogs alone must keep up.
+/// An interval between full catalogs that is longer than any run. After the first full catalog, only
+/// incremental catalogs record the changes.
 const ENDLESS_SERIES: Duration = Duration::from_secs(365 * 86_400);
 
 #[derive(Debug, Default)]
@@ -47,7 +49,8 @@ impl Catalogs {
             ..Self::default()
         };
 
-        // The file system replaces a lost one, whose id an administrator has given it.
+        // Add a catalog of a lost file system. An administrator has given the id of that file system to the
+        // simulated file system, which replaces it.
         if catalogs.is_enabled {
             let id = CatalogId {
                 source: SourceId::new(FILE_SYSTEM_ID, "lost"),

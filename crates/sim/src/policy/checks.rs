@@ -23,7 +23,8 @@ crate::coverage::checks! {
     MigrationKeepsMirrors: Common,
     /// A mirror rule with a watermark only drops mirrors, and keeps a fresh one in each of its pools.
     WatermarkKeepsWantedMirror: Common,
-    /// With a watermark, only mirrors on full OSTs are dropped, and no more than the low watermark needs.
+    /// With a watermark, only mirrors on full OSTs are dropped, and only as many as are needed to reach the
+    /// low watermark.
     DroppedMirrorFreesFullOst: Common,
     /// Only files with a single mirror on the OST to empty are evacuated.
     EvacuatedFileIsOnOst: Common,
@@ -31,7 +32,7 @@ crate::coverage::checks! {
     EvacuationHasUsableOsts: Common,
     /// A file is released only after its copy was found to be good.
     ReleaseHasGoodCopy: Common,
-    /// No file is released while a remove request is pending or in doubt.
+    /// No file is released while a remove request for it is pending, or might be pending.
     ReleaseHasNoRemoveRequest: Common,
     /// No file is released into a paused archive.
     ReleaseHasOpenArchive: Common,
@@ -69,9 +70,11 @@ crate::coverage::checks! {
     ClearedRecordsAreCommitted: Common,
     /// No living file is dropped from the index.
     DroppedRowIsDeleted: Common,
-    /// A record that claims a proven path has the true last path and time of its file.
+    /// If the record of a deleted file is marked as `PathProven`, it has the file's actual last path and
+    /// deletion time.
     RecordHasTruePath: Common,
-    /// Undelete does not take a copy that a file still needs after a move to another MDT.
+    /// Undelete does not reassign the copy of a file that has only moved to another MDT, and still needs that
+    /// copy.
     UndeletedFileHasNotMoved: Common,
     /// Undelete gives no access that the file did not have.
     UndeleteGivesNoAccess: Common,
@@ -103,17 +106,18 @@ crate::coverage::checks! {
     CatalogIsReadable: Common,
     /// A catalog has every row that the index had when the catalog's changes were collected.
     CatalogMatchesIndex: Common,
-    /// A catalog does not claim to be current beyond an unread changelog record.
+    /// The time up to which a catalog claims to be current is not later than any unread changelog record.
     CatalogTimeIsTrue: Rare,
-    /// An entry that a catalog has without its details is queued for the next one.
+    /// If the details of an entry are missing from a catalog, the entry is queued for the next catalog.
     PartialEntryIsRetried: Rare,
-    /// A series is deleted only after two later ones were written.
+    /// A series (a full catalog and its incremental catalogs) is deleted only after two later series were
+    /// written.
     EarlierCatalogsAreKept: Rare,
     /// No deletion makes a remaining catalog unreadable.
     CatalogStaysReadable: Rare,
     /// After the faults have stopped, the latest catalog has the true paths and attributes.
     CatalogConverges: Common,
-    /// A recovery changes no directory that another user has put in its way.
+    /// A recovery changes no directory that another user has created at a path that the recovery needs.
     RecoveryAvoidsIntruder: Common,
     /// A complete recovery leaves no placeholder, no released file of size 0 and no unfinished directory.
     RecoveryLeavesNothingUnfinished: Common,
@@ -121,15 +125,16 @@ crate::coverage::checks! {
     UnrecoveredFileHasNoCopy: Common,
     /// All names of a recovered file lead to one inode.
     RecoveredFileHasAllNames: Common,
-    /// A recovered file has the type, the owner and the mode of the catalog, and a directory also the mtime.
+    /// A recovered file has the type, owner and mode that the catalog lists. A recovered directory also has
+    /// the listed mtime.
     RecoveredFileHasAttributes: Common,
     /// A recovery creates a file without a copy only if the file was empty.
     OnlyEmptyFileIsRecoveredEmpty: Common,
-    /// A recovery reports every version that is not the one of the catalog.
+    /// A recovery reports each file that it recovers in a different version than the catalog lists.
     OtherRecoveredVersionIsReported: Common,
     /// A worker fails only while faults are injected.
     ErrorHasFault: Common,
-    /// The readers clear the changelogs without any other worker.
+    /// The readers clear the changelogs even if no other worker runs.
     ChangelogIsCleared: Common,
     /// The changelog user of a quiet MDT does not become idle.
     QuietUserStaysActive: Common,

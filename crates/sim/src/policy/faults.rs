@@ -44,8 +44,8 @@ impl World {
 
     pub fn stop_faults(&self) {
         self.site().stop_faults();
-        // Lift small caps on a run. Without faults, each rule runs only once a day, and files that are
-        // always skipped would use up a small cap.
+        // Raise low limits on the files and bytes per run. Without faults, each rule runs only once a day,
+        // and files that are always skipped would use up a low limit.
         if self.site().rules.limits.max_bytes != u64::MAX {
             self.site().rules.limits.max_files = 1000;
             self.site().rules.limits.max_bytes = u64::MAX;
@@ -174,8 +174,8 @@ impl Site {
     }
 
     fn crash_mdt(&mut self, mdt: usize, lost_records: u64) {
-        // A real crash also loses the changes that the records describe, so it matters only if the engine
-        // has already read those records.
+        // A real crash loses both the records and the changes that they describe. Such a crash affects the
+        // engine only if the engine has already read those records.
         if self.logs[mdt].records.last().is_some_and(|last| last.is_committed) {
             self.note(format_args!("MDT {mdt} loses {lost_records} records"));
             self.report.rollbacks += 1;

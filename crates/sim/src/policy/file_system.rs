@@ -1,4 +1,5 @@
-//! The calls that read Lustre. Each file is read at a moment of its own.
+//! The calls that read Lustre. A call that reads several files is not atomic: other events can happen between
+//! its reads.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;

@@ -1,4 +1,4 @@
-//! The true files and directories.
+//! The actual files and directories of the simulated file system.
 
 use std::collections::BTreeMap;
 

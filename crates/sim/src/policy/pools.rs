@@ -11,7 +11,8 @@ use crate::rng::Rng;
 pub const DROP_RULE: &str = "drop-mirrors";
 pub const EVACUATED_OST: OstIndex = OstIndex(0);
 
-/// Gives half of the sites without another placement one of these rules.
+/// Chooses the placement rule of a site. Half of the sites that have no placement rule yet get
+/// `DropFromFullOsts` or `Evacuate`.
 pub fn choose(seed: u64, placement: Placement) -> Placement {
     match (placement, Rng::stream(seed, "policy pools").below(6)) {
         (Placement::None, 0 | 1) => Placement::DropFromFullOsts,
@@ -24,7 +25,8 @@ pub fn mirror_watermark() -> Watermark {
     Watermark { pool: Some("fast".to_owned()), per_ost: true, high_percent: 20.0, low_percent: 10.0 }
 }
 
-/// Returns a rule that adds mirrors on the slow pool, and one that drops the others from full OSTs.
+/// Returns two rules. The first adds a mirror on the slow pool. The second drops a file's other mirrors from
+/// full OSTs.
 pub fn mirror_rules(quiet: Duration, rule: impl Fn(Action) -> Rule) -> [Rule; 2] {
     let pools = vec![Some("slow".to_owned())];
     let add = Action::Mirror { quiet, pools: pools.clone(), drop_others: false, watermark: None };

@@ -29,8 +29,8 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Another changelog user keeps all records in the logs.
     pub has_other_reader: bool,
-    /// The last-link flag is also set for open files, as from Lustre 2.17 (`mdd_unlink` in mdd/mdd_dir.c).
-    /// Half of the seeds of the later versions lack this, and so cover 2.16.
+    /// Whether the last-link flag is also set for open files, as in Lustre 2.17 and later (`mdd_unlink` in
+    /// mdd/mdd_dir.c). For these versions, half of the seeds turn it off, so that Lustre 2.16 is covered too.
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,
@@ -69,7 +69,7 @@ impl Scenario {
         }
     }
 
-    /// Returns whether the site has enough files for the cap on a run's share to apply.
+    /// Returns whether the site has so many files that a run of a rule may act on only a share of them.
     pub fn is_large(&self) -> bool {
         self.files > 100
     }
@@ -84,7 +84,7 @@ pub enum Placement {
     MirrorAndDrop,
     /// Move to the slow pool, and resync the users' own mirrors.
     MigrateAndResync,
-    /// One mirror on the slow pool, and no other on a full OST of the fast pool.
+    /// Keep one mirror on the slow pool, and drop the mirrors that are on full OSTs of the fast pool.
     DropFromFullOsts,
     /// Empty one OST of the fast pool.
     Evacuate,
@@ -100,10 +100,10 @@ pub struct Rules {
     pub watermark: Option<Watermark>,
     pub grace: u64,
     pub placement: Placement,
-    /// Whether the policy excludes a directory. If not, it tests no path, and can therefore also remove
-    /// copies whose last paths are not proven.
+    /// Whether the policy excludes a directory. A policy without an exclusion tests no path, so it can also
+    /// remove copies whose last paths are not proven.
     pub excludes_directory: bool,
-    /// The policy's setting of this name. The MDTs have the same setting.
+    /// The value of `migrate_hsm_allowed` in the policy. The MDTs use the same value.
     pub migrate_hsm_allowed: bool,
     pub limits: Limits,
 }

@@ -148,7 +148,7 @@ impl Site {
         }
     }
 
-    /// Makes a check, and fails the run unless its invariant holds.
+    /// Counts `check` as reached, and fails the run unless `holds` is true.
     pub(super) fn require(&mut self, check: Check, holds: bool, violation: Arguments<'_>) {
         check.reached();
         if !holds {

@@ -15,7 +15,8 @@ pub struct Thread<'a> {
     pub process: ProcessId,
     pub name: &'a str,
     pub watch: &'a RefCell<Watch>,
-    /// The process has mounted an empty file system with the same name.
+    /// Whether the process has mounted the wrong file system, which is empty but has the name of the right
+    /// one.
     pub has_foreign_mount: bool,
     /// Makes interruptions and errors this many times more frequent.
     pub fault_factor: u64,

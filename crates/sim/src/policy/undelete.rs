@@ -18,8 +18,8 @@ use super::thread::Thread;
 use super::world::World;
 
 impl World {
-    /// Alternately reads a record and undeletes it. The record can be outdated by then, as it is in a large
-    /// tree.
+    /// Undeletes the file whose record the previous call has read, and then reads a record for the next call.
+    /// The record can be outdated by that call, as happens during the undelete of a large tree.
     pub fn undelete_something(&self) {
         // Only one undelete runs at a time.
         let Ok(mut selected) = self.undelete_selection.try_borrow_mut() else { return };
@@ -180,7 +180,7 @@ impl Rebuilder for Thread<'_> {
         Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
     }
 
-    /// Links and unlinks, like the real port.
+    /// Links the file to `path` and then unlinks its hidden name, as the production code does.
     fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
         if self.link(fid, path)? == Creation::NameInUse {
             return Ok(Creation::NameInUse);

@@ -192,7 +192,8 @@ impl Site {
         Some(self.create(link, inode))
     }
 
-    /// Only the first write changes the size, so the checker can apply the cap on bytes to the true sizes.
+    /// Writes to a file. Only the first write changes the size, so that the checker can use the current file
+    /// sizes to check a run's limit on bytes.
     fn write(&mut self, fid: Fid) {
         if self.namespace.inodes[&fid].mirrors.is_empty() {
             self.ledger.history.record_first_data(fid);

@@ -103,7 +103,7 @@ impl Worker {
         self.engine.process
     }
 
-    /// Does nothing if the worker is in the middle of a step.
+    /// Runs one step of the worker. Does nothing if the worker is already in the middle of a step.
     pub fn step(&self, world: &World) -> Step {
         let Ok(mut instance) = self.instance.try_borrow_mut() else { return Step::Idle };
         let name = match self.role {

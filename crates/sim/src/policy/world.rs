@@ -14,8 +14,9 @@ use crate::lustre_version::LustreVersion;
 
 /// The maximum number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;
-/// After the faults, the engine gets this many days to finish, with one run per rule and day. A day ends
-/// every deferral. A large site whose runs stop at the first error releases only about ten files per run.
+/// After the faults, the engine gets this many days to finish, with one run per rule and day. No file is
+/// deferred for longer than a day. At a large site whose runs stop at the first error, each run releases only
+/// about ten files.
 const MAX_SETTLING_DAYS: u32 = 60;
 const DAY_MS: u64 = 86_400_000;
 const MAX_BUSY_STEPS: u32 = 2000;
@@ -142,7 +143,8 @@ impl World {
             self.undelete(file, None);
         }
         let workers = self.living_workers();
-        // The readers must not depend on any other worker. In the last pass, the MDTs are quiet.
+        // Run only the readers, because they must clear the changelogs without help from any other worker. In
+        // the last pass, the MDTs log no new records.
         for _ in 0..3 {
             self.site().now_ms += 60_000;
             for reader in workers.iter().filter(|worker| matches!(worker.role, Role::Reader { .. })) {

@@ -7,7 +7,8 @@ use rustls::{AlertDescription, CertificateError};
 
 use crate::mover::handshake::is_from_other_authority;
 
-/// A TLS error of an [`super::Endpoint`], with the file of the authorities that the endpoint trusts.
+/// A TLS error of an [`super::Endpoint`]. `authority` is the file with the certificate authorities that the
+/// endpoint trusts.
 #[derive(Debug, thiserror::Error)]
 #[error("{}", describe(cause, &format!("the one in {}", authority.display())))]
 struct HandshakeError {

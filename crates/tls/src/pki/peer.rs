@@ -36,7 +36,7 @@ pub struct Trust {
 
 /// The data that is parsed from a certificate.
 pub struct Facts {
-    /// The names and the role of its holder.
+    /// The names and the role of the certificate's holder.
     pub peer: Peer,
     /// The expiry time.
     pub until: SystemTime,

@@ -40,7 +40,8 @@ fn holder(certificate: &X509Certificate<'_>) -> Result<Peer, CertificateParseErr
                 peer.dns_names.insert(name.to_ascii_lowercase());
             }
             GeneralName::IPAddress(bytes) => peer.addresses.extend(address(bytes)),
-            // `ctool cert` stores the role as a URI with this prefix. An unknown role still marks it as ours.
+            // `ctool cert` stores the role as a URI with this prefix. Such a URI marks the certificate as one
+            // of coordinatool's, even if the role is unknown.
             GeneralName::URI(uri) if uri.starts_with(OUR_URIS) => {
                 peer.is_ours = true;
                 roles.extend(Role::ALL.into_iter().filter(|role| role.uri() == *uri));

@@ -19,7 +19,7 @@ use crate::ha::world::World;
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FenceOrigin {
     Operator,
-    /// The manager has decided it. The attempt counts toward the limit.
+    /// The manager decided by itself to fence the host. The attempt counts toward `fence_attempts`.
     Automatic,
     /// The manager repeats an automatic attempt that has just failed.
     Retry,
@@ -52,8 +52,11 @@ impl StepFacts {
         facts
     }
 
-    /// Returns why a host is powered off in this step. `is_counted` is the manager's own flag for the limit.
-    /// It can only make the checks stricter: an attempt is exempt only if the event explains it.
+    /// Returns why a host is powered off in this step.
+    ///
+    /// `is_counted` tells whether the manager itself counts the attempt toward `fence_attempts`. An attempt
+    /// is exempt from that limit only if the manager does not count it, and the current event is an
+    /// operator's command or a failed fence attempt.
     fn origin_of_fence(&self, host: &HostId, is_counted: bool) -> FenceOrigin {
         if is_counted {
             FenceOrigin::Automatic
@@ -180,7 +183,8 @@ impl World {
             Record::Reset { host } => {
                 let number = self.number_of(host);
                 let facts = &mut self.checker.managers[manager];
-                // Only an operator can lift the limit and restore the trust in a device.
+                // Only an operator's reset clears the counts of the host's fence attempts and of its device's
+                // false reports.
                 if facts.step.requested_reset.as_ref() != Some(host) {
                     return;
                 }
@@ -238,8 +242,9 @@ impl World {
         let detection = settings.detection_time.as_nanos() as u64;
         let beat = settings.heartbeat_interval.as_nanos() as u64;
 
-        // The manager must also announce that it fences for this reason. Otherwise any earlier trouble with a
-        // stop would excuse a manager that mistakes the host for lost.
+        // Trouble with a script justifies fencing only if the manager also has the alert that demands
+        // fencing. Otherwise, after any earlier trouble, this check would miss a manager that wrongly
+        // considers the host lost.
         if self.had_trouble_with_scripts(number) && self.demands_fencing(manager, host) {
             return;
         }
@@ -272,7 +277,7 @@ impl World {
         alerts.iter().any(|alert| alert.kind == AlertKind::HostMustBeFenced && alert.object == host.as_str())
     }
 
-    /// Checks that a manager does not fence while it is the one that is cut off.
+    /// Checks that a manager fences no host while the manager itself is cut off from most hosts.
     fn check_most_hosts_are_visible(&mut self, manager: usize, host: &HostId, reason: &str) {
         let settings = &self.scenario.config.settings;
         let max_silence =

@@ -55,8 +55,10 @@ fn position(head: &[u8]) -> Position {
     serde_json::from_slice(head).map(|Head { position }| position).unwrap_or_default()
 }
 
-/// Returns the last batch of each leader in a state's history. It is read from the stored form, because the
-/// manager detects a rollback with the methods of `Lineage`, and the checker must not share their bugs.
+/// Returns the last batch of each leader in a state's history.
+///
+/// This function reads the serialized form of `Lineage`. The manager uses the methods of `Lineage` to detect
+/// a rollback, and the checker must not share their bugs.
 fn last_batches(state: &State) -> Vec<Position> {
     serde_json::to_value(&state.lineage).and_then(serde_json::from_value).unwrap_or_default()
 }
@@ -78,8 +80,8 @@ impl World {
         serde_json::from_slice::<Leader>(value).is_ok_and(|leader| leader.run == run)
     }
 
-    /// Checks a request that etcd has executed. `replaced` is the previous head if the request changed the
-    /// head.
+    /// Checks a request that etcd has executed. If the request changed the key `head`, `replaced` is the
+    /// previous value of that key.
     pub fn check_etcd(&mut self, run: ManagerRun, request: &Request, replaced: Option<Vec<u8>>) {
         let Request::Transaction(transaction) = request else {
             self.checker.etcd.renewed.insert(run, self.now);
@@ -109,8 +111,8 @@ impl World {
         }
     }
 
-    /// Checks that when a leader treats a commit as stored, its local copy ends with one of its own batches
-    /// that etcd has stored.
+    /// Checks a leader that treats a commit as stored. The leader's local copy of the state must end with a
+    /// batch that this leader has written to etcd.
     pub fn check_stored(&mut self, manager: usize) {
         let run = self.managers[manager].run;
         let copy = &self.managers[manager].file.current;

@@ -79,7 +79,8 @@ pub(super) struct ManagerFacts {
     left: BTreeSet<usize>,
     /// For each host, the times of the first and the latest heartbeat of the current uninterrupted series.
     beating: BTreeMap<usize, (u64, u64)>,
-    /// Intents to switch power that are durable. `unsynced` holds those that are not durable yet.
+    /// The durable intents to switch the power of a host. `unsynced` holds the intents that are not durable
+    /// yet.
     intents: Vec<Intent>,
     unsynced: Vec<Intent>,
     /// Automatic fence attempts since the last reset.
@@ -88,7 +89,8 @@ pub(super) struct ManagerFacts {
     feeds: BTreeSet<LinkId>,
     /// Fence attempts without a recorded result.
     open: BTreeMap<FenceId, Attempt>,
-    /// Unfinished fence attempts of earlier processes of this manager. It must wait until they expire.
+    /// Unfinished fence attempts of earlier processes of this manager. The current process must wait until
+    /// these attempts expire.
     earlier: Vec<Attempt>,
     /// Number of times that each host's fence device reported off while the host's heartbeats were arriving.
     false_offs: BTreeMap<usize, u32>,
@@ -413,7 +415,8 @@ impl World {
             {
                 facts.script_trouble = Some(self.now);
             }
-            // The script had outlived its operation. The manager may fence before this message arrives.
+            // Processes of the script were still running after the operation had ended. The manager may fence
+            // the host before this message arrives.
             FromAgent::Emptied { order, .. } => {
                 let recorded = self.checker.orders.get(order);
                 if recorded.is_some_and(|recorded| !matches!(recorded.action, Action::Query | Action::Change))
@@ -498,8 +501,8 @@ impl World {
         facts.step = StepFacts::default();
         facts.refusals = RefusalFacts::default();
 
-        // An attempt whose intent was not durable counts only if the intent has survived the crash. An
-        // attempt without a stored result may be repeated after it expires.
+        // If the intent of a fence attempt was not durable, the attempt counts toward the limit only if the
+        // intent has survived the crash. An attempt without a stored result may be repeated after it expires.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();

@@ -40,7 +40,8 @@ impl RefusalFacts {
 
 impl World {
     /// Checks an agent's report that another machine is using a volume. That machine must have written
-    /// `block` during the start, so that the block of a dead host never stops a failover.
+    /// `block` while the start was running. Otherwise the MMP block that a dead host left behind could stop a
+    /// failover.
     pub(in crate::ha) fn check_reported_user(&mut self, host: usize, order: OperationId, block: &MmpBlock) {
         let machine = &self.hosts[host];
         let Some(start) = machine.cgroups.get(&order) else { return };
@@ -67,7 +68,8 @@ impl World {
         }
     }
 
-    /// Checks that a manager starts a resource on no host after its disk has refused a start.
+    /// Checks that a manager does not start a resource again, on any host, after the resource's disk has
+    /// refused a start.
     pub(super) fn check_refusals_respected(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
             let Effect::Send { message, .. } = effect else { continue };

@@ -52,8 +52,8 @@ impl World {
             }
         }
 
-        // A format only has to be requested. `check_wipe` checks that it destroys no data, at the moment
-        // when the old label is wiped.
+        // For a format, check only that an operator has requested it. Later, when the old label is wiped,
+        // `check_wipe` checks that the format destroys no data.
         let found = &self.jobs.disks[disk];
         if matches!(change, Change::Format(_)) {
             Check::FormatWasRequested.reached();

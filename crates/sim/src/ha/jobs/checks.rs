@@ -35,7 +35,7 @@ crate::coverage::checks! {
     HaltedCommandSendsNoStep: Common,
     /// A deactivated host writes to no device.
     DeactivatedHostWritesNothing: Rare,
-    /// Each target that is recorded as in service has that name on its disk.
+    /// If the manager records a target as in service, the label on the disk has the name of that target.
     RecordedNameMatchesLabel: Rare,
     /// No two commands work on the same object.
     OneCommandPerObject: Rare,

@@ -100,8 +100,9 @@ impl World {
         }
     }
 
-    /// Possibly begins the incident when a task enters a window of length `time`. If so, returns how long the
-    /// task stays in the window and whether it is stuck in the kernel.
+    /// Possibly begins the incident when a task enters the phase `window`, which would last for `time`. If
+    /// the incident begins, returns how long the phase lasts instead, and whether the task is stuck in the
+    /// kernel.
     pub(super) fn incident_in(&mut self, window: Window, time: u64) -> Option<(u64, bool)> {
         match self.incident()? {
             (Incident::Outage, IncidentPhase::Pending)
@@ -206,9 +207,10 @@ impl World {
         self.end_faults();
     }
 
-    /// Makes a host use the disk once no task is running. The command then stays paused until the result of
-    /// the manager's last survey has expired. That result is either that the host does not use the disk, or
-    /// that it does not see the disk.
+    /// Waits until no task is running, and then lets a host start using the disk.
+    ///
+    /// The command stays paused until the manager's last device survey has expired. That survey showed either
+    /// that the host does not use the disk, or that the host does not see the disk.
     fn take_disk(&mut self, since: u64) -> bool {
         if self.now < since + 3 * SECOND || self.tasks().next().is_some() {
             return true;
@@ -265,8 +267,8 @@ impl World {
         true
     }
 
-    /// Submits a draft that names the spare disk for the MGS or the new OST. For the MGS, the spare is blank.
-    /// For the OST, the spare has had a failed first mount from before the OST got its current disk.
+    /// Submits a draft that names the spare disk for the MGS or for the new OST. For the MGS, the spare is
+    /// blank. For the OST, the spare looks like an earlier disk of that OST whose first mount failed.
     fn name_other_disk(&mut self) -> bool {
         let Some(mut system) = self.jobs.plan.last.clone() else { return false };
         let number = if self.jobs.rng.one_in(2) { 0 } else { self.new_disk() };
@@ -344,8 +346,8 @@ impl World {
         }
     }
 
-    /// Returns the reason why a step that enters `window` now should have been delayed or rejected, if there
-    /// is one.
+    /// Checks a job step that is entering the phase `window`. If the manager should have delayed or rejected
+    /// the step because of the incident, returns the reason.
     pub(super) fn missed_incident(&self, window: Window) -> Option<String> {
         let has_twin = self.jobs.disks[self.affected_disk()].twin_on.is_some();
         match (self.incident()?, window) {

@@ -29,8 +29,8 @@ const ALERT: &str = "alert";
 /// The operator's progress.
 #[derive(Debug, Default)]
 pub(super) struct Operator {
-    /// Number of planned jobs that have finished. The index of the current job is the reason attached to its
-    /// commands.
+    /// The number of planned jobs that have finished, which is also the index of the current job. The
+    /// operator passes this index as the `reason` of the job's commands.
     done: usize,
     /// Number of times that the current job was submitted.
     attempts: u32,
@@ -166,8 +166,8 @@ impl World {
             }
             _ if self.is_needless(&planned_job) => self.finish_planned_job(),
             _ if matches!(planned_job.order, JobOrder::Check { .. }) && self.interferes(2) => {
-                // Start a target, so that the job that checks it is submitted while the start may still be
-                // running.
+                // Start a target first. The start may then still be running when the operator submits the job
+                // that checks the target.
                 self.start_some_target();
                 self.after(450 * MILLI, Task::TargetedFault { host: 0, fault: TargetedFault::Stop });
             }
@@ -410,7 +410,8 @@ impl World {
             _ => false,
         };
         let Some(disk) = disks.iter().position(is_ready) else { return };
-        // If another format has begun on the disk, no draft would match the disk after this mount.
+        // Mount the disk only if the stored format intent matches what is on the disk. If another format has
+        // begun, no draft would match the disk after this mount.
         let is_as_stored = self.jobs.intents.iter().any(|((_, own), intent)| {
             *own == disk && disks[disk].mountdata.as_ref() == Some(&intent.format.arguments)
         });

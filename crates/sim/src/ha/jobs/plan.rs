@@ -21,7 +21,8 @@ use crate::rng::Rng;
 pub(super) const FS_NAME: &str = "fs";
 /// The serial of a foreign OST that is in no configuration.
 pub(super) const FOREIGN_SERIAL: &str = "another";
-/// A prefix for a disk's serial. The result names a foreign OST that has the same NIDs as that disk.
+/// This prefix, followed by the serial of a disk, is the serial of a foreign OST that has the same NIDs as
+/// that disk.
 pub(super) const SAME_NIDS_PREFIX: &str = "beside ";
 
 /// The events of a run, in addition to the faults of its [`Scenario`].
@@ -33,9 +34,9 @@ pub(super) struct JobPlan {
     pub(super) last: Option<FileSystem>,
     /// The draft target that must be rejected, and the reason.
     pub(super) obstacle: Option<(String, Obstacle)>,
-    /// A targeted fault hits one of this many windows; 0 for never.
+    /// The base odds (one in this number) that a targeted fault hits a phase of a task; 0 for never.
     pub(super) fault_odds: u64,
-    /// A task hangs or fails in one of this many windows; 0 for never.
+    /// The base odds (one in this number) that a task hangs or fails in one of its phases; 0 for never.
     pub(super) failure_odds: u64,
     /// The operator pauses and cancels commands, edits drafts, and starts targets prematurely.
     pub(super) interferes: bool,
@@ -43,7 +44,7 @@ pub(super) struct JobPlan {
     pub(super) incident: Option<Incident>,
     /// The host whose agent is old until it is upgraded, and the protocol version of that agent.
     pub(super) old_agent: Option<(usize, u32)>,
-    /// In a run on ZFS, the disk of a pool that the obstacle or incident concerns.
+    /// In a run on ZFS: the index of the pool member that is affected by `obstacle` or `incident`.
     pub(super) affected_member: Option<usize>,
 }
 
@@ -271,7 +272,7 @@ pub(super) fn configuration(site: &Config, system: &FileSystem, pools: &[Pool]) 
     config
 }
 
-/// Returns the resource that imports the pool with the name of a group.
+/// Returns the resource that imports a group's pool. The pool has the same name as the group.
 fn pool_resource(group: &GroupId) -> Resource {
     let name = group.as_str();
     let mut pool = resource(name, name, group, None, &mut Rng::stream(0, name));

@@ -13,8 +13,10 @@ use super::plan::{FS_NAME, JobPlan, Obstacle};
 use super::pools::{MemberDisk, MemberProgress, Pool, ZfsRole};
 use crate::rng::Rng;
 
-/// Turns the disks of the targets into datasets in one of three runs, and returns their pools. `targets` has
-/// the order of `disks`. The obstacle or incident of the last target moves to a random disk of its pool.
+/// In about a third of the runs, turns the disks of the targets into datasets, and returns their pools.
+///
+/// `targets` and `disks` are in the same order. If the plan's obstacle or incident affects the disk of the
+/// last target, it affects a random disk of that target's pool instead.
 pub(super) fn move_to_zfs(
     plan: &mut JobPlan,
     targets: &[Target],
@@ -135,7 +137,8 @@ fn make_existing(pool: &mut Pool, disks: &mut [Disk]) {
     }
 }
 
-/// Moves the problem of the disk `dataset` to a random disk of its pool, and returns that disk.
+/// Moves the planned fault, such as foreign data or missing cabling, from the disk `dataset` to a random disk
+/// of `pool`. Returns that disk.
 fn affect_pool(
     pool: &mut Pool,
     dataset: usize,

@@ -26,7 +26,7 @@ pub(super) const IN_DATASET: usize = usize::MAX;
 #[derive(Debug, Clone)]
 pub(super) struct Pool {
     pub(super) config: Zpool,
-    /// The indexes of its disks.
+    /// The indexes of the pool's disks.
     pub(super) members: Vec<usize>,
     /// The pool's comment, once its creation is committed.
     pub(super) comment: Option<String>,
@@ -124,7 +124,8 @@ impl World {
         }
     }
 
-    /// Adds to the survey of a pool's disk what its partitions show.
+    /// If the host sees partitions on a pool's disk, marks the survey entry `whole` as in use, and returns an
+    /// entry for the first partition.
     pub(super) fn survey_partitions(&self, host: usize, disk: usize, whole: &mut Device) -> Option<Device> {
         let pool = self.jobs.disks[disk].member()?.pool;
         if !self.has_partitions(host, disk) {
@@ -209,7 +210,8 @@ impl World {
         }
     }
 
-    /// Makes the checks and stores the intents, as an agent does before it runs `zpool create`.
+    /// Examines the pool's disks and stores the format intents, as an agent does before it runs
+    /// `zpool create`.
     pub(super) fn begin_pool_change(&mut self, host: usize, order: OperationId, change: &PoolChange) -> Next {
         let wanted = change.pool();
         let Some(pool) = self.pool_named(&wanted.name) else { return refusal("no such pool") };
@@ -329,8 +331,8 @@ impl World {
         }
     }
 
-    /// Executes the next part of `mkfs.lustre` on a dataset. `stage` is the stage of the intent that it
-    /// creates.
+    /// Executes the next part of `mkfs.lustre` on a dataset. The format intent in the new dataset gets the
+    /// stage `stage`.
     pub(super) fn advance_dataset(
         &mut self,
         disk: usize,

@@ -46,11 +46,11 @@ const INCIDENTS: [&str; 6] = [
 report! {
     width 48;
     arrays {
-        /// Host crashes and power losses, by the window that a task on the host was in.
+        /// Host crashes and power losses, by the phase of the task that was running on the host.
         hosts_down: HOSTS;
-        /// Agent crashes, by window.
+        /// Agent crashes, by the phase of the running task.
         agents_killed: AGENTS;
-        /// Manager crashes, by window.
+        /// Manager crashes, by the phase of the running task.
         managers_killed: MANAGERS;
         /// Tasks that received SIGKILL, by window.
         tasks_killed: CANCELS;
@@ -87,7 +87,8 @@ report! {
     hands: "targets mounted manually", true;
     /// Formatted targets that an administrator mounted before any job did.
     early_mounts: "manual first mounts", true;
-    /// Drafts that failed because a target on the same servers took the index during the first mount.
+    /// Drafts that failed because another target on the same servers registered with the same index during
+    /// the first mount.
     taken_nearby: "rejected: index taken on the same servers", true;
     /// Sites that were shut down and started again.
     sites: "sites shut down and started", true;

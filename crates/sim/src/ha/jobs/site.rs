@@ -71,17 +71,20 @@ impl World {
         self.jobs.facts.were_off.insert(host);
     }
 
-    /// Checks a job at the moment when it succeeds: if it stops a target or pool, no host has that volume
-    /// active. A later check would miss a host that has been fenced or has returned in the meantime. The
-    /// engine is queried only for the job's volume.
+    /// Checks that no host has a target or pool active when the job that stops it succeeds.
+    ///
+    /// The check must run at that moment. A later check would miss a host that has been fenced or has
+    /// returned in the meantime. The checker asks the engine only which volume the job stops.
     pub(in crate::ha) fn check_stop_job(&mut self, manager: usize, command: CommandId, job: usize) {
-        // A manager cannot know the truth if scripts lie, or if another manager has started the volume.
+        // A manager cannot know where a volume is active if scripts lie, or if another manager has started
+        // the volume.
         if manager != self.leader || self.scenario.faults.scripts > 0 || self.was_state_replaced() {
             return;
         }
         let Some(volume) = self.volume_to_stop(command, job) else { return };
 
-        // The manager cannot know of a manual mount either, or of a host whose fence device has lied.
+        // Ignore manual mounts, and hosts whose fence device has lied, because the manager cannot detect
+        // them.
         let has_volume = |host: &usize| {
             !self.checker.exempt_hosts.contains(host)
                 && matches!(self.hosts[*host].active.get(&volume), Some((Cause::Operation(_), _)))
@@ -137,7 +140,7 @@ impl World {
         }
     }
 
-    /// Checks that a host has been off since the shutdown of the site was submitted.
+    /// Checks that a host was off at some time after the shutdown of the site was submitted.
     fn check_host_was_off(&mut self, host: usize) {
         // Without a fence device, the manager can only observe that the host stopped responding.
         let machine = &self.hosts[host];

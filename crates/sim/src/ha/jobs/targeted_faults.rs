@@ -10,7 +10,7 @@ use crate::ha::clock::SECOND;
 use crate::ha::devices::DeviceStep;
 use crate::ha::world::{Task, World};
 
-/// A fault that is injected while a task on the host is in a window.
+/// A fault that is timed to hit a task on the host in a particular phase ([`Window`]).
 #[derive(Debug, Clone, Copy)]
 pub(in crate::ha) enum TargetedFault {
     Crash,
@@ -107,8 +107,8 @@ impl World {
         Some(time)
     }
 
-    /// Possibly schedules a fault within a window of length `time`. Returns the minimum length of the window
-    /// for that fault.
+    /// Possibly schedules a fault during the phase `window` of a task. The phase would last for `time`.
+    /// Returns how long the phase must last for that fault.
     fn schedule_targeted_fault(&mut self, host: usize, window: Window, time: u64) -> u64 {
         let within = self.jobs.rng.below(time);
         if window == Window::Offline && self.interferes(1) {
@@ -118,7 +118,8 @@ impl World {
         if window == Window::Offline && self.scenario.faults.manager && self.happens(3) {
             self.after(within, Task::TargetedFault { host, fault: TargetedFault::State });
         }
-        // Fewer runs reach the later windows before fault injection ends, so these get higher odds.
+        // Fewer runs reach the later phases before fault injection ends, so faults are more likely in those
+        // phases.
         let odds = match window {
             Window::Offline => self.jobs.plan.fault_odds.min(2),
             Window::Formatting | Window::Wiped | Window::Labelled | Window::Formatted => {
@@ -195,7 +196,7 @@ impl World {
     }
 
     /// Registers a foreign target with the index of a new target, after the format or just before the first
-    /// mount. Any later, it would be impossible to determine which target owns the index.
+    /// mount. If this happened any later, nobody could determine which target owns the index.
     pub(super) fn take_index(&mut self, host: usize, disk: usize, window: Window) {
         let Some((name, Obstacle::IndexTakenMeanwhile)) = self.jobs.plan.obstacle.clone() else { return };
         let is_due = window == Window::Mounting || (window == Window::Formatted && self.jobs.rng.one_in(2));
@@ -219,7 +220,8 @@ impl World {
         }
     }
 
-    /// Returns the windows that tasks are currently in, on one host or on all hosts.
+    /// Returns the current phase of each task, as the number of its [`Window`]. `on` selects one host, or all
+    /// hosts if it is `None`.
     fn windows(&self, on: Option<usize>) -> Vec<usize> {
         let tasks = self.tasks().filter(|(host, ..)| on.is_none_or(|on| on == *host));
         tasks.filter_map(|(.., task)| Some(task.at?.1 as usize)).collect()

@@ -48,8 +48,8 @@ pub(in crate::ha) struct Running {
     work: Work,
     /// The disk that the task writes to and its current window, or `None` before the first write.
     pub(super) at: Option<(usize, Window)>,
-    /// For a first mount: the previous stage of the intent, and whether a mount was attempted before. For the
-    /// format of a dataset: the stage of its new intent.
+    /// For a first mount: the stage of the format intent before this task, and whether an earlier task has
+    /// attempted a mount. For the format of a dataset: the stage that the new format intent gets.
     before: (Stage, bool),
     /// The task hangs until an operator intervenes.
     pub(super) is_wedged: bool,
@@ -219,7 +219,7 @@ impl World {
         }
     }
 
-    /// Makes the checks and stores the intent, as an agent does before it runs a program.
+    /// Examines the disk and stores the format intent, as an agent does before it runs a program.
     fn begin_change(&mut self, host: usize, order: OperationId, change: &Change) -> Next {
         let Some(disk) = change.device().and_then(|device| self.find(host, device)) else {
             return refusal("no such device");
@@ -343,8 +343,9 @@ impl World {
         fails: bool,
     ) -> Result<Option<Window>, i32> {
         let (before, tried) = self.task(host, order).map_or((Stage::Formatting, false), |task| task.before);
-        // Sometimes fail the mount of a disk that already has data from a mount that the manager did not
-        // observe. That data must survive the failure, and a later draft with different arguments.
+        // A disk may already have data from a mount that the manager did not observe. Sometimes fail the
+        // mount of such a disk. The data must survive this failure. It must also survive a later draft with
+        // different arguments.
         let fails =
             fails || (window == Window::Mounting && self.jobs.disks[disk].has_data && self.interferes(2));
         if fails && self.jobs.disks[disk].has_data && self.interferes(2) {

@@ -35,7 +35,8 @@ impl Site {
         self.require(Check::OtherCatalogsAreKept, is_own, format_args!("{name} is of another file system"));
     }
 
-    /// `watch` is that of the worker that has just stored the manifest of `id`.
+    /// Checks the catalog `id`, whose manifest a worker has just stored. `watch` holds the checker's
+    /// observations of that worker.
     pub fn check_published_catalog(&mut self, watch: &Watch, process: ProcessId, id: CatalogId) {
         self.report.catalogs += 1;
         self.report.incremental_catalogs += u64::from(!id.is_full());
@@ -73,7 +74,8 @@ impl Site {
         }
     }
 
-    /// Skips the rows that have changed since the worker last read the queue.
+    /// Checks that the entries of a catalog match the rows of the index. Skips the rows that have changed
+    /// since the worker last read the queue.
     fn check_catalog_matches_index(
         &mut self,
         watch: &Watch,
@@ -112,7 +114,8 @@ impl Site {
         self.require(Check::CatalogTimeIsTrue, is_true, format_args!("{id} claims a change that is unread"));
     }
 
-    /// Checks the catalogs of `listed_before` that a new file has withdrawn.
+    /// Checks the catalogs that were listed before a file was stored (`listed_before`), but are no longer
+    /// listed. Two later series must exist for each of them.
     pub fn check_withdrawn_catalogs(&mut self, listed_before: &[CatalogId]) {
         let listed = self.own_catalogs();
         for id in listed_before.iter().filter(|id| !listed.contains(id)) {
@@ -131,7 +134,7 @@ impl Site {
         );
     }
 
-    /// Must be called before the file is deleted.
+    /// Checks that the catalog file `name` may be deleted. Call this before the file is deleted.
     pub fn check_catalog_deletion(&mut self, name: &str) {
         self.report.deleted_catalog_files += 1;
         self.check_source_of(name);

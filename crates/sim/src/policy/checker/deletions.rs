@@ -13,7 +13,8 @@ use crate::policy::namespace::{EXCLUDED, Inode};
 use crate::policy::scenario::EXCLUDED_DIRECTORY;
 use crate::policy::site::Site;
 
-/// The truth about a file at the moment when it lost its last name, or its FID in a move to another MDT.
+/// The actual state of a file at the moment when it was deleted. A file counts as deleted when it loses its
+/// last name, or when a move to another MDT gives it a new FID.
 #[derive(Debug)]
 struct Deletion {
     inode: Inode,
@@ -21,7 +22,7 @@ struct Deletion {
     was_excluded: bool,
 }
 
-/// What has truly happened to the files.
+/// The actual history of the files, independent of the engine's records.
 #[derive(Debug, Default)]
 pub struct History {
     deletions: BTreeMap<Fid, Deletion>,
@@ -92,7 +93,7 @@ impl Site {
         self.ledger.history.unlinks.insert(key, self.namespace.path(link));
     }
 
-    /// Records the truth about a file that is about to lose `link`, its last name, or to lose its FID.
+    /// Records the actual state of a file that is about to lose its last name `link`, or its FID.
     pub(super) fn record_last_state(&mut self, fid: Fid, link: &Link) {
         let deletion = Deletion {
             inode: self.namespace.inodes[&fid].clone(),
@@ -102,7 +103,8 @@ impl Site {
         self.ledger.history.deletions.insert(fid, deletion);
     }
 
-    /// Compares the records of deleted files and hard links in a transaction with the truth.
+    /// Compares a transaction's records of deleted files and hard links with the actual history of those
+    /// files.
     pub(super) fn check_records(&mut self, transaction: &Transaction) {
         for record in transaction.add_deleted.iter().chain(&transaction.update_deleted) {
             if record.evidence != Evidence::PathProven {
@@ -128,7 +130,8 @@ impl Site {
         }
     }
 
-    /// Returns the true size of a deleted file, or zero if the engine has never seen it with its data.
+    /// Returns the actual size of a deleted file. Returns zero if the engine never read the file, or read it
+    /// only while it was empty.
     pub(super) fn knowable_size(&self, record: &Deleted) -> u64 {
         let history = &self.ledger.history;
         let was_empty = record.attributes.size == 0 && history.once_empty.contains(&record.fid);
@@ -164,7 +167,8 @@ impl Site {
             return Some(KeepReason::HardLinks);
         }
 
-        // Without a changelog record, an identical file at the same path is the only sign of a move.
+        // The file may have moved to another MDT. Without a changelog record, the engine can detect such a
+        // move only by finding an identical file at the same path.
         if let CopyState::Migrated(new) = record.copy {
             let look_alike = (new, deletion.inode.attributes.size, record.attributes.mtime);
             if history.moved.contains(&record.fid) || history.found_by_path.contains(&look_alike) {
@@ -196,12 +200,12 @@ impl Site {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum KeepReason {
     Excluded,
-    /// The file had several names, and another one may have been excluded.
+    /// The file had several hard links, and one of the other links may have been in the excluded directory.
     HardLinks,
     /// The file has moved to another MDT, or appears to.
     MdtMove,
-    /// The changelogs cannot prove that the file was deleted, or where.
+    /// The changelogs cannot prove that the file was deleted, or which path it had at that time.
     MissingRecords,
-    /// The last name is the hidden one that undelete uses.
+    /// The last name of the file was the hidden temporary name that undelete uses.
     HiddenName,
 }

@@ -15,13 +15,16 @@ use crate::policy::site::Site;
 pub struct Purge {
     at_call: u64,
     lost_user: Option<String>,
-    /// When the reader had first opened the log again and reached its end.
+    /// The number of the call at which the reader could first detect the loss. By then the reader had
+    /// reopened the log and read it to its end.
     evident_at_call: Option<u64>,
 }
 
 impl Site {
-    /// Handles the drop of a deleted file's record. If the file exists again because the MDT has lost its
-    /// deletion, it counts as a new file: its copy is unknown until the index has a row for it again.
+    /// Handles the removal of a deleted file's record from the index.
+    ///
+    /// The file may exist again, because the MDT has lost the deletion in a crash. It then counts as a new
+    /// file, and its copy is unknown until the index has a row for the file again.
     pub fn observe_dropped_record(&mut self, fid: Fid) {
         if self.namespace.inodes.get(&fid).is_some_and(|inode| !inode.links.is_empty()) {
             self.ledger.known_copies.remove(&fid);
@@ -33,7 +36,8 @@ impl Site {
     pub fn record_deletion(&mut self, fid: Fid, link: &Link) {
         self.record_last_state(fid, link);
 
-        // A file that comes back and is deleted again before the indexer sees it keeps its grace period.
+        // An MDT crash can bring a deleted file back. If the file is deleted again before the indexer sees
+        // it, the grace period still counts from the first deletion.
         if self.database.rows.contains_key(&fid) || !self.ledger.revived.contains(&fid) {
             self.ledger.deleted_at_ms.insert(fid, self.now_ms);
         }
@@ -49,7 +53,8 @@ impl Site {
     }
 
     pub fn record_purge(&mut self, mdt: usize, deregisters: bool) {
-        // A reader can notice a purge only if the log still had a record that the reader had committed.
+        // A reader can detect the purge only if the log still holds a record that the reader has committed to
+        // the index.
         let log = &self.logs[mdt];
         let is_being_read = log.records.iter().any(|logged| logged.is_committed);
         let has_unread = log.records.last().is_some_and(|last| !last.was_read);
@@ -69,7 +74,8 @@ impl Site {
         }
     }
 
-    /// Returns whether a loss of records was evident before the step, and has not been repaired.
+    /// Returns whether changelog records are lost, a reader could detect the loss before this step, and the
+    /// loss has not been repaired.
     pub(super) fn has_open_gap(&self, watch: &Watch) -> bool {
         self.ledger.purges.iter().zip(&self.logs).any(|(purge, log)| {
             purge.as_ref().is_some_and(|purge| {
@@ -81,7 +87,8 @@ impl Site {
 
     pub fn check_clear(&mut self, mdt: usize, index: u64) {
         let log = &self.logs[mdt];
-        // A clear can cross a crash of the MDT, and hit new records with reused indexes. A scan repairs that.
+        // The MDT can crash while a request to clear the changelog is in transit. The request then clears new
+        // records that reuse the old indexes. Ignore those indexes, because a scan repairs this loss.
         let cleared = log.reused_up_to.max(log.cleared.unwrap_or(0)) + 1..=index;
         let is_safe = log
             .records
@@ -120,12 +127,14 @@ impl Site {
             {
                 self.ledger.known_copies.insert(*fid);
             } else if self.database.rows.contains_key(fid) {
-                // A file whose deletion was lost can have got another copy, which its new row does not show.
+                // If the MDT lost a file's deletion in a crash, the file may since have been archived again.
+                // The file's new row does not show that copy.
                 self.ledger.known_copies.remove(fid);
             }
         }
         for file in &transaction.add_deleted {
-            // A file that was deleted twice can get its second record after an undelete has finished.
+            // If an MDT crash brought a file back and it was deleted again, the index can add the record of
+            // the second deletion after an undelete has finished.
             if !self.database.deleted.contains_key(&file.fid) {
                 self.ledger.rebound.remove(&file.fid);
             }

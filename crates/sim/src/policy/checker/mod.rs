@@ -1,8 +1,8 @@
-//! Checks each call against the true state of the site. The checker calls no decision of the engine.
+//! Checks each call against the true state of the site. The checker does not use the engine's decision logic.
 //!
-//! Lustre cannot make an action depend on a path, an extended attribute or a copy. An action is therefore
-//! checked against the truth at the worker's last query *in the same step*. Without such a query, it is a
-//! violation.
+//! Lustre cannot make an action depend on a path, an extended attribute or a copy. The checker therefore
+//! compares an action with the state that the site had at the worker's last query *in the same step*. An
+//! action without such a query is a violation.
 
 mod actions;
 mod catalogs;
@@ -50,11 +50,12 @@ pub struct Ledger {
     pub undeleted: BTreeSet<Fid>,
     /// The new file that last received each deleted file's copy.
     rebound: BTreeMap<Fid, Fid>,
-    /// The content of the copy that was last taken from each file.
+    /// For each file whose copy an undelete has moved to another FID, the content of the copy that was moved
+    /// last.
     rebound_contents: BTreeMap<Fid, u32>,
     imported: BTreeSet<Fid>,
     deleted_at_ms: BTreeMap<Fid, u64>,
-    /// The deleted files whose rows showed their copies.
+    /// The deleted files whose archive copy was recorded in their row of the index.
     known_copies: BTreeSet<Fid>,
     /// The files for which a rule has submitted a remove request.
     removed: BTreeSet<Fid>,
@@ -73,7 +74,7 @@ pub struct Intent {
     pub action: Action,
 }
 
-/// The checker's notes on one worker.
+/// The checker's observations of one worker.
 #[derive(Debug, Default)]
 pub struct Watch {
     intent: Option<Rc<Intent>>,
@@ -93,7 +94,8 @@ pub struct Watch {
     pub step: StepWatch,
 }
 
-/// The truth at the start of a step, and at its queries.
+/// The checker's observations during one step of a worker: the state of the site at the start of the step,
+/// and at each of the worker's queries.
 #[derive(Debug, Default)]
 pub struct StepWatch {
     first_call: u64,
@@ -150,7 +152,7 @@ impl Site {
         }
     }
 
-    /// Takes note of a successful step of the active engine.
+    /// Records and checks a successful step of the active engine.
     pub fn end_step(&mut self, watch: &mut Watch, role: Role, step: Step) {
         if let (Role::Reader { mdt }, Step::Idle) = (role, step) {
             self.observe_end_of_log(watch, mdt);

@@ -64,8 +64,11 @@ impl Site {
         });
     }
 
-    /// Returns the usage at the start of the run, less the mirrors that its earlier steps have dropped. If an
-    /// attempt has failed, the run cannot know what it has freed, and the usage at its start applies.
+    /// Returns the OST usage that a run can know: the usage at the start of the run, minus the mirrors that
+    /// earlier steps of the run have dropped.
+    ///
+    /// If an attempt to drop a mirror has failed, the run cannot know how much space it has freed. The result
+    /// is then the usage at the start of the run.
     fn usage_known_to_run(&self, watch: &Watch) -> Option<[u64; 4]> {
         let mut used_bytes = watch.run.first_used_bytes?;
         let earlier: Vec<_> =
@@ -97,7 +100,8 @@ impl Site {
         );
     }
 
-    /// Returns whether a file has its slow mirror, and none on an OST above the high watermark.
+    /// Returns whether a file has a mirror on the slow pool, and no mirror on an OST above the high
+    /// watermark.
     pub(super) fn is_mirrored_off_full_osts(&self, inode: &Inode) -> bool {
         let watermark = mirror_watermark();
         let used_bytes = self.namespace.used_bytes();

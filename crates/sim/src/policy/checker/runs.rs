@@ -16,17 +16,18 @@ use crate::policy::site::Site;
 const CLOCK_HOLD_MS: u64 = 3_600_000;
 /// After this time, a rule may give up on a request that the MDT has not delivered.
 const DELIVERY_TIMEOUT_MS: u64 = 600_000;
-/// The same limit, if the daemon has restarted during the run.
+/// Replaces `DELIVERY_TIMEOUT_MS` if the daemon has restarted during the rule's run.
 const DELIVERY_TIMEOUT_AFTER_RESTART_MS: u64 = 30_000;
-/// The number of files that the cap on a run's share of all files allows, at a site with fewer than 1000
-/// files.
+/// A run of a rule may act on only a share of all files. At a site with fewer than 1000 files, that limit
+/// allows this many files.
 const SHARE_FILES: usize = 100;
 const MAX_REQUESTS_DURING_RESTORES: usize = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ClockHold {
     until_ms: u64,
-    /// A further request to run the rule ends the hold.
+    /// The number of requests to run the rule when the clock jumped. After one more request, the rule may act
+    /// again.
     run_requests: u64,
 }
 
@@ -96,7 +97,8 @@ impl Watch {
 }
 
 impl Site {
-    /// A runner starts each run, and the indexer ends each scan, with a pass over the rows.
+    /// Observes a page of rows that a worker has read. A runner reads all rows at the start of each run, and
+    /// the indexer reads them at the end of each scan.
     pub fn observe_page(&mut self, watch: &mut Watch, after: Fid, page: &[Row]) {
         if after.is_zero() {
             let first_used_bytes = watch.measured_bytes;
@@ -114,7 +116,8 @@ impl Site {
         watch.step.healthy_osts = self.unhealthy_osts.map(|is_unhealthy| !is_unhealthy);
         let reported = self.reported_used_bytes();
         watch.measured_bytes = Some(reported);
-        // While a snapshot keeps the data, a run must not release more than it needed at its start.
+        // While a snapshot keeps the released data, the reported usage does not fall. Ignore that usage,
+        // because a run must not release more than was necessary at the start of the run.
         if self.snapshot_bytes.is_none() {
             watch.used_bytes = reported;
         }
@@ -234,7 +237,8 @@ impl Site {
     }
 
     pub fn observe_submission(&self, watch: &mut Watch, fid: Fid, cookie: Option<u64>) {
-        // Lustre returns no cookie, so a completion during the submission looks like that of the new request.
+        // Lustre returns no cookie for a submission. If an earlier request for the file completes during this
+        // step, the rule cannot tell that completion from the completion of the new request.
         if self.ledger.completed_at_call.get(&fid).is_none_or(|call| *call < watch.step.first_call) {
             watch.run.cookies.extend(cookie);
         }

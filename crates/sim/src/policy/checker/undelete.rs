@@ -15,7 +15,8 @@ use crate::policy::site::Site;
 #[derive(Debug)]
 pub(super) struct Recreated {
     record: Deleted,
-    /// See [`Site::knowable_last_state`].
+    /// The state of the file at its deletion, if the record can reflect it. See
+    /// [`Site::knowable_last_state`].
     last_state: Option<Inode>,
 }
 
@@ -25,10 +26,11 @@ impl Site {
         self.observe_record(watch, record);
     }
 
-    /// Takes note of a record that a worker has read from the index.
+    /// Observes the record of a deleted file that a worker has read from the index.
     pub fn observe_record(&self, watch: &mut Watch, record: &Deleted) {
-        // The names of a file share its mode and data. An undelete of a hard link therefore brings back the
-        // file as it was last, which can be long after it lost this name, and under another FID.
+        // All hard links of a file share the mode and the data. The undelete of a hard link therefore
+        // restores the last state of the file. That state can be from long after the link was deleted, and
+        // the file can have had another FID by then.
         let leads_to_other_record = matches!(
             record.copy,
             CopyState::HardLinkOf(_) | CopyState::Undeleted(_) | CopyState::Migrated(_)
@@ -39,8 +41,9 @@ impl Site {
         }
     }
 
-    /// Returns a deleted file as it was last, if its record could reflect that: the changelogs have lost
-    /// nothing, and the indexer has applied all their records about the file.
+    /// Returns the state of a file at its deletion, but only if the file's record can reflect that state.
+    /// This requires that no changelog record was lost, and that the indexer has applied all changelog
+    /// records about the file.
     fn knowable_last_state(&self, record: &Deleted) -> Option<Inode> {
         if self.scenario.scan_only || self.logs.iter().any(|log| log.was_disturbed) {
             return None;
@@ -82,8 +85,8 @@ impl Site {
         );
         self.ledger.rebound_contents.insert(old, content);
         if self.ledger.rebound.get(&new) == Some(&old) {
-            // The copy only returns to the file that had it before, from an unfinished file that was
-            // deleted.
+            // An earlier undelete gave the copy to an unfinished file, which was then deleted. The copy now
+            // only returns to its previous FID.
             return;
         }
         let is_removing = self.ledger.removed.contains(&old);

@@ -29,7 +29,8 @@ pub(super) struct Outcome {
 }
 
 impl Outcome {
-    /// Returns the paths in the target of those names of an entry that nothing else competes for.
+    /// Returns the paths in the new file system at which an entry must be recovered. Leaves out hidden paths,
+    /// paths that another entry also has, and paths that an intruder has blocked.
     fn uncontested_paths(&self, entry: &CatalogEntry) -> Vec<Vec<u8>> {
         let is_intruder = |path: &[u8]| {
             self.disk.resolve(path).is_some_and(|node| self.disk.nodes[node].state == State::OfIntruder)
@@ -89,8 +90,8 @@ impl Site {
         }
     }
 
-    /// Checks that an entry is back under all its names unless it is reported, and that it is reported only
-    /// for a true reason.
+    /// Checks that an entry is recovered under all its names, unless the recovery reports it as not
+    /// recovered. Also checks that such a report is justified.
     fn check_recovered_entry(&mut self, outcome: &Outcome, entry: &CatalogEntry) {
         let paths = outcome.uncontested_paths(entry);
         let nodes: BTreeSet<_> = paths.iter().map(|path| outcome.disk.resolve(path)).collect();
@@ -131,7 +132,8 @@ impl Site {
             return;
         }
 
-        // A directory that an earlier run has finished gets a new mtime from each file that is added later.
+        // After a disturbed recovery, do not check the mtime. An earlier run may have finished a directory,
+        // and each file that is added later changes the directory's mtime.
         let must_have_mtime = entry.is_directory() && !outcome.is_disturbed;
         self.require(
             Check::RecoveredFileHasAttributes,

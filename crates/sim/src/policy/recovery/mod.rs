@@ -1,8 +1,9 @@
-//! The loss of the file system at the end of a run, and its recovery from one of the catalogs that the engine
-//! has written.
+//! Simulates the loss of the file system at the end of a run, and its recovery from one of the catalogs that
+//! the engine has written.
 //!
-//! The recovery is killed and repeated several times, while an intruder takes names in the new file system.
-//! It has a random stream of its own, and changes nothing in the site.
+//! The recovery is killed and repeated several times. Meanwhile another user, the intruder, creates
+//! directories and symbolic links at paths that the recovery needs. This module has its own random stream,
+//! and changes nothing in the site.
 
 mod checker;
 mod target;

@@ -1,5 +1,5 @@
-//! The new file system of a recovery. Each step of a call can fail, end the process, or follow an intruder's
-//! move.
+//! The new file system of a recovery. Each step of a call can fail or kill the process. Before each step, an
+//! intruder can change the file system.
 
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
@@ -45,7 +45,8 @@ pub struct Disk {
     /// One step in this many ends the process. `None` after the faults have stopped.
     pub kill_odds: Option<u64>,
     pub has_errors: bool,
-    /// The paths in the target at which an intruder may put something. Empty if there is none.
+    /// The paths in the new file system at which an intruder may create something. Empty if the run has no
+    /// intruder.
     pub intruder_paths: Vec<Vec<u8>>,
     pub is_killed: bool,
     /// The recovery has changed a directory of the intruder.
@@ -76,7 +77,7 @@ impl Disk {
         disk
     }
 
-    /// Follows no symbolic link.
+    /// Returns the node at `path`, without following symbolic links.
     pub fn resolve(&self, path: &[u8]) -> Option<usize> {
         let mut names = path.split(|byte| *byte == b'/').filter(|name| !name.is_empty());
         names.try_fold(ROOT, |directory, name| self.nodes[directory].children.get(name).copied())
@@ -92,7 +93,7 @@ impl Disk {
         self.nodes[node].attributes.file_type == FileType::Directory
     }
 
-    /// Puts a directory or a file of the intruder at a path, in place of whatever is there.
+    /// Lets the intruder create a directory or a symbolic link at a random path, replacing whatever is there.
     fn intrude(&mut self) {
         let Some(path) = self.rng.pick(&self.intruder_paths).cloned() else { return };
         let (parent, name) = paths::split(&path);
@@ -162,7 +163,8 @@ impl OpenDirectory<'_> {
         Ok(self.file_system.step()?.nodes[self.node].children.get(name).copied())
     }
 
-    /// Gives the node that `node` returns a name. Returns `None` if the name exists.
+    /// Calls `node` to get a node, and adds that node to this directory as `name`. Returns `None` if the name
+    /// exists.
     fn insert(&self, name: &[u8], node: impl FnOnce(&mut Disk) -> usize) -> Result<Option<usize>> {
         let mut disk = self.change()?;
         if disk.nodes[self.node].children.contains_key(name) {
