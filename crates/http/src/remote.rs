@@ -36,7 +36,8 @@ pub enum Decision {
     Grant(Grant),
     /// The request is refused with 403, for this reason.
     Refuse(String),
-    /// The routes change nothing and reveal nothing, so any valid certificate may use them.
+    /// Any valid certificate may make the request. Use this only if the routes change nothing and reveal
+    /// nothing.
     Public,
     /// The rules cannot be read at the moment.
     Unavailable(Problem),

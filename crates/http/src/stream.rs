@@ -48,8 +48,8 @@ impl Follower {
 }
 
 impl Followers {
-    /// Responds with an event stream, which the task `produce` feeds until it returns or the client
-    /// disconnects. A client that stops reading is disconnected like any other client.
+    /// Responds with an event stream. The task `produce` sends the events, until the task returns or the
+    /// client disconnects. If a client stops reading, the server's usual write timeout disconnects it.
     pub fn answer<F>(&self, produce: impl FnOnce(Follower) -> F) -> Response
     where
         F: Future<Output = ()> + Send + 'static,

@@ -122,7 +122,7 @@ pub enum LineError {
     DataLength { datalen: u32, printed: usize },
 }
 
-/// The values found in one line, indexed like [`KEYS`].
+/// The values of the `key=value` words in one line, in the order of [`KEYS`].
 #[derive(Default)]
 struct Words<'a> {
     found: [Option<&'a str>; KEYS.len()],
@@ -281,7 +281,8 @@ fn parse_text(line: &str) -> Result<Line, LineError> {
     // Only `actions`, the action log, has these keys.
     let is_from_action_log = ["lrh", "datalen", "status"].into_iter().any(|key| words.get(key).is_some());
 
-    // A line that was cut off lacks its first or its last field, which are the same in every Lustre version.
+    // A line that was cut off lacks its first or its last field. The keys of these two fields do not depend
+    // on the Lustre version.
     let last_key = if is_from_action_log { "data" } else { "done" };
     for key in ["fid", last_key] {
         words.get(key).ok_or(LineError::Torn(key))?;

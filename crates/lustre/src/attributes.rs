@@ -95,9 +95,9 @@ pub fn extended(file: impl AsFd, name: impl Into<Vec<u8>>) -> io::Result<Option<
     sys::get_attribute(file.as_fd(), &CString::new(name)?)
 }
 
-/// Returns the attributes that opening the file has fetched from the MDT. During a restore, a fresh `stat`
-/// can wait for the layout lock, which the MDT holds until the restore ends (`ll_getattr_dentry`,
-/// llite/file.c).
+/// Returns the cached attributes, which the client fetched from the MDT when it opened the file. An ordinary
+/// `stat` could block during a restore, because the MDT holds the layout lock until the restore ends
+/// (`ll_getattr_dentry`, llite/file.c).
 pub fn cached_stat(file: impl AsFd) -> io::Result<Statx> {
     Ok(statx(file, "", AtFlags::EMPTY_PATH | AtFlags::STATX_DONT_SYNC, StatxFlags::BASIC_STATS)?)
 }

@@ -30,11 +30,11 @@ pub(super) enum Call {
 /// The scheduling class of a call.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Kind {
-    /// Completions are rare, and they free request slots on the MDT.
+    /// The completion of a request. Completions are rare, and they free request slots on the MDT.
     Complete,
-    /// Keepalives come in thousands and tolerate some delay.
+    /// A keepalive. Thousands of keepalives can be due at once, and they tolerate some delay.
     KeepAlive,
-    /// State queries and new requests open files and take locks on the MDT.
+    /// A state query or a new request. These calls open files and take locks on the MDT.
     Query,
 }
 
@@ -114,8 +114,8 @@ pub fn errno_of(result: io::Result<()>) -> i32 {
 
 /// Returns the error number to report to an MDT.
 ///
-/// The number must fit in a changelog record. Up to Lustre 2.15, if it is too high, the MDT completes the
-/// request but returns EINVAL, as if it had rejected the completion (mdt_coordinator.c
+/// The number must fit in a changelog record. If the number is too high, an MDT of Lustre 2.15 or earlier
+/// completes the request but returns EINVAL, as if it had rejected the completion (mdt_coordinator.c
 /// `hsm_cdt_request_completed`).
 fn reported_errno(errno: i32) -> u16 {
     const CLF_HSM_MAXERROR: u16 = 126;
@@ -140,9 +140,11 @@ pub(super) fn end_of(item: &ActionItem, errno: i32) -> hsm_copy {
     }
 }
 
-/// Builds a keepalive. It uses the file's own FID, which selects the right MDT and does not bind a restore to
-/// a data FID. Its length is zero, which preserves the progress that the mover reported (Lustre
-/// mdt_coordinator.c, `mdt_hsm_update_request_state`).
+/// Builds a keepalive, which is an empty progress report.
+///
+/// The report has the file's own FID, which selects the right MDT. With any other FID, the MDT could record
+/// that FID as the data FID of a restore. The report's length is zero, which preserves the progress that the
+/// mover reported (Lustre mdt_coordinator.c, `mdt_hsm_update_request_state`).
 pub(super) fn keepalive_of(key: RequestKey) -> hsm_progress {
     hsm_progress {
         hp_fid: key.fid.into(),

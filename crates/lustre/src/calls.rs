@@ -76,7 +76,8 @@ impl Calls {
 fn execute_call(call: &Call, mount: &CurrentMount) -> FromLustre {
     let reply = call.execute(&mount.get());
 
-    // An MDT that has lost a request may have lost the copytool registration with it.
+    // ENOENT means that the MDT no longer has the request. The MDT may also have lost the copytool
+    // registration, so renew the registration.
     if let FromLustre::Answered(LustreAnswer::KeptAlive { errno: libc::ENOENT, .. }) = reply {
         mount.request_registration_renewal();
     }

@@ -63,7 +63,7 @@ impl Copytools {
         *total = total.wrapping_add(sent);
     }
 
-    /// Adds the copytools of a listing from other MDTs.
+    /// Adds the copytools from `other`, which was parsed from the listing of other MDTs.
     pub fn merge(&mut self, other: &Self) {
         self.mdts.extend(&other.mdts);
         self.is_incomplete |= other.is_incomplete;
@@ -97,7 +97,8 @@ fn parse_entry(entry: &str) -> Option<(&str, u64)> {
     let (counts, _) = rest.split_once("requests=[")?.1.split_once(']')?;
     let mut sent: i64 = 0;
     for count in counts.split_whitespace() {
-        // `current` is negative if requests of an earlier registration have completed.
+        // Add the counts as signed numbers: `current` is negative if requests of an earlier registration have
+        // completed.
         sent = sent.wrapping_add(count.split_once(':')?.1.parse().ok()?);
     }
     if (1..=MAX_UUID_BYTES).contains(&uuid.len()) { Some((uuid, sent.unsigned_abs())) } else { None }

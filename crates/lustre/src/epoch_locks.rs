@@ -1,10 +1,11 @@
-//! A file in Lustre through which failover peers see each other's epochs without redis. The election calls it
-//! the witness.
+//! A file in Lustre through which failover peers see each other's epochs without redis. The election code
+//! calls this file the witness.
 //!
-//! Each term holds a shared `fcntl` lock on the byte at the offset of its epoch. The file stays empty. File
-//! locks suit this purpose because the MDT grants and tests them without contacting other clients
-//! (`ldlm_process_flock_lock` in ldlm/ldlm_flock.c). Writing a file or a directory would have to wait until
-//! the MDT has evicted a dead peer that caches a lock on it.
+//! Each time a daemon becomes the active daemon, it has a new epoch. It holds a shared `fcntl` lock on the
+//! byte whose offset is that epoch. The file stays empty. File locks suit this purpose because the MDT grants
+//! and tests them without contacting other clients (`ldlm_process_flock_lock` in ldlm/ldlm_flock.c). Writing
+//! a file or a directory would block if a dead peer still cached a lock on it, until the MDT has evicted that
+//! peer.
 
 use std::io;
 use std::os::fd::{AsFd, BorrowedFd, OwnedFd};
@@ -28,12 +29,13 @@ pub struct EpochLocks {
     /// Identifies the daemons that share a queue. Daemons for other archive ids have their own file.
     group: String,
     file: Option<OwnedFd>,
-    /// The epoch of this daemon's current or last term.
+    /// The epoch with which this daemon is active, or was last active.
     own: Option<Epoch>,
 }
 
 impl EpochLocks {
-    /// Returns `None` if locks on this mount are not visible to other clients.
+    /// Prepares access to the file for the failover group `group`. Returns `None` if other clients cannot see
+    /// the locks on this mount.
     pub fn new(mount: CurrentMount, group: &str) -> Option<Self> {
         if !mount.get().has_coherent_flock() {
             return None;
@@ -46,7 +48,8 @@ impl EpochLocks {
     /// # Errors
     /// Fails if the file cannot be opened or locked. The next call opens it again.
     pub fn lock_and_find_highest(&mut self, epoch: Option<Epoch>) -> io::Result<Option<Epoch>> {
-        // A purge tool may have deleted the file, and the peers may have created a new one.
+        // Open the file again if it was deleted, for example by a purge tool. The peers may have created a
+        // new file.
         let file = match self.file.take().filter(is_linked) {
             Some(file) => file,
             None => self.open()?,
@@ -72,8 +75,8 @@ impl EpochLocks {
     fn open(&self) -> io::Result<OwnedFd> {
         let directory = open_directory(&self.mount.get())?;
         let name = format!("{FILE_NAME}-{}", self.group);
-        // Read-only, so that Lustre allocates no OST object. Other users cannot open the file to place a
-        // lock.
+        // Open the file read-only, so that Lustre allocates no OST object. Only the owner may read the file,
+        // so other users cannot open it and place a lock.
         let flags = OFlags::RDONLY | OFlags::NOFOLLOW | OFlags::CLOEXEC | OFlags::NONBLOCK;
         match rustix::fs::openat(&directory, &name, flags, Mode::empty()) {
             // Try without O_CREAT first, because that flag locks the directory for writing.

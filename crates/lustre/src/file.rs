@@ -71,8 +71,8 @@ pub fn text(error: &io::Error) -> String {
 pub(super) fn open_for_ioctl(path: &Path, more_flags: OFlags) -> Result<OwnedFd, Errno> {
     let flags = OFlags::NONBLOCK | OFlags::CLOEXEC | OFlags::NOCTTY | more_flags;
     match rustix::fs::open(path, flags | OFlags::RDONLY, Mode::empty()) {
-        // NOCTTY with ASYNC is `O_LOV_DELAY_CREATE` (lustre_user.h), which prevents the open from allocating
-        // OST objects.
+        // The file is not readable, so try to open it for writing. NOCTTY together with ASYNC is
+        // `O_LOV_DELAY_CREATE` (lustre_user.h), which prevents the open from allocating OST objects.
         Err(Errno::ACCESS) if path.is_file() => {
             rustix::fs::open(path, flags | OFlags::WRONLY | OFlags::ASYNC, Mode::empty())
                 .map_err(|_| Errno::ACCESS)
@@ -136,7 +136,7 @@ pub fn read_hsm_file(path: &Path) -> Result<HsmFile, HsmFileError> {
 pub fn request_progress(path: &Path) -> Result<Option<u64>, HsmFileError> {
     let action = sys::current_action(open(path)?.as_fd()).map_err(classify_ioctl_error)?;
     let moved = match { action.hca_location }.length {
-        // Until the request runs, the field holds the requested length (the whole file) rather than progress.
+        // Until the request runs, `length` is the requested length (the whole file), not the progress.
         u64::MAX => 0,
         length => length,
     };

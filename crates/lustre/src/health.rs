@@ -15,8 +15,8 @@ pub struct Health {
     pub registered_at: Option<Instant>,
     /// Indexes of the file system's MDTs. Empty until all of them have responded once.
     pub mdts: BTreeSet<u32>,
-    /// The claims that this daemon deleted when it started: daemons that exited without ending their
-    /// registration.
+    /// The claims that this daemon deleted when it started. They belong to daemons that exited without ending
+    /// their registration.
     pub predecessors: Vec<Claim>,
     /// Indexes of the MDTs whose HSM coordinator is stopped.
     pub stopped_mdts: Vec<u32>,

@@ -39,12 +39,12 @@ pub fn size_at_import(file: impl AsFd) -> io::Result<Option<u64>> {
 }
 
 /// Turns an empty file that was created with [`DELAY_LAYOUT`] into a released one. The last step sets the
-/// size, owner, mode and times together. Until then, an interrupted call can be repeated.
+/// size, owner, mode and times together. If the call is interrupted before that step, it can be repeated.
 pub fn import_into(file: impl AsFd, attributes: hsm_user_import) -> io::Result<()> {
     let size = attributes.hui_size.to_string();
     match fsetxattr(&file, SIZE_XATTR, size.as_bytes(), XattrFlags::empty()) {
-        // A caller that may not set trusted xattrs goes on without the recorded size. The file is then
-        // restored like one that another tool has imported.
+        // If the caller may not set trusted xattrs, continue without recording the size. The file is later
+        // restored like a file that another tool has imported.
         Ok(()) | Err(Errno::PERM) => {}
         Err(errno) => return Err(errno.into()),
     }
@@ -86,7 +86,8 @@ pub fn import(
         hui_archive_id: archive_id,
     };
 
-    // The file has the mode of an unfinished one until the last step, so a repeated import can replace it.
+    // Until the last step, the file's mode marks it as unfinished. If this import is interrupted, the next
+    // import can therefore replace the file.
     let file = create_unfinished(directory.as_fd(), name)?;
     let result =
         sys::fid_of(file.as_fd()).and_then(attach_copy).and_then(|()| import_into(&file, attributes));

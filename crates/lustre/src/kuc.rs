@@ -41,7 +41,8 @@ const MAX_BACKOFF: Duration = Duration::from_secs(10);
 const STARTUP_TIMEOUT: Duration = Duration::from_secs(10);
 /// How long dropping a running [`Copytool`] waits for it to unregister.
 const UNREGISTER_TIMEOUT: Duration = Duration::from_secs(2);
-/// How long the pipe stays open after the MDTs have removed the registration.
+/// How long the pipe stays open after the MDTs have removed the registration. An MDT may still be sending a
+/// last action list during this time.
 const LAST_LIST_WAIT: Duration = Duration::from_millis(200);
 
 const RUNNING: u8 = 0;
@@ -209,9 +210,9 @@ impl Copytool {
         Ok(Self { mount, control, thread: Some(thread), _watch: watch })
     }
 
-    /// Unregisters without losing lists that the kernel has already written: the reader continues during the
-    /// ioctl and then drains the pipe. [`FromLustre::Stopped`] follows, but an unavailable MDT can delay it
-    /// indefinitely.
+    /// Unregisters without losing action lists that the kernel has already written. The reader thread keeps
+    /// reading during the unregister ioctl, and then drains the pipe. It finally sends
+    /// [`FromLustre::Stopped`]. An unavailable MDT can delay that message indefinitely.
     pub fn stop(&mut self) {
         let mount = self.mount.get();
         self.control.enter(UNREGISTERING);
@@ -238,7 +239,8 @@ impl Copytool {
     }
 
     /// Returns the pipe and the mount's root descriptor after [`Copytool::hand_over`], so that another
-    /// process can continue. Returns `None` if the file system was lost in the meantime.
+    /// process can take over the registration. Returns `None` if they are not available, for example because
+    /// the daemon has lost the file system in the meantime.
     pub fn take_registration(&mut self) -> Option<(OwnedFd, OwnedFd)> {
         let pipe = self.thread.take()?.join().ok()??;
         match self.mount.get().clone_root() {
@@ -256,8 +258,8 @@ impl Copytool {
     }
 }
 
-/// Unregisters if the daemon exits on an error. Otherwise the MDTs would keep sending requests that no
-/// process reads.
+/// Unregisters the copytool if the daemon exits because of an error. Otherwise the MDTs would keep sending
+/// requests that no process reads.
 impl Drop for Copytool {
     fn drop(&mut self) {
         if self.control.state() != RUNNING || self.is_finished() {
@@ -289,7 +291,8 @@ enum Startup {
     Resume(OwnedFd),
     /// Make a new registration.
     Register {
-        /// Root descriptors of earlier registrations, which are removed first.
+        /// The root descriptors through which earlier daemon processes registered. Their registrations are
+        /// removed first.
         old: Vec<OwnedFd>,
         /// Receives `Ok` if the first attempt succeeded or will be retried, and the error otherwise.
         first_result: SyncSender<Result<(), MountError>>,
@@ -342,12 +345,13 @@ impl PipeReader {
         }
     }
 
-    /// Reads the pipe until the reader is stopped. Returns the pipe after a handover.
+    /// Reads the pipe until the reader is stopped.
     ///
-    /// While reading, it replaces the registration and its pipe when a renewal is requested, and registers
-    /// again if the pipe closes unexpectedly.
+    /// If a renewal is requested, this function replaces the registration and its pipe. If the pipe closes
+    /// unexpectedly, it registers again.
     ///
-    /// A handover passes the pipe to the next run of the daemon. After any other stop, the result is `None`.
+    /// Returns the pipe if the reader was stopped for a handover to the next daemon process. Returns `None`
+    /// after any other stop.
     fn keep_reading(&self, mut pipe: Pipe) -> Option<OwnedFd> {
         loop {
             // The bytes of a partly read frame cannot be passed to the next daemon process, so read the rest
@@ -366,7 +370,7 @@ impl PipeReader {
                 // The registration had ended before this read, so the pipe stays empty.
                 ReadOutcome::Empty if state == DRAINING => return None,
                 ReadOutcome::Empty => self.control.wait(Some(pipe.as_fd()), None),
-                // The end of the pipe is expected while the daemon is stopping.
+                // End-of-file on the pipe is expected while the daemon is stopping.
                 ReadOutcome::Closed(_) if state != RUNNING => return None,
                 ReadOutcome::Closed(cause) => {
                     self.report_lost_registration(&cause);
@@ -453,8 +457,11 @@ impl PipeReader {
         Ok(pipe)
     }
 
-    /// Replaces the mount's registration. The old pipe and the new one are both read meanwhile, so that the
-    /// two ioctls can follow each other directly: a list that arrives between them has no pipe to go to.
+    /// Replaces the mount's registration, with one ioctl that unregisters and one that registers.
+    ///
+    /// An action list that arrives between the two ioctls has no pipe to go to, so the second ioctl must
+    /// follow the first directly. To allow this, the old pipe and the new pipe are both read during the two
+    /// calls.
     fn register(&self, mount: &Mount, old: Option<&mut Pipe>) -> Result<Pipe, MountError> {
         self.try_register(mount, old).map_err(|source| {
             let error = MountError::Register { path: mount.path().to_owned(), source };
@@ -473,7 +480,8 @@ impl PipeReader {
         self.call_while_reading(pipes, || mount.register_pipe(write_end, &self.archive_ids))?;
         self.record_registration(started_at);
 
-        // If the shutdown began during the registration, `stop` found nothing to unregister. Do that here.
+        // If the shutdown began during the registration, `stop` found no registration to remove. Remove the
+        // new registration here.
         if [UNREGISTERING, DRAINING].contains(&self.control.state()) {
             self.call_while_reading(vec![&mut pipe], || unregister_after_last_list(mount))?;
         }
@@ -481,18 +489,18 @@ impl PipeReader {
     }
 
     fn record_registration(&self, started_at: Instant) {
-        // The idle time counts from here.
+        // Reset the idle time, as if an action list had just arrived.
         self.control.note_list();
         self.control.registered.store(true, Ordering::Release);
 
         let mut health = self.mount.health();
         health.unregistered = None;
         health.registered_at = Some(started_at);
-        // A stopped coordinator would have rejected the registration.
+        // No coordinator is stopped, because a stopped coordinator would have rejected the registration.
         health.stopped_mdts.clear();
     }
 
-    /// Runs a blocking MDT call on another thread, and keeps reading `pipes` until it returns.
+    /// Runs a blocking MDT call on another thread, and keeps reading `pipes` until the call returns.
     fn call_while_reading<T: Send>(
         &self,
         mut pipes: Vec<&mut Pipe>,

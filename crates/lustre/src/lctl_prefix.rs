@@ -105,7 +105,8 @@ impl<'a> Line<'a> {
 /// Tracks the headings of a listing, which name the MDT and parameter of the lines below them.
 #[derive(Debug, Default)]
 pub(super) struct Headings {
-    /// For each source, the file system of its latest heading and whether that parameter lists requests.
+    /// The latest heading of each source: its file system, and whether the parameter in the heading is a list
+    /// of requests.
     last: BTreeMap<Box<str>, (Option<Box<str>>, bool)>,
     /// The listing is UTF-16, as saved by PowerShell and some editors.
     is_utf16: bool,

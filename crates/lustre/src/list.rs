@@ -29,8 +29,8 @@ pub fn read(bytes: &[u8], fsname: &str) -> Vec<ActionItem> {
     }
 }
 
-/// Returns a copy of the list whose `hal_count` ends before the invalid item, or `None` if the header is
-/// invalid.
+/// Returns a copy of the list in which `hal_count` counts only the items before the invalid item. Returns
+/// `None` if the header is invalid.
 fn cut_before_invalid_item(bytes: &[u8], error: &HalError) -> Option<Vec<u8>> {
     let valid_items = match *error {
         HalError::ShortItem { index, .. } | HalError::BadItemLength { index, .. } => index,

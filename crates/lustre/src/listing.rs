@@ -94,7 +94,7 @@ impl Reader {
         self.buffer_incomplete_line(rest);
     }
 
-    /// `end` is the part of the line that is not buffered yet.
+    /// Parses a line whose end has arrived. `end` is the last part of the line, which is not buffered yet.
     fn complete_line(&mut self, end: &[u8], records: &mut Vec<Record>) {
         if self.skipping {
             self.skipping = false;

@@ -21,8 +21,8 @@ const END_THREADS: usize = 2;
 /// Number of threads for state queries and new requests.
 const QUERY_THREADS: usize = 1;
 
-/// Queue limits per kind of call. The core already limits its outstanding calls; this second limit keeps
-/// memory bounded if an MDT is down for hours.
+/// Queue limits per kind of call. The HSM coordinator (`hsm-core`) already limits its outstanding calls; this
+/// second limit keeps memory bounded if an MDT is down for hours.
 const MAX_QUEUED_ENDS: usize = 65_536;
 const MAX_QUEUED_KEEPALIVES: usize = 4_096;
 const MAX_QUEUED_QUERIES: usize = 4_096;
@@ -113,12 +113,13 @@ impl Drop for MdtQueue {
 }
 
 impl Queues {
-    /// Moves the latest keepalive ahead of the periodic ones if it is for this request.
+    /// If the latest keepalive is for this request, moves it ahead of the periodic keepalives.
     ///
-    /// The check of a recovered request consists of a keepalive and then a state query, and a mover waits
-    /// for both. At the same time, every recovered request gets a periodic keepalive. If the check's
-    /// keepalive waited behind those, the result of the check could be outdated every time. No request would
-    /// then be dispatched until all periodic keepalives were sent.
+    /// Before the daemon dispatches a recovered request, it checks the request with a keepalive and then a
+    /// state query. A mover waits for both replies. At the same time, every recovered request gets a periodic
+    /// keepalive. If the keepalive of a check waited behind the periodic keepalives, every check could be
+    /// outdated before it has finished. No request would then be dispatched until all periodic keepalives
+    /// were sent.
     fn prefer_keepalive(&mut self, request: RequestKey) {
         let is_of_check = matches!(
             self.keepalives.back(),

@@ -43,7 +43,8 @@ struct Shared {
 struct State {
     /// Cache of the MDT index for each FID sequence.
     mdt_by_sequence: BTreeMap<u64, u32>,
-    /// Incremented by [`Router::forget`], so that a lookup started before it is not cached.
+    /// [`Router::forget`] increments this number. The result of a lookup is not cached if the number has
+    /// changed since the lookup started.
     cache_generation: u64,
     /// Calls that wait for a lookup, by sequence.
     waiting: BTreeMap<u64, Vec<Call>>,

@@ -67,8 +67,9 @@ fn registration_hint(error: &io::Error) -> &'static str {
 }
 
 impl MountError {
-    /// Returns whether a copytool is already registered through the same root descriptor (Lustre llite/dir.c
-    /// `copy_and_ct_start`). Other copytools on the mount do not cause this error.
+    /// Returns whether this error means that a copytool is already registered through the same root
+    /// descriptor (Lustre llite/dir.c `copy_and_ct_start`). Other copytools on the mount do not cause this
+    /// error.
     pub fn is_registered_twice(&self) -> bool {
         self.is(libc::EEXIST)
     }
@@ -117,8 +118,8 @@ impl Mount {
         Self { path: path.to_owned(), fsname: "lus".into(), root: root.into(), coherent_flock: true }
     }
 
-    /// Switches to the root descriptor inherited from the previous daemon process. Returns `self` and `root`
-    /// unchanged as the error if that descriptor no longer refers to this mount.
+    /// Switches to the root descriptor inherited from the previous daemon process. Fails if that descriptor
+    /// no longer refers to this mount. The error then holds `self` and `root`, both unchanged.
     pub fn adopt(self, root: OwnedFd) -> Result<Self, (Self, OwnedFd)> {
         let id = |fd: BorrowedFd<'_>| rustix::fs::fstat(fd).map(|stat| (stat.st_dev, stat.st_ino)).ok();
         match (id(self.root()), id(root.as_fd())) {
@@ -150,7 +151,7 @@ impl Mount {
     /// the same way).
     ///
     /// # Errors
-    /// ENOENT strictly means that the file does not exist. The error is EOPNOTSUPP if `.lustre/fid` is
+    /// The error is ENOENT only if the file does not exist. The error is EOPNOTSUPP if `.lustre/fid` is
     /// inaccessible (as on a subdirectory mount), EAGAIN if the file disappears during the call, and EINVAL
     /// if it is not a regular file.
     pub fn open_file(&self, fid: Fid) -> io::Result<OwnedFd> {
@@ -236,7 +237,7 @@ impl Mount {
                 Err(error) => last = io::Error::new(error.kind(), format!("{path}: {error}")),
             }
         }
-        // A container may have neither directory.
+        // Fall back to an ioctl, because a container may have neither `/sys/fs/lustre` nor `/proc/fs/lustre`.
         sys::client_uuid(self.root()).ok().filter(|uuid| !uuid.is_empty()).ok_or(last)
     }
 
@@ -283,7 +284,7 @@ impl Mount {
 /// Removes the registration made through this root descriptor and then closes the descriptor (see
 /// [`super::kuc`]). Blocks while an MDT is unavailable.
 pub fn end_registration(root: OwnedFd) {
-    // A failure is expected if the file system has been unmounted since.
+    // A failure is expected if the file system was unmounted after the registration.
     if let Err(error) = sys::unregister(root.as_fd()) {
         tracing::debug!("cannot remove the copytool registration of an earlier daemon process: {error}");
     }
@@ -294,8 +295,9 @@ pub fn mounted_name(path: &Path) -> Option<String> {
     mountinfo::client_mount_of(path).map(|mount| mount.fsname)
 }
 
-/// Returns whether other clients see the `flock` locks of a mount. `listed` is its entry in the kernel's
-/// mount table. `fs_type` calls `fstatfs` and is lazy because that call waits for the Lustre servers.
+/// Returns whether other clients see the `flock` locks of a mount. `listed` is the mount's entry in the
+/// kernel's mount table. `fs_type` is called only if there is no such entry, because it calls `fstatfs`,
+/// which waits for the Lustre servers.
 ///
 /// A Lustre mount needs the option `flock`, which is the default since Lustre 2.13; with `localflock`, locks
 /// succeed without involving the MDT. The embedded Lustre is a directory on a local file system, where locks

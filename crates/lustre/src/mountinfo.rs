@@ -12,7 +12,7 @@ pub(super) struct ClientMount {
     pub fsname: String,
     /// Whether only a subdirectory of the file system is mounted.
     pub is_subdirectory: bool,
-    /// Whether it has the mount option `flock`.
+    /// Whether the mount has the option `flock`.
     pub coherent_flock: bool,
 }
 

@@ -32,11 +32,11 @@ use super::tunables::enable_advice;
 const PROBE_INTERVAL: Duration = Duration::from_secs(10);
 /// The registration is renewed after this time without any request from Lustre.
 const MAX_IDLE: Duration = Duration::from_secs(30);
-/// With several MDTs, the registration is renewed this often even under load, because requests from one MDT
-/// can hide that another has dropped it.
+/// With several MDTs, the registration is renewed at this interval even if requests keep arriving. The
+/// requests may all come from one MDT, while another MDT has dropped the registration.
 const MAX_AGE: Duration = Duration::from_secs(300);
-/// Minimum time between two renewals for [`Reason::Requested`], because an MDT restart triggers many in a
-/// row.
+/// Minimum time between two renewals for [`Reason::Requested`]. An MDT restart causes many renewal requests
+/// in a row.
 const MIN_REQUESTED_RENEWAL_INTERVAL: Duration = Duration::from_secs(30);
 /// Maximum number of directories to open while searching for one on each MDT.
 const MAX_DIRECTORIES: usize = 1000;
@@ -102,8 +102,8 @@ impl Prober {
         let stopped = self.directories.stopped_mdts(&current, &mdts);
         self.report_stopped(&stopped, current.fsname());
 
-        // Without a registration, the thread that reads the pipe is already retrying, or the daemon is
-        // stopping.
+        // If the daemon is not registered, there is nothing to renew. Either the thread that reads the pipe
+        // is already trying to register, or the daemon is stopping.
         if !self.control.is_registered() {
             return;
         }
@@ -133,7 +133,7 @@ impl Prober {
     }
 }
 
-/// The result of one probe round, in which every MDT responded.
+/// The result of probing all MDTs once. It exists only if every MDT responded.
 #[derive(Debug, Default)]
 struct Probe {
     mdts: BTreeSet<u32>,
@@ -186,9 +186,11 @@ struct RenewalPolicy {
 }
 
 impl RenewalPolicy {
-    /// Returns why the registration must be renewed now, and assumes that the caller then renews it. Returns
-    /// `None` while any MDT's coordinator is stopped. A request for a renewal is remembered until a renewal
-    /// happens. `now` is the time since the prober started.
+    /// Returns the reason if the registration must be renewed now. The caller must then renew it, because
+    /// this function already records the renewal.
+    ///
+    /// Returns `None` while any MDT's coordinator is stopped. A request for a renewal is remembered until a
+    /// renewal happens. `now` is the time since the probing thread started.
     fn decide_renewal(&mut self, now: Duration, probe: Probe) -> Option<Reason> {
         self.is_renewal_requested |= probe.is_renewal_requested;
         let known_mdts = self.mdts.get_or_insert_with(|| probe.mdts.clone());
@@ -211,7 +213,8 @@ impl RenewalPolicy {
             // registration.
             Reason::Idle
         } else if probe.mdts.len() > 1 && age >= MAX_AGE {
-            // Requests from one MDT can hide that another has dropped the registration.
+            // Requests are arriving, but perhaps only from one MDT. Another MDT may have dropped the
+            // registration.
             Reason::Age
         } else {
             return None;
@@ -247,8 +250,8 @@ impl Directories {
     /// Looks for one directory on each MDT, through which that MDT's HSM coordinator can be tested. Searches
     /// breadth-first, since directories are usually spread over the MDTs near the root.
     ///
-    /// Adds them to `by_mdt`. The search gives up after `MAX_DIRECTORIES`, so it can succeed without a
-    /// directory for every MDT.
+    /// Adds the directories that it finds to `by_mdt`. The search gives up after `MAX_DIRECTORIES`
+    /// directories, so it can return `Ok` without a directory for every MDT.
     fn search(&mut self, mount: &Mount, mdt_count: usize) -> io::Result<()> {
         let mut remaining_budget = MAX_DIRECTORIES;
         let mut queue: VecDeque<PathBuf> = [PathBuf::from(".")].into();

@@ -1,4 +1,4 @@
-//! Aliases for the method names of earlier releases.
+//! Aliases for the names that methods had in earlier versions of coordinatool.
 
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::LustreCall;

@@ -1,4 +1,5 @@
-//! Sets the layout of a released file, which has no OST objects, as the default layout of a directory.
+//! Makes the released layout the default layout of a directory. This is the layout of a released file, which
+//! has no OST objects.
 //!
 //! A file that is created in such a directory inherits that layout, so its import needs no request to set
 //! one. Until it is imported, the file cannot be read or written.
@@ -31,8 +32,8 @@ pub fn set_as_default(directory: impl AsFd) -> io::Result<()> {
     sys::set_plain_default_layout(directory.as_fd(), RAID0 | RELEASED, stripe_count)
 }
 
-/// Deletes the directory's default layout, like `lfs setstripe -d`. Lustre deletes it when it is set to a
-/// layout that specifies no value (`lod_xattr_set_lov_on_dir`).
+/// Deletes the directory's default layout, like `lfs setstripe -d`. The function sets a default layout
+/// without any values, which Lustre treats as a deletion (`lod_xattr_set_lov_on_dir`).
 pub fn delete_default(directory: impl AsFd) -> io::Result<()> {
     sys::set_plain_default_layout(directory.as_fd(), 0, 0)
 }

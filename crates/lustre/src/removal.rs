@@ -1,4 +1,5 @@
-//! Removes files by FID, and protects the entries of a directory from such a removal.
+//! Removes files by FID. Also sets the append-only flag of a directory, which protects its entries from
+//! removal.
 
 use std::collections::BTreeMap;
 use std::io;
@@ -10,8 +11,9 @@ use rustix::io::Errno;
 use super::mount::Mount;
 use super::sys;
 
-/// Removes all names of each file, like `lfs rmfid`, and returns one result per FID. The MDT stops at a
-/// file's first name that it cannot remove, and returns EBUSY while the file is open (`mdt_rmfid_one`).
+/// Removes all names of each file, like `lfs rmfid`, and returns one result per FID. If the MDT cannot remove
+/// one name of a file, it leaves the file's remaining names in place. The MDT returns EBUSY while the file is
+/// open (`mdt_rmfid_one`).
 ///
 /// Takes at most 4096 FIDs. A FID that no MDT serves can be reported as removed (`lmv_rmfid`).
 pub fn remove(mount: &Mount, fids: &[Fid]) -> io::Result<Vec<Result<(), Errno>>> {

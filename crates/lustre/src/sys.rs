@@ -1,8 +1,8 @@
 //! Wrappers for Lustre's ioctls and for byte-range locks. This is the only module of the crate with unsafe
 //! code.
 //!
-//! They deliberately call libc's `ioctl` and attribute functions, because the embedded Lustre interposes
-//! them.
+//! The wrappers deliberately call libc's `ioctl` and attribute functions, because the embedded Lustre
+//! interposes them.
 
 use std::ffi::{CStr, OsStr};
 use std::io;
@@ -107,7 +107,8 @@ pub(super) fn unlock_byte(file: BorrowedFd<'_>, offset: u64) -> io::Result<()> {
     range_lock(file, libc::F_OFD_SETLK, libc::F_UNLCK, offset, 1).map(|_| ())
 }
 
-/// Returns the start of some lock of another owner that extends to `offset` or beyond.
+/// Looks for a lock that belongs to another owner and covers any byte at or after `offset`. Returns the start
+/// of that lock. If several locks match, the choice is arbitrary.
 pub(super) fn find_lock_from(file: BorrowedFd<'_>, offset: u64) -> io::Result<Option<u64>> {
     // A length of 0 extends the range to the highest offset.
     let found = range_lock(file, libc::F_OFD_GETLK, libc::F_WRLCK, offset, 0)?;
@@ -196,7 +197,8 @@ pub(super) fn file_info(
     call(directory, IOC_MDC_GETFILEINFO_V2, reply.as_mut_ptr()).map(|_| ())
 }
 
-/// Makes the kernel kill the program when the thread that has started it ends.
+/// Makes the kernel kill the child process when its parent thread ends. The parent thread is the thread that
+/// spawns `command`.
 pub(super) fn kill_with_parent(command: &mut Command) {
     let parent = getpid();
     let arm = move || {
@@ -411,7 +413,7 @@ pub(super) fn remove_fids(root: BorrowedFd<'_>, fids: &[Fid]) -> io::Result<Vec<
 
 /// Replaces the flags that `chattr` changes.
 pub(super) fn set_inode_flags(file: BorrowedFd<'_>, mut flags: u32) -> io::Result<()> {
-    /// `_IOW('f', 2, long)`, of which the kernel reads 32 bits.
+    /// `_IOW('f', 2, long)`. The kernel reads only 32 bits of the argument.
     const FS_IOC_SETFLAGS: u64 = 0x4008_6602;
     call(file, FS_IOC_SETFLAGS, &raw mut flags).map(|_| ())
 }
@@ -422,7 +424,7 @@ pub(super) fn mdt_index(root: BorrowedFd<'_>, fid: Fid) -> io::Result<u32> {
     call(root, ioctl::FID2MDTIDX, std::ptr::from_mut(&mut fid)).map(|index| index as u32)
 }
 
-/// `LL_IOC_GETOBDCOUNT`: `_IOR('f', 168, long)`, of which the kernel uses 32 bits.
+/// `LL_IOC_GETOBDCOUNT`: `_IOR('f', 168, long)`. The kernel uses only 32 bits of the argument.
 const GETOBDCOUNT: u64 = 0x8008_66a8;
 
 /// Returns the size of the client's MDT table. This is an upper bound for MDT indexes and not the number of
@@ -457,7 +459,7 @@ struct StatfsRequest {
     /// The caller's `struct obd_statfs` and `struct obd_uuid`.
     output: [Buffer; 2],
     inline: [Buffer; 4],
-    /// Inline buffers are padded to 8 bytes.
+    /// This field and `index` are the two inline buffers. Each holds one `u32` and is padded to 8 bytes.
     target_type: [u32; 2],
     index: [u32; 2],
 }
@@ -470,8 +472,8 @@ pub(super) fn has_mdt(root: BorrowedFd<'_>, index: u32) -> io::Result<bool> {
     const LL_STATFS_LMV: u32 = 1;
     match target_statfs(root, LL_STATFS_LMV, index) {
         Ok(_) => Ok(true),
-        // These errors mean an index beyond the table, an unused index and a deactivated MDT (lmv_obd.c
-        // `lmv_iocontrol`).
+        // ENODEV means that the index is beyond the MDT table, EAGAIN that the index is unused, and ENODATA
+        // that the MDT is deactivated (lmv_obd.c `lmv_iocontrol`).
         Err(error) if matches!(error.raw_os_error(), Some(libc::ENODEV | libc::EAGAIN | libc::ENODATA)) => {
             Ok(false)
         }

@@ -1,9 +1,9 @@
 //! A daemon's claim on a file system, encoded in a file name.
 //!
-//! The name holds the whole claim, so creating it is atomic, needs no OST, and `ls` shows which daemon is
-//! serving: `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d,client=UUID`. Daemons of different
-//! versions read each other's claims, so these keys must stay. Unknown keys are ignored, and unknown values
-//! are read in the way that makes a conflict more likely.
+//! The name holds the whole claim, so creating a claim is atomic and needs no OST. `ls` also shows which
+//! daemon is serving: `host=hsm1,pid=812,archives=all,lock=flock,machine=1a2b3c4d,client=UUID`. Daemons of
+//! different versions read each other's claims, so these keys must stay. Unknown keys are ignored. An unknown
+//! value gets the meaning that makes a conflict between two daemons more likely.
 
 use std::fmt;
 use std::ops::RangeInclusive;
@@ -11,7 +11,8 @@ use std::ops::RangeInclusive;
 use crate::copytools::MAX_UUID_BYTES;
 
 const NAME_MAX: usize = 255;
-/// Keeps the file name below `NAME_MAX` (255) with a host name of 64 bytes.
+/// Maximum length of the list of archive ids in the file name. With a host name of 64 bytes, this limit keeps
+/// the file name below `NAME_MAX` (255).
 const MAX_ARCHIVES_BYTES: usize = 110;
 
 /// One daemon's claim.
@@ -23,8 +24,8 @@ pub struct Claim {
     archives: Vec<RangeInclusive<u32>>,
     /// Whether the daemon holds a lock on the claim file that other Lustre clients can see.
     pub(super) locked: bool,
-    /// An id for the host's current boot and the daemon's PID namespace. `pid` can be compared only between
-    /// claims with the same id.
+    /// An id that combines the host's boot id and the daemon's PID namespace. The `pid` values of two claims
+    /// can be compared only if this id is the same in both.
     pub(super) machine: String,
     /// The UUID of the daemon's Lustre client mount. The claims of earlier versions do not have it.
     client: Option<String>,

@@ -13,7 +13,7 @@ use crate::mount::Mount;
 use crate::{GUARD_DIRECTORY, sys};
 
 /// Maximum number of attempts to create the directory on MDT 0. Lustre 2.15 and later place new directories
-/// round-robin, and this exceeds the usual number of MDTs.
+/// on the MDTs round-robin, so the limit is higher than the usual number of MDTs.
 const MAX_PLACEMENT_ATTEMPTS: usize = 64;
 /// A claim file is opened read-only, so that Lustre allocates no OST object for it.
 const OPEN_CLAIM: OFlags =
@@ -25,12 +25,12 @@ enum Liveness {
     /// The daemon holds its lock. Its host may still be dead: Lustre keeps a client's locks until it evicts
     /// the client.
     Locked,
-    /// There is no lock that both daemons can see.
+    /// The daemon may be running or dead. This daemon cannot test a lock on the claim file to find out.
     Unknown,
     Dead,
 }
 
-/// Another daemon's claim that conflicts with ours and is not known to be dead.
+/// Another daemon whose claim conflicts with this daemon's claim, and which may still be running.
 #[derive(Debug)]
 pub(super) struct Rival {
     pub claim: Claim,
@@ -62,20 +62,22 @@ impl Claims {
         Self { mount, own, file: None, is_serving: false }
     }
 
-    /// Records that this daemon serves, so the claims that it deletes no longer count as those of
-    /// predecessors.
+    /// Records that this daemon has started to serve. When it deletes a claim from now on, it no longer
+    /// reports the claim's daemon as a predecessor.
     pub(super) fn start_serving(&mut self) {
         self.is_serving = true;
     }
 
-    /// Reports the daemon of a deleted claim, so that its requests can be adopted.
+    /// Adds a deleted claim to `Health::predecessors`, so that this daemon can adopt the requests of the
+    /// claim's daemon.
     fn report_predecessor(&self, claim: &Claim) {
         if self.is_serving {
             return;
         }
 
-        // Skip two kinds of claims from this daemon's own client mount. A failover peer is reported by the
-        // election instead. A claim without a UUID would be mistaken for the claim of another mount.
+        // Skip two kinds of claims from this daemon's own client mount. The first is the claim of a failover
+        // peer, because the election reports that peer. The second is a claim without a UUID, because it
+        // would be mistaken for the claim of another mount.
         let is_ignored_on_own_mount = claim.is_peer_of(&self.own) || claim.client().is_none();
         if claim.shares_mount_with(&self.own) && is_ignored_on_own_mount {
             return;
@@ -122,10 +124,12 @@ impl Claims {
         unlink(&open_directory(&self.mount.get())?, &rival.file_name)
     }
 
-    /// Lists the claims that conflict with this daemon's, except those of its failover peers. Also renews
-    /// this daemon's lock, deletes the claim files of dead daemons for the same archive ids, and reports
-    /// those daemons so that their requests can be adopted. The result also tells whether this daemon's own
-    /// claim file still exists.
+    /// Lists the claims that conflict with this daemon's claim, except the claims of its failover peers. The
+    /// result also shows whether this daemon's own claim file still exists.
+    ///
+    /// The scan also renews this daemon's lock, and deletes the claim files of dead daemons for the same
+    /// archive ids. It passes these claims to `report_predecessor`, so that the requests of the dead daemons
+    /// can be adopted.
     pub(super) fn scan_and_clean_up(&mut self) -> io::Result<ClaimScan> {
         let directory = open_directory(&self.mount.get())?;
         let own_name = self.own.file_name();
@@ -193,14 +197,15 @@ impl Claims {
             return match probe {
                 Ok(()) | Err(Errno::NOENT) => Ok(Liveness::Dead),
                 Err(Errno::WOULDBLOCK) => Ok(Liveness::Locked),
-                // The other daemon runs as another user.
+                // The other daemon runs as another user, so this daemon cannot open the claim file to test
+                // the lock.
                 Err(Errno::ACCESS) => Ok(Liveness::Unknown),
                 Err(errno) => Err(errno.into()),
             };
         }
 
-        // Without visible locks, a daemon is known to be dead only if it ran on this machine and its process
-        // is gone.
+        // The two daemons cannot see each other's locks. The other daemon then counts as dead only if it ran
+        // on this machine and its process is gone.
         let is_gone = |pid| rustix::process::test_kill_process(pid) == Err(Errno::SRCH);
         let is_local = !claim.machine.is_empty() && claim.machine == self.own.machine;
         let is_dead = is_local && Pid::from_raw(claim.pid.max(0)).is_some_and(is_gone);
@@ -215,8 +220,8 @@ pub(super) fn unlink(directory: &OwnedFd, name: &str) -> io::Result<()> {
     }
 }
 
-/// Opens the directory, and creates it if it is missing. A directory that users can write to is rejected:
-/// they could stop the daemon with a forged claim.
+/// Opens the directory, and creates it if it is missing. Fails if other users can write to the directory,
+/// because such a user could stop the daemon with a forged claim.
 pub(crate) fn open_directory(mount: &Mount) -> io::Result<OwnedFd> {
     open_trusted_directory(mount, GUARD_DIRECTORY, Mode::from_raw_mode(0o755))
 }

@@ -49,12 +49,13 @@ const RESPONSE_TIMEOUT: Duration = Duration::from_secs(5);
 /// How long a stopping daemon waits for its claim to be deleted. A leftover claim is harmless.
 const WITHDRAW_TIMEOUT: Duration = Duration::from_millis(500);
 
-/// What has become of this daemon's claim to serve the file system.
+/// The result of this daemon's attempt to claim the file system.
 #[derive(Debug)]
 pub enum ClaimOutcome {
     /// This daemon may serve.
     MayServe,
-    /// Another daemon holds its lock but is not responding. A further outcome follows.
+    /// Another daemon holds its lock but is not responding. This is not the final outcome: this daemon keeps
+    /// waiting.
     HolderNotResponding(Claim),
     /// Another daemon is serving, so this one must not start.
     OtherIsServing(Claim),
@@ -69,7 +70,7 @@ pub enum ClaimOutcome {
 #[derive(Debug)]
 pub struct Guard {
     stop: Sender<()>,
-    /// Disconnects when the thread exits.
+    /// This channel disconnects when the guard's thread exits.
     ended: Receiver<()>,
     leaves_claim: Arc<AtomicBool>,
 }
@@ -130,8 +131,8 @@ fn machine_id() -> String {
 }
 
 /// Returns whether the error prevents writing a claim until an administrator intervenes. The daemon then
-/// serves without a claim and raises an alert. In particular, a full file system must not stop it from
-/// archiving.
+/// serves without a claim and raises an alert. In particular, a full file system must not stop the daemon
+/// from archiving.
 fn is_permanent(error: &io::Error) -> bool {
     const PERMANENT_ERRORS: [i32; 5] = [libc::EROFS, libc::ENOSPC, libc::EDQUOT, libc::ENOTDIR, libc::ELOOP];
     error.kind() == io::ErrorKind::PermissionDenied
@@ -176,7 +177,8 @@ impl ClaimHolder {
         self.stopped.recv_timeout(time) == Err(RecvTimeoutError::Timeout)
     }
 
-    /// Decides whether this daemon may start. Returns `None` if it is stopped before that is known.
+    /// Decides whether this daemon may start. Returns `None` if the daemon is told to stop before the
+    /// decision.
     ///
     /// This publishes the daemon's claim file, and blocks without a time limit while a rival holds its lock
     /// and does not respond. During that wait, the claim is repeatedly withdrawn for a moment. `report` gets
@@ -193,15 +195,16 @@ impl ClaimHolder {
             // A rival is another daemon with a conflicting claim, unless it is known to be dead.
             match (scan.rivals.first(), scan.has_own_claim) {
                 (None, true) => return Ok(Some(ClaimOutcome::MayServe)),
-                // The serving daemon rejects a new one by deleting its claim.
+                // A serving daemon has deleted this daemon's claim, which is how it rejects a new daemon.
                 (Some(rival), false) => return Ok(Some(ClaimOutcome::OtherIsServing(rival.claim.clone()))),
                 // The claim has vanished, but no rival exists.
                 (None, false) => self.claims.publish()?,
                 // Give the other daemon time to reject our claim.
                 (Some(_), true) if published_at.elapsed() < RESPONSE_TIMEOUT => {}
                 (Some(_), true) => match scan.rivals.iter().find(|rival| rival.holds_lock) {
-                    // A daemon that holds its lock may still be serving, so it is never replaced. It may
-                    // instead be starting and waiting for this daemon, so give it the chance to start first.
+                    // A rival that holds its lock may still be serving, so this daemon never replaces it. The
+                    // rival may also be starting and waiting for this daemon. Withdraw this daemon's claim
+                    // for a moment, so that the rival can start first.
                     Some(holder) => {
                         report(ClaimOutcome::HolderNotResponding(holder.claim.clone()));
                         if self.withdraw_and_republish_claim()?.is_break() {
@@ -209,8 +212,8 @@ impl ClaimHolder {
                         }
                         published_at = Instant::now();
                     }
-                    // No rival has a visible lock, and none has responded in time. Delete their claims, and
-                    // list the directory again at once.
+                    // No rival holds a lock that this daemon can see, and no rival has rejected this daemon's
+                    // claim in time. Delete the rivals' claims, and list the directory again at once.
                     None => {
                         self.delete_claims_of(&scan.rivals)?;
                         pause = Duration::ZERO;
@@ -225,8 +228,8 @@ impl ClaimHolder {
     }
 
     /// Deletes this daemon's claim, sleeps for a random time, and publishes the claim again. The other daemon
-    /// may also be starting and waiting for this one, and one of them must go first. Breaks, without a
-    /// published claim, if this daemon is stopping.
+    /// may also be starting and waiting for this one, and one of them must go first. If this daemon is
+    /// stopping, returns `Break` and does not publish the claim again.
     fn withdraw_and_republish_claim(&mut self) -> io::Result<ControlFlow<()>> {
         self.claims.withdraw()?;
         if !self.sleep(Duration::from_millis(200 + coordinatool_system::random()? % 800)) {
@@ -236,7 +239,8 @@ impl ClaimHolder {
         Ok(ControlFlow::Continue(()))
     }
 
-    /// Deletes the claims of daemons that hold no visible lock and have not rejected our claim in time.
+    /// Deletes the claims of unresponsive rivals. These daemons hold no lock that this daemon can see, and
+    /// have not rejected this daemon's claim in time.
     fn delete_claims_of(&self, rivals: &[Rival]) -> io::Result<()> {
         for rival in rivals {
             tracing::warn!(
@@ -249,8 +253,8 @@ impl ClaimHolder {
         Ok(())
     }
 
-    /// Decides whether to start if this daemon cannot write its own claim. It still respects any claims that
-    /// it can read.
+    /// Decides whether this daemon may start although it cannot write its own claim. The daemon still
+    /// respects any claims that it can read.
     fn without_claim(&mut self, error: &io::Error) -> ClaimOutcome {
         if let Some(rival) =
             self.claims.scan_and_clean_up().ok().and_then(|scan| scan.rivals.into_iter().next())
@@ -265,8 +269,8 @@ impl ClaimHolder {
     fn defend(&mut self) -> Option<Claim> {
         self.claims.start_serving();
         while self.sleep(CHECK_INTERVAL) {
-            // Retry once: the first call after a Lustre eviction fails, and that is when a replacement is
-            // most likely.
+            // Retry once, because the first call after a Lustre eviction fails. That is also the moment when
+            // another daemon has most likely replaced this daemon.
             match self.check().or_else(|_| self.check()) {
                 Ok(Some(successor)) => return Some(successor),
                 Ok(None) => self.mount.health().guard_error = None,
@@ -282,7 +286,8 @@ impl ClaimHolder {
             return scan.rivals.iter().try_for_each(|rival| self.refuse(rival)).map(|()| None);
         }
         if scan.rivals.is_empty() {
-            // A purge tool or an administrator deleted the claim, or the file system was remounted.
+            // Publish the claim again. A purge tool or an administrator has deleted it, or the file system
+            // was remounted.
             self.claims.publish()?;
             scan = self.claims.scan_and_clean_up()?;
         }

@@ -1,8 +1,8 @@
 //! The stored list of the daemons that did not stop cleanly, and whose copytool registration may still exist.
 //!
 //! Up to Lustre 2.17.0, an MDT can send requests to the mount of a dead daemon for as long as that mount
-//! exists (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt them, not only
-//! the next one.
+//! exists (`libcfs_kkuc_group_put` in obdclass/kernelcomm.c). Every later daemon must adopt these requests,
+//! not only the next one.
 //!
 //! Each entry is an empty file named like a claim. The files have their own directory, because a change to a
 //! directory blocks until Lustre has evicted any dead client that has listed the directory. In the claims'
@@ -23,8 +23,8 @@ use crate::mount::Mount;
 pub struct StoredPredecessor(Claim);
 
 impl StoredPredecessor {
-    /// Returns `None` if `uuid` cannot be that of a client mount. `archive_ids` are those of the daemon that
-    /// adopts the predecessor's requests.
+    /// Creates the entry for a predecessor. Returns `None` if `uuid` is not a valid UUID of a client mount.
+    /// `archive_ids` are the archive ids of the daemon that adopts the predecessor's requests.
     pub fn new(uuid: &str, host: &str, archive_ids: &[u32]) -> Option<Self> {
         let mut claim = Claim::new(host, 0, archive_ids, String::new());
         claim.set_client(Some(uuid.to_owned()));
@@ -51,7 +51,7 @@ impl StoredPredecessor {
     }
 
     pub fn store(&self, mount: &Mount) -> io::Result<()> {
-        // A file that is opened read-only needs no OST.
+        // Create the file read-only, so that Lustre allocates no OST object for it.
         let flags = OFlags::RDONLY | OFlags::CREATE | OFlags::NOFOLLOW | OFlags::CLOEXEC;
         rustix::fs::openat(open_directory(mount)?, self.file_name(), flags, Mode::RUSR)?;
         Ok(())
