@@ -130,7 +130,7 @@ pub fn process(context: &Context, item: &Item) {
     finish(context, item, action, errno, &label);
 }
 
-/// Succeeds if the file to restore can be found by its FID, and then returns `mdt` unchanged.
+/// Checks that the file to restore can be found by its FID. On success, returns `mdt` unchanged.
 fn exists(context: &Context, item: &Item, mdt: i32) -> io::Result<i32> {
     fs::symlink_metadata(context.options.mount.join(".lustre/fid").join(item.fid.file_name())).map(|_| mdt)
 }

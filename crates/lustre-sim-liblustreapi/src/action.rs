@@ -94,11 +94,11 @@ unsafe fn create_volatile(hcp: &mut hsm_copyaction_private, mdt: c_int, flags: c
     Ok(())
 }
 
-/// Begins an action. With `is_error`, it opens and sends nothing, and only allocates the handle that is
-/// needed to complete the action.
+/// Begins an action. If `is_error` is set, the function opens no file and sends no report. It only allocates
+/// the handle that is needed to complete the action.
 ///
-/// `ct` only needs the right layout; it does not have to be registered. On error, all resources are freed and
-/// `*phcp` is unchanged.
+/// `ct` must have the memory layout of a copytool handle, but does not have to be registered. On error, all
+/// resources are freed and `*phcp` is unchanged.
 ///
 /// # Safety
 /// The arguments must meet the requirements of the same function in the real liblustreapi.

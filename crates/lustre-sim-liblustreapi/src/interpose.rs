@@ -1,8 +1,8 @@
 //! Interposes the libc functions that behave differently on Lustre: `ioctl`, and access to the extended
 //! attributes that Lustre maintains.
 //!
-//! These definitions take precedence over libc's in a program that links or preloads this library. For files
-//! outside an embedded Lustre they make the plain system call.
+//! These definitions take precedence over libc's in a program that links or preloads this library. For a file
+//! outside an embedded Lustre, each function makes the plain system call.
 
 use std::ffi::{CStr, OsStr, c_char, c_int, c_ulong, c_void};
 use std::fs::File;
@@ -20,8 +20,8 @@ const MAX_PATH: usize = libc::PATH_MAX as usize;
 const MAX_ARGUMENT_BYTES: usize = 4 * 1024 + 64;
 /// The most bytes of an `HSM_REQUEST` that are forwarded. The server returns `E2BIG` at a much smaller size.
 const MAX_HSM_REQUEST: usize = 64 * 1024;
-/// `OBD_MAX_FIDS_IN_ARRAY`. Of a longer array, one FID more than this is forwarded, so that the server
-/// returns `E2BIG`.
+/// `OBD_MAX_FIDS_IN_ARRAY`. If an array is longer, this library forwards only `MAX_REMOVED_FIDS + 1` FIDs,
+/// which is enough to make the server return `E2BIG`.
 const MAX_REMOVED_FIDS: usize = 4096;
 
 /// The direction and size of an ioctl's argument.
@@ -32,7 +32,8 @@ enum Argument {
     Out(usize),
     /// This many bytes are sent, and up to as many are received.
     Both(usize),
-    /// A file name of this length is sent, and the reply replaces it. The buffer has no declared size.
+    /// A file name of this length is sent. The reply overwrites the name in the caller's buffer, which has no
+    /// declared size.
     Name(usize),
 }
 
@@ -251,7 +252,8 @@ pub unsafe extern "C" fn llistxattr(path: *const c_char, list: *mut c_char, size
     unsafe { libc::syscall(call, path, list, size) as isize }
 }
 
-/// In the backing directory, the entry of a directory in `.lustre/fid` is a symbolic link.
+/// Returns whether `path` is `.lustre/fid/FID` and the FID belongs to a directory. In the backing directory,
+/// such a path is a symbolic link.
 fn is_directory_by_fid(path: &[u8]) -> bool {
     let path = std::path::Path::new(OsStr::from_bytes(path));
     let parent = path.parent().and_then(|parent| parent.canonicalize().ok());

@@ -14,14 +14,15 @@ use lustre_sim::protocol;
 
 use crate::bridge::{Root, size_or_errno};
 
-/// The root of the first file system whose name the program has queried. The redirected paths contain no
-/// mount point, so they are taken to refer to this file system.
+/// The root of the first file system whose name the program has queried. The paths that this module redirects
+/// do not identify a file system, so the module assumes that they refer to this root.
 static QUERIED_ROOT: OnceLock<PathBuf> = OnceLock::new();
 /// Whether the program has opened a changelog device. Until it has, `read` and `write` skip the check for
 /// such a device.
 static HAS_OPENED_DEVICE: AtomicBool = AtomicBool::new(false);
 
-// glibc's other names for the replaced functions. Unlike plain system calls, they are cancellation points.
+// glibc also exports the replaced functions under these names. These functions are thread cancellation
+// points, which plain system calls are not.
 unsafe extern "C" {
     fn __open64(path: *const c_char, flags: c_int, ...) -> c_int;
     fn __read(fd: c_int, buffer: *mut c_void, size: usize) -> isize;

@@ -79,8 +79,8 @@ impl Mgs {
             return Ok(false);
         }
         self.write_own_log(data);
-        // The sections of an already registered target are left unchanged, including their NIDs
-        // (`mgs_write_log_target`).
+        // If the target was already registered, its sections in the logs of the clients and MDTs stay
+        // unchanged, including its NIDs (`mgs_write_log_target`).
         if is_new {
             self.announce(data, [nids.join(",")].into_iter().chain(partners).collect());
         }

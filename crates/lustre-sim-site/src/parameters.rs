@@ -171,8 +171,8 @@ impl Tree {
         }
     }
 
-    /// Adds a target's exports. Clients appear with a random UUID. Other targets also connect, with names
-    /// that end in `_UUID`.
+    /// Adds a target's exports, one for each connected client or target. The export of a client has a random
+    /// UUID. The export of another target has a name that ends in `_UUID`.
     fn add_exports(&mut self, site: &Site, host: &str, own: &str, mount: &Mount) {
         let name = mount.target.as_deref().unwrap_or_default();
         let mut exports = BTreeMap::<_, Vec<String>>::new();
@@ -246,8 +246,8 @@ impl Site {
         Ok((space, Usage { total: size / 16, used: 369 + objects }))
     }
 
-    /// Applies permanent parameters to a host. Skips parameters that the host does not have and values that
-    /// it rejects.
+    /// Applies permanent parameters to a host. Skips a setting if the host does not have the parameter or
+    /// rejects the value.
     pub fn apply<'a>(
         &mut self,
         host: &str,

@@ -26,7 +26,7 @@ pub const HOSTID_FILE: &str = "proc/sys/kernel/spl/hostid";
 const PARTITION_BYTES: u64 = 8 << 20;
 const DATASET_BYTES: u64 = 1 << 30;
 
-/// A pool whose creation has been committed.
+/// A committed pool: one whose creation has completed.
 #[derive(Debug, Clone, Default, Serialize, Deserialize)]
 pub struct Pool {
     pub disks: Vec<PoolDisk>,
@@ -188,7 +188,7 @@ impl Site {
         devices.find(|(_, own)| *own == serial).map(|(name, _)| name.clone())
     }
 
-    /// Gives each pool that a host has imported a directory in its `/proc/spl/kstat/zfs`.
+    /// Updates the host's `/proc/spl/kstat/zfs`, so that it has one directory for each imported pool.
     pub fn write_pool_statistics(&self, host: &str) -> io::Result<()> {
         let directory = self.root(host).join("proc/spl/kstat/zfs");
         fs::create_dir_all(&directory)?;

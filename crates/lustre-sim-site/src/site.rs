@@ -1,5 +1,5 @@
-//! The in-memory state of a site's hosts, stored in `SITE/state.json`. A program must hold `SITE/lock` to
-//! read or change this state or a disk.
+//! The state that real hosts would keep in memory. The mock site stores it in `SITE/state.json`. A program
+//! must hold `SITE/lock` to read or change this state or a disk.
 
 use std::collections::BTreeMap;
 use std::fs::{self, File};

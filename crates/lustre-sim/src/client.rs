@@ -216,7 +216,7 @@ impl Client {
         Ok((w[0], w[1], long(2), long(4)))
     }
 
-    /// Changes a file's HSM flags and, unless it is 0, its archive id (`HSM_STATE_SET`).
+    /// Changes a file's HSM flags (`HSM_STATE_SET`). Also sets the archive id, unless `archive_id` is 0.
     pub fn set_state(&self, path: &Path, set: u64, clear: u64, archive_id: u32) -> Result<(), ClientError> {
         let file = self.open(path)?;
         let valid: u32 = 3 | if archive_id > 0 { 4 } else { 0 };

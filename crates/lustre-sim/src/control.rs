@@ -110,7 +110,8 @@ pub struct Storage {
 pub enum LayoutChange {
     /// Places a new file, or sets the default of a directory.
     Set(Placement),
-    /// Makes these bytes the file's `lustre.lov`, as for a layout with a Data-on-MDT component.
+    /// Stores these bytes as the file's `lustre.lov`. This can give a file a Data-on-MDT component, for
+    /// example.
     SetBytes(Vec<u8>),
     Extend(Placement),
     Resync,

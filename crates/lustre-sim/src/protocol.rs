@@ -2,8 +2,9 @@
 //!
 //! A request has a fixed header, a body and up to four descriptors. Most requests are ioctls: `op` is the
 //! ioctl number, the first descriptor is the ioctl's target, and the body is the argument in its kernel
-//! layout. The other operations are specific to the embedded Lustre and are numbered from `1 << 32`. On the
-//! calling side only [`call_vec`] allocates, so a copytool can unregister from a signal handler.
+//! layout. The other operations are specific to the embedded Lustre and are numbered from `1 << 32`.
+//!
+//! Unlike [`call_vec`], [`call`] allocates no memory, so a copytool can unregister from a signal handler.
 
 use std::io;
 use std::mem::MaybeUninit;
@@ -41,8 +42,8 @@ pub const MAX_REPLY: usize = 256 << 20;
 /// The maximum number of descriptors in a request.
 pub const MAX_FDS: usize = 4;
 /// The environment variable that holds the number of this process's simulated client node. Copytools on
-/// different nodes are different agents, even if they use the same mount. It is needed only where mounts are
-/// symlinks.
+/// different nodes are different agents, even if they use the same mount. The variable is needed only if the
+/// additional mount points are symlinks instead of bind mounts.
 pub const CLIENT_VARIABLE: &str = "LUSTRE_SIM_CLIENT";
 
 /// Runs the [`crate::control::Command`] in the JSON body.
@@ -330,7 +331,8 @@ pub mod ioctl {
     const fn ioc(direction: u64, number: u64, size: u64) -> u64 {
         (direction << 30) | (size << 16) | ((b'f' as u64) << 8) | number
     }
-    /// `IOC_MDC_GETFILEINFO_V2`: replaces a name in the directory with that file's FID, attributes and layout.
+    /// `IOC_MDC_GETFILEINFO_V2`: takes the name of a file in the directory, and overwrites the argument with
+    /// that file's FID, attributes and layout.
     pub const GETFILEINFO: u64 = 0xc140_6916;
     /// `LL_IOC_PATH2FID`: returns the FID of an open file as a `struct lu_fid`.
     pub const PATH2FID: u64 = ioc(2, 173, 8);
@@ -352,7 +354,8 @@ pub mod ioctl {
     /// `LL_IOC_GETOBDCOUNT`: returns the size of the client's OST table, or of its MDT table if the argument
     /// is not 0.
     pub const GETOBDCOUNT: u64 = ioc(2, 168, 8);
-    /// `LL_IOC_DATA_VERSION`: `struct ioc_data_version`, two 64-bit words: version, flags.
+    /// `LL_IOC_DATA_VERSION`: the argument is a `struct ioc_data_version`. Its two 64-bit words are the
+    /// version and the flags.
     pub const DATA_VERSION: u64 = ioc(2, 218, 16);
     /// `LL_IOC_RMFID`: removes the files of a `struct fid_array`, and stores their errors in it.
     pub const RMFID: u64 = ioc(2, 242, 16);

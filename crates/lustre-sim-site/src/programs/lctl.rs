@@ -212,7 +212,8 @@ impl Lctl<'_> {
         result
     }
 
-    /// The MGS does not check that the parameter exists (`mgs_set_param2` in `lustre/mgs/mgs_llog.c`).
+    /// Implements `set_param -P`. The MGS does not check that the parameter exists (`mgs_set_param2` in
+    /// `lustre/mgs/mgs_llog.c`).
     fn set_permanently(&mut self, name: &str, value: &str, delete: bool) -> Result {
         const FAILED: &str = "error: executing set_param";
         let mgs = self.mgs_for(&format!("{FAILED}: No such device\n"))?;
@@ -273,7 +274,8 @@ impl Lctl<'_> {
         Ok(())
     }
 
-    /// Returns whether deleting a setting that does not exist fails (`mgs_wlp_lcfg` in `lustre/mgs/mgs_llog.c`).
+    /// Returns whether the MGS rejects the deletion of a nonexistent setting (`mgs_wlp_lcfg` in
+    /// `lustre/mgs/mgs_llog.c`).
     fn refuses_to_delete_nothing(&self) -> bool {
         !self.is_before([2, 17, 0])
     }

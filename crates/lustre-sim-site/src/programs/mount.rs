@@ -71,7 +71,7 @@ impl Invocation<'_> {
         let first = format!("{fsname}-MDT0000");
         let root = logs.connections(&client_log(fsname)).find(|(target, _)| *target == first);
         let (_, nodes) = root.ok_or_else(|| self.failed(Errno::NOENT))?;
-        // A real client waits for MDT0000 before it times out.
+        // Fail at once if MDT0000 is unreachable. A real client would first wait for it, and then time out.
         site.find_target(&first, nodes).ok_or_else(|| self.failed(Errno::TIMEDOUT))?;
         // Programs recognize the root of a Lustre file system by this directory.
         fs::create_dir_all(self.host.root.join(self.point.trim_start_matches('/')).join(".lustre"))?;
@@ -100,7 +100,7 @@ impl Invocation<'_> {
             data.flags |= WRITECONF;
         }
         let _claim = site.claim(&host.name, "mount.lustre", &serial)?;
-        // The flag is cleared before the mount system call, so even a failed mount clears it
+        // The `UPDATE` flag is cleared before the mount system call, so even a failed mount clears it
         // (`clear_update_ondisk`).
         site.change_disk(&serial, |disk| disk.mountdata.iter_mut().for_each(|data| data.flags &= !UPDATE))?;
         drop(site);

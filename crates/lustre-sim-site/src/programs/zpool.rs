@@ -89,7 +89,8 @@ fn create(host: &Host, options: &Options) -> Result {
     host.wait_at_hold_point(&first.serial, "after-commit")
 }
 
-/// Removes what the site has stored about an earlier pool of this name, whose disks must have been overwritten.
+/// Removes what the site has stored about an earlier pool of this name. Fails if a disk still has the labels
+/// of that pool.
 fn forget_earlier_pool(site: &Site, name: &str) -> Result {
     let Some(earlier) = site.pool(name)? else { return Ok(()) };
     for disk in &earlier.disks {
@@ -128,8 +129,8 @@ fn parse_vdevs(host: &Host, site: &Site, words: &[String], is_forced: bool) -> R
     Ok(disks)
 }
 
-/// Describes the content of a disk if `zpool create` needs `-f` to overwrite it. `-f` is not needed for a
-/// partition table, or for the labels of a pool that was never committed.
+/// If `zpool create` needs `-f` to overwrite the disk, returns a description of the disk's content. `-f` is
+/// not needed for a partition table, or for the labels of a pool whose creation never completed.
 fn content_problem(site: &Site, serial: &str, path: &str) -> Result<Option<String>> {
     if let Some(name) = site.pool_on(serial)? {
         let is_exported = site.pool(&name)?.is_some_and(|pool| pool.owner.is_none());
@@ -163,7 +164,8 @@ fn import(host: &Host, options: &Options) -> Result {
         return Err(refused("no such pool available"));
     }
 
-    // `spa_activity_check` skips a pool that has this host's own hostid.
+    // The multihost check does not protect a pool if the other host has the same hostid as this host
+    // (`spa_activity_check`).
     let hostid = site.hostid(&host.name);
     let has_multihost = pool.properties.get("multihost").is_some_and(|value| value == "on");
     if let Some(other) = site.importers(name).first()

@@ -285,7 +285,7 @@ enum Verb {
 
 #[derive(Subcommand)]
 enum WaitFor {
-    /// Wait until all the files have the given flags set and cleared.
+    /// Wait until every file has the flags in `--set` and none of the flags in `--clear`.
     State {
         /// Flags that must be set.
         #[arg(long, value_delimiter = ',')]

@@ -12,7 +12,7 @@ const NAMES: [&str; 25] = [
 /// The types that `CHANGELOG_DEFMASK` omits.
 const AUDIT_TYPES: [&str; 4] = ["OPEN", "ATIME", "GXATR", "NOPEN"];
 
-/// Has one element per type.
+/// A set of changelog record types. It has one element per type, which is true if the type is in the set.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Mask([bool; NAMES.len()]);
 

@@ -65,8 +65,9 @@ impl Changelog {
         Ok(user.id)
     }
 
-    /// Returns the parameter `changelog_mask`. While the mask is the default one, the parameter shows only
-    /// MARK, because Lustre applies the default to each user instead (`mdd_changelog_init`).
+    /// Returns the parameter `changelog_mask`. While the mask has its default value, the parameter shows only
+    /// MARK. Lustre stores the default mask with each changelog user, not in this parameter
+    /// (`mdd_changelog_init`).
     pub fn server_mask(&self) -> Mask {
         if self.mask == Mask::default() { Mask::minimal() } else { self.mask }
     }
@@ -76,7 +77,8 @@ impl Changelog {
         if self.users.is_empty() { self.server_mask() } else { self.mask }
     }
 
-    /// Events are dropped while no user is registered.
+    /// Appends a record for the event. Drops the event if no user is registered, or if the mask excludes its
+    /// type.
     pub fn append(&mut self, now: Duration, event: Event) {
         if !self.users.is_empty() && self.mask.contains(event.kind) {
             self.last_index += 1;
@@ -95,8 +97,8 @@ impl Changelog {
             return Err(Errno::INVAL);
         }
         let index = if index == 0 { self.last_index } else { index };
-        // If the index is below the one that the user has last cleared, Lustre 2.17 returns the same error
-        // as for an unknown user.
+        // If the user has already cleared records beyond `index`, Lustre 2.17 returns the same error as for
+        // an unknown user.
         let user = self.users.iter_mut().find(|user| user.id == id && user.cleared_index <= index);
         let user = user.ok_or(Errno::NOENT)?;
         user.cleared_index = index;

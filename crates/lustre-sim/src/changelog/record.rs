@@ -15,9 +15,9 @@ const CLF_RENAME: u16 = 0x2000;
 const EXTRA_FLAGS: u64 = 0x3;
 /// liblustreapi converts the NID, and adds `CLFE_NID_BE`.
 const PRINTED_EXTRA_FLAGS: u64 = EXTRA_FLAGS | 0x10;
-/// `struct changelog_ext_uidgid` and `struct changelog_ext_nid`. They stay zero, because inotify does not
-/// identify the process behind an event. On Lustre, they are zero in the records that the MDT's own threads
-/// cause.
+/// The size of `struct changelog_ext_uidgid` and `struct changelog_ext_nid`. The embedded Lustre fills both
+/// with zeros, because inotify does not identify the process behind an event. A real Lustre does the same
+/// when one of the MDT's own threads causes the record.
 const ORIGIN_BYTES: usize = 16 + 24;
 
 /// The flags whose meaning depends on the record's kind.

@@ -11,8 +11,8 @@ pub struct MdtConfig {
     pub index: u32,
     /// The parameters with which the MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], from which the tests' real
-    /// sessions were recorded.
+    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], because the tests use sessions that
+    /// were recorded on a real Lustre of that version.
     pub behaviour: Behaviour,
 }
 
@@ -61,13 +61,13 @@ pub struct Behaviour {
     /// An eviction or unmount removes the client's agent (mdt_handler.c, `mdt_export_cleanup`; LU-18238, after 2.17.0).
     /// Earlier MDTs list the agent until they next try to send it a list (`mdt_hsm_agent_send`).
     pub disconnect_deregisters: bool,
-    /// `lctl get_param` prints `NAME=` for an empty parameter (since 2.17), and a long value on the line of its name
-    /// (since 2.16). See `read_param` in utils/lustre_cfg.c of 2.15.
+    /// `lctl get_param` prints `NAME=` even for an empty parameter (since 2.17). It also prints a long value
+    /// on the same line as the name (since 2.16). See `read_param` in utils/lustre_cfg.c of 2.15.
     pub prints_every_name: bool,
-    /// A migration updates the data version that HSM has recorded, so an archived file can still be released (since
-    /// 2.16; `swap_hsm_update_version` in mdd/mdd_object.c).
+    /// A migration also updates the data version in the file's HSM state. An archived file can therefore
+    /// still be released after a migration (since 2.16; `swap_hsm_update_version` in mdd/mdd_object.c).
     pub migration_keeps_releasable: bool,
-    /// The inode's version is the data version of a file with data on the MDT (before LU-12031).
+    /// A Data-on-MDT file uses its inode version as its data version (before LU-12031).
     pub inode_version_is_data_version: bool,
     /// `lfs` has the messages and columns of 2.15, and accepts the name of a pool that does not exist.
     pub lfs_of_2_15: bool,

@@ -35,8 +35,8 @@ impl CdtState {
 }
 
 impl Mdt {
-    /// Starts the coordinator (`mdt_hsm_cdt_start`). It resumes the log's unfinished restores, including
-    /// those already started, and continues numbering from the log's largest cookie.
+    /// Starts the coordinator (`mdt_hsm_cdt_start`). The coordinator resumes the log's unfinished restores,
+    /// including those already started. New cookies continue from the largest cookie in the log.
     pub(super) fn start_coordinator(&mut self, now: Time) {
         self.state = CdtState::Enabled;
         self.thread.restart(now);
@@ -109,7 +109,7 @@ impl Mdt {
         value: &str,
         effects: &mut Vec<Effect>,
     ) -> Option<Result<(), Errno>> {
-        // The limit is `CDT_MAX_CMD_LEN`, which includes the newline.
+        // Lustre limits the length of a command to `CDT_MAX_CMD_LEN`, including the newline.
         if value.is_empty() || value.len() >= 10 {
             return Some(Err(Errno::INVAL));
         }

@@ -20,7 +20,8 @@ pub(super) struct Thread {
     pub next_tick: u64,
     /// Wall-clock seconds of the last housekeeping pass.
     pub last_housekeeping: i64,
-    /// The last record that was added to an action list. A short pass starts after it.
+    /// The last record that was added to an action list. A pass without housekeeping starts after this
+    /// record.
     pub scanned: LogIndex,
     /// The action list in flight. No other list is sent until its outcome is known.
     pub sending: Option<Sending>,
@@ -40,7 +41,7 @@ pub(super) struct Deferred {
     pub id: CallId,
     pub client: ClientId,
     pub shutdown: bool,
-    /// State to return to after a purge.
+    /// The state to which the coordinator returns after `hsm_control=purge`.
     pub before: CdtState,
 }
 
@@ -104,8 +105,8 @@ impl Mdt {
         let thread = &mut self.thread;
         thread.wake = false;
         if self.log.is_empty() && !thread.event {
-            // The log is empty, so housekeeping only needs to update the time from which the next pass is
-            // scheduled.
+            // The log is empty, so housekeeping has nothing to scan. Only update `last_housekeeping`, which
+            // determines the time of the next housekeeping pass.
             if thread.last_housekeeping == 0 {
                 thread.last_housekeeping = now.wall;
             } else if late >= period {

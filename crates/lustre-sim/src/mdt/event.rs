@@ -155,8 +155,9 @@ pub enum Event {
 pub enum Outcome {
     /// The list was written to the copytool's pipe.
     Accepted,
-    /// The client's reply was lost, so the MDT resends the list with the same delivery id. The code that
-    /// executes the effect decides whether the first copy reached the copytool.
+    /// The client's reply was lost, so the MDT resends the list with the same delivery id. The model does not
+    /// track whether the copytool also received the list the first time. That depends on the code that
+    /// executes [`Effect::Deliver`].
     AnswerLost,
     /// The client has no reader for the list, or has disconnected. `EPIPE` unregisters the agent, and any
     /// other error is transient. The requests stay WAITING.
@@ -224,35 +225,40 @@ pub enum Call {
     SetArchivedVersion { fid: Fid, version: u64 },
     /// `HSM_ACTION`. Returns [`Answer::Action`].
     CurrentAction { fid: Fid },
-    /// `HSM_REQUEST`, except for release. A file system splits the request by FID, sends every part even if
-    /// one MDT rejects its part, and returns the first error. Fails with E2BIG if the request takes 1706
-    /// bytes or more.
+    /// `HSM_REQUEST`, except for release. A [`super::FileSystem`] splits the request by FID, sends every part
+    /// even if one MDT rejects its part, and returns the first error. Fails with E2BIG if the request takes
+    /// 1706 bytes or more.
     Request(UserRequest),
-    /// `HSM_PROGRESS`, and the report that `HSM_COPY_START` and `HSM_COPY_END` send to the MDT. Routed by its
-    /// FID.
+    /// `HSM_PROGRESS`, and the report that `HSM_COPY_START` and `HSM_COPY_END` send to the MDT. The FID in
+    /// the report selects the MDT.
     Progress(Progress),
     /// `HSM_COPY_START`: reads the data version of a file to be archived, and reports empty progress. Returns
-    /// [`Answer::DataVersion`], which is 0 for other actions. Only a file system accepts this call, because
-    /// Lustre implements it on the client.
+    /// [`Answer::DataVersion`], which is 0 for other actions. Only a [`super::FileSystem`] accepts this call,
+    /// not a single MDT, because Lustre implements the call on the client.
     CopyStart(CopyStart),
-    /// `HSM_COPY_END`: compares the data versions and reports completion. Only a file system accepts this
-    /// call.
+    /// `HSM_COPY_END`: compares the data versions and reports completion. Only a [`super::FileSystem`]
+    /// accepts this call, not a single MDT.
     CopyEnd(CopyEnd),
     /// Registers the client as an agent for these archives, or for all archives if the list is empty or
-    /// contains 0. A file system registers on all running MDTs or on none, and fails with ENOTCONN if no MDT
-    /// is up. An MDT allows one agent per mount: it rejects a second one with EEXIST and keeps the first
-    /// one's archives. A file system treats that error as success (`mdc_iocontrol`).
+    /// contains 0.
+    ///
+    /// A single MDT allows one agent per mount. It rejects a second registration with EEXIST and keeps the
+    /// archive ids of the first registration.
+    ///
+    /// A [`super::FileSystem`] registers the client on all running MDTs or on none. It treats EEXIST as
+    /// success (`mdc_iocontrol`), and fails with ENOTCONN if no MDT is up.
     Register {
         /// The id of the receiver of the action lists (`lk_uid`), by convention a process id.
         receiver: u32,
         /// Archive ids.
         archives: Vec<u32>,
     },
-    /// Removes the mount's registration, regardless of which receiver made it. A file system does this on all
-    /// MDTs and never fails.
+    /// Removes the mount's registration, regardless of which receiver made it. A [`super::FileSystem`] sends
+    /// this call to all MDTs and always reports success.
     Unregister {
         /// The receiver to remove. The mount's other receivers remain, but the MDTs no longer send lists to
-        /// the mount. 0 removes all receivers and sends each [`Effect::Shutdown`] (`libcfs_kkuc_group_rem`).
+        /// the mount. The value 0 removes all receivers, and they all get [`Effect::Shutdown`]
+        /// (`libcfs_kkuc_group_rem`).
         receiver: u32,
     },
     /// Reads `hsm/NAME` or `hsm_control`, including the file's newlines. Returns [`Answer::Text`].
@@ -304,11 +310,12 @@ pub enum Effect {
         frame: Arc<[u8]>,
     },
     /// Write the frame to the pipes of all the client's receivers and close the pipes, because the client has
-    /// unmounted or removed all registrations. No reply is needed. Only a file system produces this effect.
+    /// unmounted or removed all registrations. No reply is needed. Only a [`super::FileSystem`] produces this
+    /// effect, not a single MDT.
     Shutdown {
         /// The agent.
         client: ClientId,
-        /// A KUC frame without a message.
+        /// A KUC frame of the type `KUC_MSG_SHUTDOWN`, which has only a header.
         frame: Arc<[u8]>,
     },
     /// A restore has completed: `fid` now has the data and size of `volatile`, and `volatile` is empty.

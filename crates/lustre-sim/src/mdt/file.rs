@@ -64,7 +64,8 @@ impl File {
         }
         match action {
             Action::Archive => self.has(HS_DIRTY) || !self.has(HS_ARCHIVED),
-            // A dirty file passes this check, so that `allows` rejects it with an error.
+            // The restore of a dirty file counts as needed. It is therefore not skipped, and `allows` rejects
+            // it with an error.
             Action::Restore => self.has(HS_RELEASED | HS_DIRTY),
             Action::Remove => self.has(HS_ARCHIVED | HS_EXISTS),
             Action::Cancel => true,
@@ -109,7 +110,8 @@ impl FidAllocator {
         let given = &mut self.given;
         let mut fresh = || {
             *given += 1;
-            // The first two sequences are reserved for the servers.
+            // The first client gets the sequence `base + 2`, because two sequences are reserved for the
+            // servers.
             (base + 1 + *given, 0)
         };
         let place = self.sequences.entry(client).or_insert_with(&mut fresh);

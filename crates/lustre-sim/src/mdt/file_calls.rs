@@ -23,8 +23,8 @@ const NEW_FILE_MODE: u32 = 0o644;
 const ALL_FLAGS: u32 = USER_FLAGS | HS_EXISTS | HS_LOST | HS_RELEASED | HS_ARCHIVED | HS_PCCRW | HS_PCCRO;
 
 impl Mdt {
-    /// Creates a file. Fails with EEXIST if the requested FID is in use, and with EINVAL if it belongs to
-    /// another MDT.
+    /// Creates a file. Fails with EEXIST if the requested FID is in use, and with EINVAL if that FID belongs
+    /// to another MDT.
     pub(super) fn create(&mut self, client: ClientId, new: &NewFile) -> Result<Fid, Errno> {
         let base = first_sequence(self.config.index);
         let fid = match new.fid {
@@ -213,7 +213,8 @@ impl Mdt {
         let has = |flag: u32| hsm.flags & flag != 0;
         if let Some(archive_id) = change.archive_id {
             if !has(HS_EXISTS) {
-                // Lustre changes nothing and reports success.
+                // If the file would get an archive id without EXISTS, Lustre changes nothing and reports
+                // success.
                 return Ok(());
             }
             hsm.archive_id = archive_id;

@@ -22,9 +22,9 @@ pub enum FsEvent {
     /// A client unmounts. Its copytool gets [`Effect::Shutdown`], and all MDTs remove its agent and close its
     /// files.
     Unmount { client: ClientId },
-    /// One or all MDTs evict a client. Its files there are closed, its blocked calls fail, and its running
-    /// requests are unchanged. The client reconnects immediately, and its kernel registers the copytool
-    /// again. To simulate the eviction of a dead client, use [`FsEvent::Unmount`].
+    /// One or all MDTs evict a client. These MDTs close the client's open files and fail its blocked calls.
+    /// The client's running requests are unchanged. The client reconnects immediately, and its kernel
+    /// registers the copytool again. To simulate the eviction of a dead client, use [`FsEvent::Unmount`].
     Evict {
         client: ClientId,
         /// The MDT that evicts the client, or `None` for all MDTs.
@@ -48,8 +48,8 @@ pub enum FsEvent {
     },
     /// An MDT goes down.
     StopMdt(u32),
-    /// An MDT goes down before the newest record of its request log has reached the disk. Lustre does not wait for
-    /// that before it delivers the request (`mdt_agent_record_add`).
+    /// An MDT goes down before the newest record of its request log has reached the disk. Lustre can deliver
+    /// a request before its record is on disk (`mdt_agent_record_add`).
     CrashMdt(u32),
     /// An MDT starts again. The clients' kernels renew their registrations and keep the pipes, so copytools
     /// notice nothing.
@@ -81,15 +81,16 @@ struct Chain {
 /// How the MDTs' replies are combined into the reply to the client.
 #[derive(Debug, Clone)]
 enum Finish {
-    /// Return the first error.
+    /// For an HSM request: reply with the first error of any MDT.
     Request,
     /// If one MDT fails, undo the registration on the others.
     Register(Receiver),
-    /// Ignore errors.
+    /// For an unregistration: reply with success, even if an MDT fails.
     Unregister,
-    /// A client-side error takes precedence over the MDT's. On success, return the data version.
+    /// For `HSM_COPY_START`: reply with the client-side error if there is one, else with the MDT's error. On
+    /// success, reply with the data version.
     CopyStart(Option<Errno>, u64),
-    /// A client-side error takes precedence over the MDT's.
+    /// For `HSM_COPY_END`: reply with the client-side error if there is one, else with the MDT's result.
     CopyEnd(Option<Errno>),
     /// Send no reply, because the call is internal.
     NoReply,
@@ -253,8 +254,8 @@ impl FileSystem {
         }
     }
 
-    /// Registers a client's receivers again after a reconnect, as its kernel does (`mdc_kuc_reregister`). The
-    /// MDT keeps the archives of the first receiver.
+    /// Registers a client's copytools again after a reconnect, as the client's kernel does
+    /// (`mdc_kuc_reregister`). The MDT keeps only the archive ids of the copytool that registers first.
     fn register_again(&mut self, run: &mut Run<'_>, index: usize, client: ClientId) {
         let receivers = self.receivers.get(&client).into_iter().flatten();
         let steps = receivers
@@ -470,8 +471,9 @@ impl FileSystem {
         run.effects.push(Effect::Reply { id, client, result });
     }
 
-    /// Makes a call and, if the reply is immediate, removes it from `effects` and returns it. On `None`, the
-    /// reply arrives later with the id that [`FileSystem::last_call_id`] returns.
+    /// Makes a call. If the reply is immediate, returns the reply and does not leave it in `effects`.
+    /// Otherwise returns `None`, and the reply arrives later with the id that [`FileSystem::last_call_id`]
+    /// returns.
     pub fn call(
         &mut self,
         now: Time,

@@ -44,8 +44,8 @@ pub struct LedgerEntry {
     pub progress: u64,
     /// The time and sender of the last accepted progress report or completion.
     pub last_progress: Option<(Time, ClientId)>,
-    /// The longest gap before an accepted report, measured from the previous report or from sending, in
-    /// nanoseconds.
+    /// The longest time that the MDT waited for an accepted report, in nanoseconds. Each wait starts when the
+    /// MDT sends the request or accepts the previous report, whichever is later.
     pub longest_silence: u64,
     /// The clients that reported progress or completion, in order of their first report.
     pub reporters: Vec<ClientId>,

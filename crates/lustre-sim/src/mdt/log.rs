@@ -72,7 +72,8 @@ pub struct Record {
     /// Opaque data that the user attached to the request.
     pub data: Arc<[u8]>,
     pub status: RecordStatus,
-    /// The wall clock time of the last change, in seconds. Progress reports also update the in-memory copy.
+    /// The wall clock time of the last change, in seconds. In the coordinator's in-memory copy of the record,
+    /// a progress report also counts as a change.
     pub changed: i64,
 }
 
@@ -84,7 +85,8 @@ impl Record {
     }
 }
 
-/// The number of records per catalog entry, which the llog bitmap of an 8 KiB chunk limits.
+/// The number of records per catalog entry. The limit comes from the size of the llog bitmap in an 8 KiB
+/// chunk.
 const RECORDS_PER_ENTRY: u32 = 64767;
 
 /// The request log of one MDT.

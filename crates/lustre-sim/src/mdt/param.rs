@@ -112,7 +112,7 @@ impl Policy {
     }
 
     /// Applies a new value. `P1 P2` enables exactly these policies. If any token has the form `+P` or `-P`,
-    /// the current policies are kept and unsigned tokens are added.
+    /// the current policies are kept and a token without a sign counts as `+P`.
     fn change(&mut self, value: &str) -> Result<(), Errno> {
         let mut wanted = Vec::new();
         for token in value.split(['\n', ' ']).filter(|token| !token.is_empty()) {

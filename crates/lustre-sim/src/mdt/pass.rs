@@ -107,7 +107,8 @@ impl Mdt {
             return skip;
         }
         let full = scanned.actions + running >= max;
-        // One restore per pass may displace other requests (LU-8324).
+        // When `max_requests` is reached, one restore per pass may still replace other requests in the lists
+        // (LU-8324).
         if full && (record.action != Action::Restore || scanned.one_restore) {
             return skip;
         }
@@ -321,9 +322,11 @@ impl Mdt {
         kuc::frame(KUC_TRANSPORT_HSM, HMT_ACTION_LIST, &list.finish()).map(Arc::from)
     }
 
-    /// Makes the requests of a list active and marks the requests that it cancels (`mdt_hsm_add_hsr`).
-    /// Returns the list's recipient. If the list contains a cancel, that is the agent of the cancelled
-    /// request.
+    /// Makes the requests of a list active. For each cancel in the list, marks the affected request as
+    /// cancelled (`mdt_hsm_add_hsr`).
+    ///
+    /// Returns the list's recipient. This is `agent`, unless the list cancels an active request. The list
+    /// then goes to the agent that runs that request.
     fn register_list(&mut self, now: Time, list: &List, agent: ClientId) -> Result<ClientId, Errno> {
         let mut client = agent;
         for record in list.records.iter().filter(|record| record.status != RecordStatus::Failed) {
@@ -388,8 +391,8 @@ impl Mdt {
                 self.forget_running(record.cookie);
             }
             let Some(logged) = self.log.get(record.index) else { continue };
-            // If the record is no longer WAITING, another event updated it before the delivery's outcome
-            // arrived.
+            // A record that is no longer WAITING was changed by another event while the list was being
+            // delivered. Keep that change.
             let untouched = logged.status == RecordStatus::Waiting;
             let status = match record.status {
                 RecordStatus::Waiting if result.is_ok() => RecordStatus::Started,
@@ -510,7 +513,8 @@ impl Mdt {
 
 /// The result of preparing an action list.
 enum Prepared {
-    /// The list does not need to be sent, or cannot be sent.
+    /// The list will not be sent, because sending is unnecessary or impossible. Holds the result for the
+    /// list.
     Ended(Result<(), Errno>),
     /// The list is ready to be sent.
     Send { client: ClientId, frame: Arc<[u8]>, list: List },

@@ -37,8 +37,8 @@ impl Mdt {
         result.unwrap_or_else(|Refused(errno)| Err(errno))
     }
 
-    /// Applies a report. The outer error means that it was rejected; the inner result is the reply to an
-    /// accepted report.
+    /// Applies a progress report. Returns the outer error if the MDT rejects the report. Otherwise the inner
+    /// result is the reply to the copytool.
     fn update_request(
         &mut self,
         now: Time,
@@ -133,8 +133,8 @@ impl Mdt {
         let mut status = RecordStatus::Succeed;
         if errval != 0 {
             status = match Errno(errval) {
-                // A copytool without cancel support returns ENOSYS, which cannot be distinguished from other
-                // failures.
+                // A copytool without cancel support reports ENOSYS. The MDT cannot distinguish this case from
+                // other failures, so it marks the record as FAILED.
                 Errno::NOSYS => {
                     errval = Errno::CANCELED.0;
                     RecordStatus::Failed
@@ -229,7 +229,8 @@ impl Mdt {
     }
 }
 
-/// A rejected report. It may still have updated the time of the last progress and the agent's counters.
+/// The error for a rejected report. Even a rejected report may have updated the agent's counters and the time
+/// of the last progress.
 struct Refused(Errno);
 
 struct Completed {

@@ -56,8 +56,9 @@ impl Mdt {
         result
     }
 
-    /// Gives each cancel the cookie of its file's last waiting or started request (`hsm_find_compatible_cb`).
-    /// Returns `archive_id`, or if that is 0, the archive id of the first request found.
+    /// For each cancel in `wanted`, finds the last waiting or started request for the same file, and copies
+    /// that request's cookie to the cancel (`hsm_find_compatible_cb`). Returns `archive_id`. If `archive_id`
+    /// is 0, returns the archive id of the first request found instead.
     fn find_cancel_targets(&self, wanted: &mut [RequestItem], mut archive_id: u32) -> u32 {
         for record in self.log.iter().filter(|r| !r.status.is_final() && r.action != Action::Cancel) {
             for item in wanted.iter_mut().filter(|item| item.fid == record.fid) {

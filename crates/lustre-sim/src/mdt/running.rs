@@ -80,7 +80,8 @@ pub struct Coverage {
 }
 
 impl Coverage {
-    /// Adds a range. Returns false if its end overflows, as for a whole-file length with a non-zero offset.
+    /// Adds a range. Returns false if the end of the range overflows, for example if the length is `u64::MAX`
+    /// and the offset is large.
     pub(super) fn add(&mut self, extent: Extent) -> bool {
         let mut first = extent.offset;
         let mut last = extent.offset.wrapping_add(extent.length).wrapping_sub(1);

@@ -72,8 +72,8 @@ pub type Report = Box<dyn Fn(Option<Arc<Broadcast>>, bool) + Send>;
 impl AgentPipe {
     /// Starts the thread that writes to `pipe`. The thread calls `report` after each frame.
     pub fn start(pipe: OwnedFd, report: Report) -> std::io::Result<Arc<Self>> {
-        // Non-blocking mode affects only the server, because the copytool closes its copy of the write end
-        // after registering.
+        // Non-blocking mode applies to all copies of the descriptor. Setting it is safe, because the copytool
+        // closes its copy of the write end after registering.
         rustix::io::ioctl_fionbio(&pipe, true)?;
         let agent = Arc::new(Self { queue: Mutex::default(), changed: Condvar::new() });
         let thread = Arc::clone(&agent);

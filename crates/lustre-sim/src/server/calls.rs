@@ -232,8 +232,8 @@ impl<'a> Server<'a> {
                 tree::keep_default_if_released(fd, &request.body, body.u32(4)?).map_err(errno)?;
                 Ok((0, Vec::new()))
             }
-            // Only an import uses this ioctl. It need not change anything here, because the file's default
-            // layout already shows whether the file is released.
+            // Only an import uses `LOV_SETEA`. The server does not need to change anything for it, because
+            // the default layout that the file inherits already shows whether the file is released.
             protocol::ioctl::LOV_SETEA if !self.cred.admin => Err(Errno::PERM),
             num::LOV_SETSTRIPE | protocol::ioctl::LOV_SETEA => self.file(fd).map(|_| (0, Vec::new())),
             protocol::ioctl::LMV_SETSTRIPE => self.create_directory(fd, &body),
@@ -340,7 +340,8 @@ impl<'a> Server<'a> {
         self.call(client, call).map(|_| (0, Vec::new()))
     }
 
-    /// Lustre 2.15 and later allocate the table for 64 MDTs at least, and report its size instead of the number of MDTs.
+    /// Returns the size of the client's MDT table. Lustre 2.15 and later allocate that table for at least 64
+    /// MDTs, and report its size instead of the number of MDTs.
     fn mdt_table_size(&self) -> u32 {
         (self.shared.lock().fs.mdts().len() as u32).next_power_of_two().max(64)
     }
@@ -372,7 +373,8 @@ impl<'a> Server<'a> {
         Ok((0, Vec::new()))
     }
 
-    /// Follows `lmv_iocontrol` and `lov_iocontrol`, and waits while the MDT is down.
+    /// Serves `IOC_OBD_STATFS` like Lustre's `lmv_iocontrol` and `lov_iocontrol`. Waits while the MDT is
+    /// down.
     fn statfs(&self, body: &Argument<'_>) -> Reply {
         /// The inline buffers follow `struct obd_ioctl_data`.
         const INLINE: usize = 576;
@@ -529,7 +531,7 @@ impl<'a> Server<'a> {
         for i in 0..count {
             items.push((body.fid(24 + 32 * i)?, body.extent(24 + 32 * i + 16)?));
         }
-        // The client rejects these before it selects an MDT.
+        // A Lustre client rejects a zero FID before it selects an MDT.
         if items.iter().any(|(fid, _)| fid.is_zero()) {
             return Err(Errno::INVAL);
         }
@@ -550,8 +552,8 @@ impl<'a> Server<'a> {
     }
 
     /// Waits briefly for a file to be closed, because an open file cannot be released. A copytool closes the
-    /// file just after its completion is accepted, and by then the user may already have requested the
-    /// release.
+    /// file only after the MDT has accepted the completion of the request. A user can request the release in
+    /// between.
     fn wait_for_close(&self, fid: Fid) -> Result<(), Errno> {
         const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
         let start = Instant::now();
@@ -593,7 +595,7 @@ impl<'a> Server<'a> {
         let recno = body.u64(16)?;
         let link = body.u32(24)?;
         let capacity = body.u32(28)? as usize;
-        // The descriptor may refer to any file in the file system.
+        // The descriptor is not needed here. It may refer to any file in the file system.
         let _ = fd;
         let mut state = self.shared.lock();
         state.refresh(fid);

@@ -140,7 +140,7 @@ impl State {
         self.log_change(end.fid, Kind::Hsm, event | end.errval.min(flags::HSM_MAX_ERRNO));
     }
 
-    /// Lustre 2.17 logs no HSM record for a release.
+    /// Logs the changelog records of a release. As on Lustre 2.17, none of them is an HSM record.
     pub fn log_release(&mut self, fid: Fid) {
         self.log_change(fid, Kind::Truncate, 0);
         self.log_change(fid, Kind::Layout, 0);

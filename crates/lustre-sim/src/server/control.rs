@@ -55,8 +55,9 @@ pub fn execute(
         }
         Command::Calls => {
             let mut state = shared.lock();
-            // A call's effects become visible just before the call is recorded, so wait for calls in
-            // progress. Blocked calls have had no effect yet.
+            // A call enters the history just after its effects become visible. Wait for the calls in
+            // progress, so that the reply includes them. Do not wait for blocked calls, which have had no
+            // effect yet.
             while state.serving > state.blocked() {
                 shared.wait(&mut state, Duration::from_millis(50));
             }
@@ -212,7 +213,7 @@ pub fn execute(
                 state.change_layout(fid, change)
             })
         }
-        // The connection's thread stops the server.
+        // Only reply here. The thread that serves this connection stops the server.
         Command::Shutdown => Ok(Value::Null),
     };
     reply.map(|value| value.to_string())

@@ -71,10 +71,11 @@ impl State {
         Ok([&fid_bytes(fid), bytes_of_statx(&statx), &valid.to_ne_bytes(), &layout_size, &layout].concat())
     }
 
-    /// Returns the atime that the MDT has stored, or `None` unless the file is a regular one. An MDT learns
-    /// of a read when the file is closed (`mdt_mfd_close`). It stores the new atime only if that is
-    /// `atime_diff` later than the stored one (`mdd_fix_attr`). After a change of the ctime, the atime is
-    /// always stored, because a user may have set it.
+    /// Returns the atime that the MDT has stored. Returns `None` if the file is not a regular file.
+    ///
+    /// An MDT learns of a read when the file is closed (`mdt_mfd_close`). It stores the new atime only if the
+    /// new atime exceeds the stored atime by more than `atime_diff` (`mdd_fix_attr`). After a change of the
+    /// ctime, the atime is always stored, because a user may have set the atime.
     fn atime_on_mdt(&mut self, fid: Fid) -> Option<i64> {
         const ATIME_DIFF_SECONDS: i64 = 60;
         let statx = self.tree.statx(fid).ok()?;

@@ -121,7 +121,7 @@ impl State {
         Ok(LayoutOutcome::Done)
     }
 
-    /// Returns the outcome of a change that is impossible or unnecessary.
+    /// Checks whether a layout change is impossible or unnecessary. If so, returns the outcome to report.
     fn obstacle(&self, fid: Fid, layout: &Layout, change: &LayoutChange) -> Option<LayoutOutcome> {
         use LayoutChange::{Migrate, Resync, Set, SetBytes, Split};
         match change {
@@ -139,8 +139,10 @@ impl State {
         Layout::plain(placement.pool, ost)
     }
 
-    /// Up to Lustre 2.15, the data version of a file with data on the MDT is the version of its inode
-    /// (`mdt_data_version_get`, lustre/mdt/mdt_io.c). It also changes with the extended attributes.
+    /// Gives a Data-on-MDT file a new data version if it has gained or lost an extended attribute.
+    ///
+    /// Up to Lustre 2.15, such a file uses its inode version as its data version (`mdt_data_version_get`,
+    /// lustre/mdt/mdt_io.c), and a change of the extended attributes changes the inode version.
     pub(super) fn follow_inode_version(&mut self, fid: Fid) {
         let layout = self.tree.known(fid).and_then(|known| known.layout.as_deref());
         if self.fs.behaviour().inode_version_is_data_version
@@ -151,8 +153,11 @@ impl State {
         }
     }
 
-    /// The data version comes from OST objects, so it changes with them although the file does not become dirty.
-    /// The MDT then rejects a release with EPERM.
+    /// Gives a file a new data version, but does not mark it dirty. The MDT then rejects a release with
+    /// EPERM.
+    ///
+    /// On Lustre, this happens when a file gains or loses OST objects, because the data version is computed
+    /// from these objects.
     fn renew_data_version(&mut self, fid: Fid) {
         let was_dirty = self.fs.file(fid).is_some_and(|file| file.has(HS_DIRTY));
         self.internal_call(ClientId(1), Call::Write { fid, version: None });

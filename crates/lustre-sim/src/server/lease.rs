@@ -47,7 +47,7 @@ pub fn mark(fd: BorrowedFd<'_>, number: u32) -> std::io::Result<()> {
     }
 }
 
-/// Removes all marks from an open file description.
+/// Removes all locks that [`mark`] has placed on an open file description.
 pub fn unmark(fd: BorrowedFd<'_>) {
     let mut lock = byte_lock(libc::F_UNLCK, 0);
     // A length of 0 means up to the end of the file.
@@ -56,8 +56,8 @@ pub fn unmark(fd: BorrowedFd<'_>) {
     unsafe { libc::fcntl(fd.as_raw_fd(), libc::F_OFD_SETLK, &raw const lock) };
 }
 
-/// Returns whether an open file description of the same directory, other than that of `fd`, holds the mark
-/// `number`.
+/// Returns whether the lock that [`mark`] has placed on byte `number` still exists. Only the other open file
+/// descriptions of the same directory count, not the description of `fd`.
 pub fn is_marked(fd: BorrowedFd<'_>, number: u32) -> bool {
     let mut lock = byte_lock(libc::F_WRLCK, number);
     // SAFETY: F_OFD_GETLK fills a flock.

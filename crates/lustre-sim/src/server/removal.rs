@@ -14,8 +14,8 @@ const OBD_MAX_FIDS_IN_ARRAY: usize = 4096;
 const FS_APPEND_FL: u32 = 0x20;
 
 impl State {
-    /// Takes and returns `struct fid_array`. The reply is sorted by MDT (`lmv_rmfid`), and the version of a
-    /// FID that has failed is its error (`ll_rmfid`).
+    /// Takes and returns a `struct fid_array`. The reply is sorted by MDT (`lmv_rmfid`). If a file cannot be
+    /// removed, the version field of its FID holds the negative errno (`ll_rmfid`).
     pub fn remove_fids(&mut self, array: &[u8]) -> Result<Vec<u8>, Errno> {
         let (header, fids) = array.split_at_checked(FID_BYTES).ok_or(Errno::INVAL)?;
         let mut fids: Vec<_> =
@@ -33,9 +33,9 @@ impl State {
         Ok(reply)
     }
 
-    /// Removes the names in the order of `trusted.link`, and stops at the first error. The MDT tests for each
-    /// name whether the file is open (`mdt_rmfid_unlink`), and only then the directory's flag
-    /// (`mdd_may_delete_entry`).
+    /// Removes the names in the order of `trusted.link`, and stops at the first error. For each name, the MDT
+    /// first checks whether the file is open (`mdt_rmfid_unlink`). It then checks whether the parent
+    /// directory is append-only (`mdd_may_delete_entry`).
     fn remove_names(&mut self, fid: Fid) -> Result<(), Errno> {
         let node = self.namespace.nodes.get(&fid).ok_or(Errno::NOENT)?;
         let file_type = node.file_type;
@@ -54,8 +54,8 @@ impl State {
         Ok(())
     }
 
-    /// Only [`Self::remove_fids`] respects the flag. The backing directory does not have it, so that it can
-    /// always be deleted.
+    /// Sets or clears a directory's append-only flag. Only [`Self::remove_fids`] respects the flag. The flag
+    /// is not set on the backing directory, so that the backing directory can always be deleted.
     pub fn set_directory_flags(&mut self, directory: BorrowedFd<'_>, flags: u32) -> Result<(), Errno> {
         let fid = self.fid_of(directory, None)?;
         if flags & FS_APPEND_FL == 0 {

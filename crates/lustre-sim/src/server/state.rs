@@ -25,7 +25,8 @@ use crate::storage::{Layout, Osts};
 
 /// The number of calls kept in the history for [`crate::control::Command::Calls`].
 const MAX_CALLS: usize = 200_000;
-/// The number of named files that [`State::sync_briefly`] checks. All calls wait during that check.
+/// The number of files that [`State::sync_briefly`] checks, not counting volatile files. All calls wait
+/// during that check.
 const MAX_FILES_PER_BRIEF_SYNC: usize = 1000;
 
 /// The key that distinguishes a client from other clients.
@@ -47,8 +48,8 @@ pub struct Client {
     pub is_silent: bool,
     /// The copytools registered through this client, as its kernel lists them (`kkuc_groups`).
     receivers: Vec<Receiver>,
-    /// The marks of the open mount roots. Closing one of these roots removes all of the client's
-    /// registrations.
+    /// The open mount roots through which copytools have registered, each as the number passed to
+    /// `lease::mark`. Closing one of these roots removes all of the client's registrations.
     roots: Vec<u32>,
     /// The last action list sent to this client.
     last: Option<Arc<[u8]>>,
@@ -308,9 +309,9 @@ impl State {
         }
         let pipes: Vec<_> = receiving.pipes().cloned().collect();
         if pipes.is_empty() {
-            // If only broken pipes remain, the list is lost but the MDT sees success. The first MDT that
-            // finds the pipe broken unregisters the copytool, and the other MDTs lose the lists that they
-            // send (`libcfs_kkuc_group_put`).
+            // If only broken pipes remain, the list is lost, but the MDT is told that the delivery succeeded.
+            // Only the first MDT that writes to a broken pipe gets an error and unregisters the copytool. The
+            // other MDTs lose the lists that they send (`libcfs_kkuc_group_put`).
             let lost = !receiving.receivers.is_empty();
             let outcome = if lost { Outcome::Accepted } else { Outcome::Failed(Errno::AGAIN) };
             return self.report_later(delivery, outcome);
@@ -362,8 +363,9 @@ impl State {
     /// Attaches a copytool's pipe and returns the number of the registration. Call this before registering
     /// with the model, which may send lists immediately.
     ///
-    /// On Lustre versions where closing the root unregisters, fails with EEXIST if a copytool has already
-    /// registered through the same open root (`copy_and_ct_start`).
+    /// On some Lustre versions, closing the mount root unregisters the copytool. On these versions, the call
+    /// fails with EEXIST if a copytool has already registered through the same open root
+    /// (`copy_and_ct_start`).
     pub fn attach(
         &mut self,
         client: ClientId,
@@ -389,8 +391,8 @@ impl State {
             else {
                 return;
             };
-            // A broken pipe must not unregister a copytool that registered later, so replace EPIPE with a
-            // transient error.
+            // EPIPE makes the MDT unregister the client. If another copytool has registered on the client in
+            // the meantime, it must stay registered, so report a transient error instead.
             let current = state.clients.get(&client).is_some_and(Client::is_registered);
             let outcome = match outcome {
                 Outcome::Failed(Errno::PIPE) if current => Outcome::Failed(Errno::NOTCONN),
@@ -442,7 +444,7 @@ impl State {
         close_all(ended);
     }
 
-    /// Returns the marks that belong to the open file description `root`.
+    /// Returns the numbers with which `lease::mark` has marked the open file description `root`.
     fn roots_of(&self, client: ClientId, root: BorrowedFd<'_>) -> Vec<u32> {
         let marks = self.clients.get(&client).map(|client| client.roots.clone()).unwrap_or_default();
         let own =
@@ -450,7 +452,8 @@ impl State {
         marks.into_iter().filter(own).collect()
     }
 
-    /// Removes the marks of `root`, so that closing it no longer removes any registration.
+    /// Removes the locks that `lease::mark` has placed on `root`. Closing `root` then no longer removes any
+    /// registration.
     fn unmark(&mut self, client: ClientId, root: BorrowedFd<'_>) {
         let own = self.roots_of(client, root);
         if let Some(client) = self.clients.get_mut(&client) {
@@ -570,7 +573,8 @@ impl State {
     pub fn fid_of_any_type(&mut self, fd: BorrowedFd<'_>, wanted: Option<Fid>) -> Result<Fid, Errno> {
         let metadata = metadata_of(fd).map_err(errno)?;
         if metadata.is_dir() {
-            // A directory is on the same MDT as the files created in it.
+            // A directory is on the same MDT as the files created in it, so look up the MDT for an imaginary
+            // file in this directory.
             let inside = self.tree.relative_path(fd).unwrap_or_default().join("file");
             let mdt = self.mdt_for_new_file(&inside);
             return Ok(self.tree.directory_fid(&metadata, mdt));

@@ -46,7 +46,7 @@ pub struct TrackedFile {
     path: PathBuf,
     /// The layout that a client has set, if any.
     pub layout: Option<Vec<u8>>,
-    /// The names of the extended attributes at their last check.
+    /// The names of the extended attributes that the file had at the last check.
     xattr_names: Vec<u8>,
     /// The file's size at its release, kept until it is restored. `None` for an imported file.
     size_at_release: Option<u64>,
@@ -198,9 +198,11 @@ impl Tree {
         Ok(())
     }
 
-    /// Places the new directories above `path` on the MDTs in turn, down to the depth that the root's
-    /// default striping specifies. A new file system of Lustre 2.15 has such a default for three levels
-    /// (`mdd_prepare`, mdd/mdd_device.c). Here, the root has a default striping only if a client has set
+    /// Assigns MDTs round-robin to the ancestor directories of `path` that have no MDT yet. The root's
+    /// default striping specifies for how many directory levels this is done.
+    ///
+    /// A new file system of Lustre 2.15 has such a default for three levels (`mdd_prepare`,
+    /// mdd/mdd_device.c). In the embedded Lustre, the root has a default striping only if a client has set
     /// `trusted.dmv`.
     pub fn spread_new_directories(&mut self, path: &Path, mdt_count: u32) {
         /// The offset of `lum_max_inherit_rr` in `struct lmv_user_md`.
@@ -371,8 +373,8 @@ impl Tree {
     }
 
     /// Returns the value of `trusted.som` (`struct lustre_som_attrs`). The size is STRICT from a release
-    /// until a restore or a truncate (Lustre `mdt_hsm_release`, `mdt_lsom_update`). Lustre's STALE after a
-    /// restore is reported as LAZY.
+    /// until a restore or a truncate (Lustre `mdt_hsm_release`, `mdt_lsom_update`). After a restore, a real
+    /// Lustre reports STALE, but the embedded Lustre reports LAZY.
     pub(super) fn size_on_mdt(&mut self, fid: Fid) -> io::Result<Vec<u8>> {
         const SOM_FL_STRICT: u64 = 1;
         const SOM_FL_LAZY: u64 = 4;
@@ -469,7 +471,8 @@ fn find_inode(root: &Path, dir: &Path, inode: (u64, u64), depth: usize, found: &
     }
 }
 
-/// Replaces the default layout of a directory, as far as the embedded Lustre stores it.
+/// Stores `layout` as the directory's default if it is a released layout. For any other layout, only removes
+/// the stored default.
 pub fn keep_default_if_released(directory: BorrowedFd<'_>, layout: &[u8], pattern: u32) -> io::Result<()> {
     const LOV_PATTERN_F_RELEASED: u32 = 0x8000_0000;
     if pattern & LOV_PATTERN_F_RELEASED != 0 {
@@ -502,7 +505,7 @@ pub fn open_dir(path: &Path) -> io::Result<OwnedFd> {
     Ok(rustix::fs::open(path, OFlags::RDONLY | OFlags::DIRECTORY | OFlags::CLOEXEC, Mode::empty())?)
 }
 
-/// Returns the MDT index that the name of a volatile file requests, or `None` for any other name.
+/// Returns the MDT index that is encoded in the name of a volatile file, or `None` for any other name.
 pub fn mdt_in_volatile_name(path: &Path) -> Option<u32> {
     let fields = path.file_name()?.to_str()?.strip_prefix(lustreapi_sys::abi::LUSTRE_VOLATILE_HDR)?;
     u32::from_str_radix(fields.split(':').nth(1)?, 16).ok()

@@ -163,8 +163,9 @@ fn prepare(name: &Path, device: &mut Option<u64>, io: &mut Session<'_>) -> io::R
     }
 }
 
-/// Calls `f` for each file, following symlinks, and prints the text that it returns. The first error determines the
-/// exit code. The `lfs` of Lustre 2.15 stops there, and its message begins with `context_of_2_15`.
+/// Calls `f` for each file, following symlinks, and prints the text that `f` returns. The first error
+/// determines the exit code. The `lfs` of Lustre 2.15 stops at the first error, and begins the error message
+/// with `context_of_2_15`.
 fn each(
     files: &[impl AsRef<Path>],
     io: &mut Session<'_>,

@@ -1,7 +1,8 @@
 //! The server's copy of all names in the backing directory.
 //!
-//! Copytools need FIDs only for the files that they touch. Changelogs, scans and OST usage need them for every
-//! file, so the namespace stays empty, and costs nothing, until one of those is first used.
+//! Copytools need FIDs only for the files that they touch. Only changelogs, scans and OST usage need a FID
+//! for every file. The namespace therefore stays empty, and costs nothing, until one of these three features
+//! is first used.
 
 mod tracking;
 mod watcher;
@@ -25,7 +26,7 @@ use crate::storage::{Layout, Placement};
 /// A file of any type.
 pub struct Node {
     pub file_type: FileType,
-    /// The names as of the last changelog record.
+    /// The file's names at the time of the last changelog record.
     pub links: Vec<Link>,
     /// The HSM state as of the last changelog record.
     pub hsm: HsmState,
@@ -33,10 +34,10 @@ pub struct Node {
     pub access: Access,
     /// Only regular files have a layout.
     pub layout: Option<Layout>,
-    /// For a directory, the location of new files in it.
+    /// For a directory, the pool or OST on which its new files are placed.
     pub default_placement: Option<Placement>,
     /// The atime that the MDT has, and the ctime of the backing file when that atime was stored. `None` until
-    /// a client has asked for it.
+    /// a client first asks for the atime.
     pub stored_atime: Option<(i64, (i64, u32))>,
 }
 
@@ -89,7 +90,7 @@ impl Namespace {
     /// Returns the path of a name, relative to the root.
     pub fn path_of(&self, link: &Link) -> Option<PathBuf> {
         let ancestors = std::iter::successors(Some(link), |link| self.nodes.get(&link.parent)?.links.first());
-        // Renames that are only partly processed can form a cycle.
+        // Limit the number of steps, because partly processed renames can make the parent links form a cycle.
         let links: Vec<_> = ancestors.take(self.nodes.len()).collect();
         (links.last()?.parent == ROOT_FID).then(|| links.iter().rev().map(|link| &link.name).collect())
     }

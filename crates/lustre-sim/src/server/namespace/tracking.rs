@@ -22,7 +22,8 @@ use crate::server::state::{State, errno};
 use crate::server::tree::{metadata_of, open_dir};
 use crate::storage::Layout;
 
-/// A file that has had no known name for this long was moved out of the file system, and counts as deleted.
+/// If a file loses its last known name and gets no new name within this time, it was moved out of the file
+/// system. It then counts as deleted.
 const RENAME_TIMEOUT: Duration = Duration::from_secs(1);
 
 impl State {
@@ -254,7 +255,8 @@ impl State {
         self.log(fid, Event { kind, flags, target: fid, link: Some(link.clone()), source: None });
     }
 
-    /// Removes a name, and with the last name the file. Returns the flags for the record.
+    /// Removes a name. If it was the file's last name, also removes the file. Returns the flags for the
+    /// changelog record.
     fn remove_link(&mut self, fid: Fid, link: &Link) -> u16 {
         self.log_hsm_state(fid);
         let Some(node) = self.namespace.nodes.get_mut(&fid) else { return 0 };
