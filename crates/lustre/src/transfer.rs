@@ -34,8 +34,9 @@ pub fn open(mount: &Mount, fid: Fid) -> io::Result<File> {
     Ok(file?.into())
 }
 
-/// Reports copied bytes. Fails with ECANCELED if a user has cancelled the request, and with ENOENT if the MDT
-/// does not have it. It does not bind a restore to this mover, so another mover can still take it over.
+/// Reports copied bytes to the MDT. Fails with ECANCELED if a user has cancelled the request, and with ENOENT
+/// if the MDT does not have the request. A report does not bind a restore to this mover, so another mover can
+/// still take the restore over.
 pub fn progress(mount: &Mount, key: RequestKey, bytes: Range<u64>) -> io::Result<()> {
     let hp_extent = hsm_extent { offset: bytes.start, length: bytes.end.saturating_sub(bytes.start) };
     sys::progress(mount.root(), &mut hsm_progress { hp_extent, ..keepalive_of(key) })
@@ -80,8 +81,8 @@ impl Volatile {
     ///
     /// The MDT rejects restored data with a Data-on-MDT component, unless the released file has the same one
     /// (`mdd_swap_layouts`). After a migration or an undelete, the components may differ, and the new file
-    /// then gets a plain layout. It also gets one in a directory that `ctool recover` is filling, because
-    /// the default layout of such a directory cannot hold data.
+    /// then gets a plain layout. The file also gets a plain layout in a directory that `ctool recover` is
+    /// filling, because the default layout of such a directory cannot hold data.
     pub fn create(
         mount: &Mount,
         released_fid: Fid,
@@ -117,8 +118,8 @@ impl Volatile {
         // directory.
         let directory = open_parent(mount, released_path).or_else(|_| mount.clone_root())?;
 
-        // The name makes Lustre create a volatile file on the MDT of the released one, as the layout swap
-        // requires. `fd` passes on the encryption context (`volatile_ref_file`).
+        // This special name makes Lustre create a volatile file on the same MDT as the released file, which
+        // the layout swap requires. `fd` passes on the encryption context (`volatile_ref_file`).
         let name = format!(
             "{LUSTRE_VOLATILE_HDR}:{:04X}:{:04X}:fd={:02}",
             mount.mdt_of(released_fid)?,
@@ -128,8 +129,8 @@ impl Volatile {
         let flags = if layout.is_some() { DELAY_LAYOUT } else { OFlags::empty() };
         let file = create_new(&directory, Path::new(&name), flags, Mode::RUSR | Mode::WUSR)?;
 
-        // Remove the file's name even if the FID cannot be read, as liblustreapi does. A volatile file has a
-        // name only on the embedded Lustre.
+        // Remove the file's name even if the FID cannot be read, as liblustreapi does. Real Lustre gives a
+        // volatile file no name, but the embedded Lustre of the tests does.
         let fid = sys::fid_of(file.as_fd());
         let _ = rustix::fs::unlinkat(&directory, &name, AtFlags::empty());
         let fid = fid?;

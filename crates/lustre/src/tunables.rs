@@ -46,7 +46,7 @@ pub enum Control {
     Enabled,
     /// Accepts requests but does not dispatch them.
     Disabled,
-    /// Waiting for its thread to stop or start.
+    /// The coordinator is waiting for its thread to stop or start.
     Stopping,
     /// Rejects all requests.
     Stopped,
@@ -63,7 +63,7 @@ impl Control {
         }
     }
 
-    /// Returns `None` for the other transitional states.
+    /// Returns `None` for a transitional state that has no variant here.
     fn from_name(name: &str) -> Option<Self> {
         [Self::Enabled, Self::Disabled, Self::Stopping, Self::Stopped]
             .into_iter()
@@ -204,8 +204,9 @@ impl Tunables {
         let Some(Parameter { mdt, name }) = parameter else { return self.count_agent(text) };
         self.agents_of = None;
 
-        // `lctl list_param` prints only names. Such a line reveals an empty list, which `lctl get_param`
-        // omits up to Lustre 2.16. The line must not replace a list that was printed earlier.
+        // `lctl list_param` prints only names. Up to Lustre 2.16, `lctl get_param` omits an empty list, so a
+        // line with only the name is the only sign of such a list. That line must not replace a list that was
+        // printed earlier.
         let is_only_name = text.is_empty() && !line.contains('=');
         if is_only_name && self.mdts.get(mdt).is_some_and(|settings| settings.agents.is_some()) {
             return false;

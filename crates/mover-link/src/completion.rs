@@ -6,18 +6,19 @@ use std::time::Duration;
 use coordinatool_hsm_protocol::errno::NO_COPY;
 use lustreapi_sys::abi;
 
-/// How long begin and progress wait for an expired lease to be renewed before they abandon the action.
+/// How long the calls that begin an action or report its progress wait for an expired lease to be renewed.
+/// They then abandon the action.
 pub const LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(3);
-/// How long the end of a successful action waits for an expired lease to be renewed. It is longer than the
-/// wait of begin and progress, because finished work is at stake.
+/// How long the call that ends a successful action waits for an expired lease to be renewed. This is longer
+/// than [`LEASE_WAIT_TIMEOUT`], because finished work would be lost.
 pub const SUCCESS_LEASE_WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
 /// Returns the status to report to the daemon: the copytool's error if there is one, otherwise the MDT's.
 /// `rc` is the result of the report to the MDT: 0 or a negative errno.
 ///
-/// If the MDT also rejected the copytool's error for an archive or remove, the status is ENOENT. The MDT has
-/// then lost the request, and its restart may have caused the error. Restores need no such rule, because the
-/// daemon checks them with the MDT anyway.
+/// If an archive or remove request has failed, and the MDT also rejects the report of that failure, the
+/// status is ENOENT. The MDT has then lost the request, and a restart of the MDT may have caused the
+/// copytool's error. Restores need no such rule, because the daemon checks them with the MDT anyway.
 pub fn status_of(action: u32, errval: c_int, rc: c_int) -> c_int {
     let refused = rc != 0 && [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&action);
     match errval.saturating_abs() {

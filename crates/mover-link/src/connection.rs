@@ -13,7 +13,8 @@ use crate::net::{self, Address};
 /// Limits one call of [`Connection::receive`], so that a busy peer cannot hold the caller forever.
 const MAX_READS: usize = 16;
 
-/// The caller closes the descriptor, because the preload library must first check that it still owns it.
+/// A connection to a coordinator. The caller must close the descriptor, because the preload library first has
+/// to check that the descriptor is still its own.
 #[derive(Debug)]
 pub struct Connection {
     /// The state machine's id of this connection.
@@ -44,8 +45,9 @@ impl Connection {
     }
 
     /// Completes the connection attempt, or passes the received data to `feed`. Stops when the socket is
-    /// empty, when `feed` breaks on data, or after `MAX_READS` reads, so data can remain. Returns whether it
-    /// made progress. A connection that the peer has closed is an error.
+    /// empty, when `feed` returns `Break` for received data, or after `MAX_READS` reads. Data can therefore
+    /// remain in the socket. Returns whether the call made progress. Fails if the peer has closed the
+    /// connection.
     pub fn receive(
         &mut self,
         buffer: &mut [u8],
@@ -74,7 +76,7 @@ impl Connection {
             let Decrypted { established: has_handshake_ended, plain: decrypted, failure } =
                 channel.received(bytes);
             if has_handshake_ended {
-                // Only data can make the caller stop this loop.
+                // Ignore a `Break` here. The caller can stop this loop only in response to received data.
                 let _ = feed(Event::Connected { conn });
             }
             // Without TLS, the data is passed on without a copy.

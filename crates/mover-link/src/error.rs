@@ -6,7 +6,7 @@ use coordinatool_base::config::THIS_HOST;
 use coordinatool_base::error::Error;
 use coordinatool_tls::mover::{FileError, explain};
 
-/// Its text is the reason in `Event::Disconnected`.
+/// Why a connection has failed or ended. The error's text becomes the reason in `Event::Disconnected`.
 #[derive(Debug, thiserror::Error)]
 pub enum ConnectionError {
     #[error("the address to connect to is no longer among the coordinator's resolved addresses")]

@@ -184,7 +184,7 @@ fn set_option(fd: i32, level: i32, name: i32, value: i32) {
     unsafe { libc::setsockopt(fd, level, name, ptr::from_ref(&value).cast(), len) };
 }
 
-/// Starts a connection attempt. The descriptor becomes writable when it succeeds or fails.
+/// Starts a connection attempt. The descriptor becomes writable when the attempt succeeds or fails.
 pub fn connect(address: &Address) -> io::Result<i32> {
     let family = libc::c_int::from(address.storage.ss_family);
     let kind = libc::SOCK_STREAM | libc::SOCK_CLOEXEC | libc::SOCK_NONBLOCK;

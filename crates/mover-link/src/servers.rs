@@ -44,8 +44,8 @@ impl Servers {
         self.unresolvable
     }
 
-    /// Looks up all names, which can block, and logs each failure. Returns the number of addresses that this
-    /// call has found. They replace the stored ones, unless the number is 0. Also updates `unresolvable`.
+    /// Looks up all server names, and logs each failure. This can block. Returns the number of addresses
+    /// found. If there are any, they replace the stored addresses. Also updates `unresolvable`.
     pub fn resolve(&mut self) -> usize {
         let configured_name = self.security.as_ref().and_then(|security| security.server_name.as_ref());
         let mut found = Vec::new();
@@ -64,7 +64,7 @@ impl Servers {
             }
         }
 
-        // This tells a wrong configuration from a name service that is down.
+        // This flag distinguishes a wrong configuration from an outage of the name service.
         self.unresolvable = found.is_empty() && !may_succeed_later;
 
         // The previous addresses stay if the name service is down.

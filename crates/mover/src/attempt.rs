@@ -38,8 +38,8 @@ pub(crate) struct Attempt {
     /// The thread of the worker.
     pub thread: OnceLock<ThreadId>,
     pub transfer: OnceLock<Transfer>,
-    /// The progress that the MDT has, or `None` once the attempt is completing. The lock is held during a
-    /// progress report, so that none can follow the completion.
+    /// The number of bytes that were last reported to the MDT, or `None` once the attempt is completing. The
+    /// lock is held during a progress report, so that no report can follow the completion.
     pub reported_bytes: Mutex<Option<u64>>,
     stop: Mutex<Option<StopReason>>,
 }

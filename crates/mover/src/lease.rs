@@ -1,5 +1,6 @@
-//! The mover's lease, published for the workers. They read the clock themselves, because after a suspend they
-//! can run before the thread that holds the connection.
+//! Publishes the mover's lease for the workers. Each worker compares the lease with the clock itself. After
+//! the process was suspended, a worker can run before the thread that holds the connection has noticed the
+//! expiry.
 
 use std::time::{Duration, Instant};
 

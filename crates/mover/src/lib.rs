@@ -101,7 +101,8 @@ fn run(options: &Options) -> Result<(), Failure> {
 /// Opens the root of a Lustre file system.
 fn open_mount(path: &Path) -> Result<Mount, Failure> {
     let mount = Mount::open(path, None).map_err(system_failure)?;
-    // Without this directory every file would appear deleted, and the REMOVE of a released file would pass.
+    // Without `.lustre/fid`, every file would appear deleted. The mover would then accept a REMOVE for a
+    // released file.
     match path.join(".lustre/fid").metadata() {
         Ok(_) => Ok(mount),
         Err(error) => Err(Failure::System(format!(

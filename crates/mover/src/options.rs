@@ -26,7 +26,7 @@ const USAGE: &str = "coordinatool-mover [OPTIONS] MOUNT
 /// Copy files between Lustre and a POSIX or S3 archive, with checksums, for the coordinatool daemon
 #[derive(Debug, Parser)]
 #[command(name = crate::PROGRAM, version = coordinatool_base::VERSION, override_usage = USAGE)]
-// Like `getopt_long`.
+// Like `getopt_long`, accept abbreviated long options, and let a repeated option override its earlier value.
 #[command(infer_long_args = true, args_override_self = true)]
 pub struct Options {
     #[command(flatten)]
@@ -80,7 +80,7 @@ pub struct Options {
     /// Mark the destinations as archives even if they are empty, and exit
     #[arg(long, group = "mode")]
     adopt: bool,
-    /// Give the destinations to a new file system, and exit. The mounted one can then only read them
+    /// Give the destinations to a new file system, and exit. The file system at MOUNT can then only read them
     #[arg(long, group = "mode")]
     hand_over: bool,
     /// Create released files in TARGET for SOURCE, which is a FID or a path relative to the archive's root

@@ -5,7 +5,7 @@ use coordinatool_ha_model::config::NotifyWay;
 use crate::delivery::{DeliveryError, deliver_rendered};
 use crate::text;
 
-/// The same content for people and for programs.
+/// A notification in two forms: as text for a mail, and as JSON for a webhook or a program.
 #[derive(Debug, Clone)]
 pub struct Letter {
     /// One line.

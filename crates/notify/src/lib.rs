@@ -61,8 +61,8 @@ pub struct Receiver {
     origin: Origin,
     delivery: Option<Delivery>,
     last_error: Option<String>,
-    /// The extras of the alerts that the receiver has. A webhook's receiver recognizes the end of an alert by
-    /// its labels, so the message about the end must repeat them.
+    /// The links and labels of the alerts that have been delivered. The receiver of a webhook recognizes the
+    /// end of an alert by its labels, so the message about the end must repeat the labels.
     delivered_extras: ExtrasByAlert,
 }
 

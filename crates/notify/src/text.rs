@@ -79,7 +79,7 @@ fn body(Notification { message, origin, extras }: &Notification) -> String {
     lines.push(String::new());
     lines.push(origin.footer.clone());
 
-    // Texts can come from agents, so they must not be able to add lines.
+    // Some texts come from HA agents. Replace control characters, so that such a text cannot add lines.
     lines.iter().map(|line| line.replace(char::is_control, " ") + "\n").collect()
 }
 

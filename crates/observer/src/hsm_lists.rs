@@ -23,9 +23,9 @@ const MAX_FSNAME_BYTES: usize = 8;
 pub enum HsmList {
     /// The settings and the registered copytools
     Settings,
-    /// The same, and the requests that were sent to a copytool
+    /// The settings, the copytools, and the requests that were sent to a copytool
     ActiveRequests,
-    /// The same as settings, and the whole request log
+    /// The settings, the copytools, and the whole request log
     Actions,
 }
 
@@ -41,7 +41,8 @@ impl HsmList {
 
     /// Returns the files below an MDT's directory that the listing must contain.
     fn required_files(self) -> &'static [&'static str] {
-        // The copytools come last, so that every copytool that got a listed request has registered by then.
+        // Read the list of copytools last. It then includes every copytool that has received one of the
+        // listed requests.
         match self {
             Self::Settings => &["hsm/agents"],
             Self::ActiveRequests => &["hsm/active_requests", "hsm/agents"],
@@ -117,7 +118,7 @@ fn open_files(
         for name in list.required_files() {
             let path = format!("mdt/{mdt}/{name}");
             let Some(file) = parameters.open(&path) else {
-                // `open` records every error except that the file does not exist.
+                // `open` records a problem for every error other than a missing file.
                 return Err(match parameters.problems().pop() {
                     Some(problem) => ListError::Inaccessible { problem },
                     None => ListError::Missing { path },

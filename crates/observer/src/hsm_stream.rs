@@ -123,7 +123,7 @@ async fn run_reader(
         }
     };
 
-    // If the client does not accept the last chunk, its body fails.
+    // If the client does not accept the last chunk in time, the response body ends with an error.
     let _ = sender.send_timeout(final_chunk, deadline).await;
     drop(sender);
 

@@ -76,7 +76,7 @@ pub enum Command {
     Read {
         /// Source to read
         source: Source,
-        /// Standard input is a file with the counters of the previous reading; compute rates and update it
+        /// Compute rates from the previous counters in the file on standard input, and update that file
         #[arg(long, hide = true)]
         baseline: bool,
     },

@@ -108,8 +108,8 @@ impl Parameters {
     /// Records an error, unless it only means that the file is absent.
     pub(crate) fn note_read_error(&self, path: &Path, error: &io::Error) {
         let cause = match Errno::from_io_error(error) {
-            // An example is `acct_project` of a ZFS target without project accounting (`osd_it_acct_init`,
-            // lustre/osd-zfs/osd_quota.c).
+            // Lustre can return ENOENT for a file that exists. One example is `acct_project` of a ZFS target
+            // without project accounting (`osd_it_acct_init`, lustre/osd-zfs/osd_quota.c).
             Some(Errno::NOENT) if path.is_file() => {
                 "the parameter file exists, but the Lustre target provides no data for it".to_owned()
             }

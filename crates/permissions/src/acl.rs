@@ -45,7 +45,8 @@ impl Acl {
             return access.is_granted_by(entry.access & mask);
         }
 
-        // One entry must grant all bits. A member of any of the groups does not get the access of others.
+        // A single group entry must grant all requested bits. For a user who is in any of the listed groups,
+        // the entry for "other" does not apply.
         let mut is_member = false;
         for entry in &self.0 {
             let gid = match entry.tag {

@@ -62,7 +62,8 @@ fn read_acl(descriptor: &OwnedFd) -> io::Result<Option<Acl>> {
 pub struct UserView {
     user: User,
     root: OpenFile,
-    /// The directories of the last path with their names, from the top.
+    /// The open directories on the path that was resolved last, each with its name. The topmost directory
+    /// comes first.
     last_path: Vec<(Vec<u8>, OpenFile)>,
 }
 

@@ -11,8 +11,8 @@ use lustreapi_sys::abi::HS_RELEASED;
 use crate::file::Attributes;
 use crate::time::Timestamp;
 
-/// A file whose lazy blocks are at most this far below its size counts as dense. That spares the OSTs a query
-/// for each small file.
+/// If the MDT's lazy block count is at most this many bytes below the file's size, the file is assumed to
+/// have no holes. This saves a query to the OSTs for each small file.
 const MAX_ASSUMED_BYTES: u64 = 256 << 10;
 /// Clients write dirty pages back after about 30 s, and ZFS then counts them within 5 s.
 const WRITEBACK_TIME: Duration = Duration::from_secs(60);

@@ -14,8 +14,8 @@ use crate::ports::{Index, Result};
 use crate::time::{Timestamp, Uptime};
 use crate::{placement, undelete};
 
-/// How much longer an archive waits for a pending mirror or migration. These change the data version, so the
-/// file would have to be archived again.
+/// How much longer an archive rule waits for a file that is still to be mirrored or migrated. Both actions
+/// change the data version, so the file would have to be archived again.
 const PLACEMENT_DELAY: Duration = Duration::from_secs(3600);
 
 /// Ordered from the most to the least restrictive.
@@ -104,8 +104,9 @@ impl Decider<'_> {
         Ok(self.under_indexed_name(entry, paths.of(entry, index)?))
     }
 
-    /// Decides for the one name that the index has. If the file has further names, which are unknown here,
-    /// their effect is the same as in [`Self::decide_from_lustre`].
+    /// Decides for the one name that the index has. A file can have further names, which are unknown here. As
+    /// in [`Self::decide_from_lustre`], an archive rule needs any name to match, and every other rule needs
+    /// all names to match.
     fn under_indexed_name(&self, entry: &Entry, path: Option<&[u8]>) -> Verdict {
         let verdict = self.living(&FileView { name: Some(&entry.name), path, ..FileView::indexed(entry) });
         match self.rule.action {
@@ -270,7 +271,8 @@ impl<'a> FileView<'a> {
         Self { accuracy: file.accuracy, ..Self::at(file.path.as_deref(), &file.attributes, None) }
     }
 
-    /// Shows a deleted file as the rules see it. Its path counts only if it is proven, and was the only one.
+    /// Returns a deleted file as the rules see it. The path counts as known only if the changelogs prove it,
+    /// and the file had no other name.
     pub fn proven(file: &'a Deleted) -> Self {
         let recorded = Self::deleted(file);
         if file.evidence == Evidence::PathProven && !file.attributes.has_several_names() {

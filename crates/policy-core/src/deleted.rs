@@ -20,7 +20,7 @@ pub struct Deleted {
     /// When the indexer noticed the deletion. The grace period starts then.
     pub uptime: Uptime,
     pub copy: CopyState,
-    /// The last changelog record that took a name from the file.
+    /// The position of the last changelog record that removed a name of the file.
     pub logged: Option<Position>,
     pub evidence: Evidence,
     pub accuracy: Accuracy,
@@ -54,15 +54,16 @@ pub enum Accuracy {
     NeverRead,
 }
 
-/// Returns the key for the record of a deleted hard link, whose file still had other names. The key is the
-/// file's FID with a version, a field that Lustre leaves at zero.
+/// Returns the key for the record of a hard link that was deleted while the file still had other names. The
+/// key is the file's FID with a non-zero `ver`. Lustre leaves that field at zero.
 pub fn other_name_key(fid: Fid, unlink: Position) -> Fid {
     let mixed = unlink.time.0 ^ (unlink.time.0 >> 32) ^ unlink.index.wrapping_mul(0x9e37_79b9);
     Fid { ver: (mixed as u32).max(1), ..fid }
 }
 
-/// The state of a deleted file's archive copy. Changes use [`crate::ports::Index::swap_copy_state`], so a
-/// removal and an undelete of the same file exclude each other.
+/// The state of a deleted file's archive copy. Every change of the state uses
+/// [`crate::ports::Index::swap_copy_state`], so a removal and an undelete of the same file exclude each
+/// other.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub enum CopyState {
     /// No copy is known.

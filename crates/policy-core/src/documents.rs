@@ -49,8 +49,9 @@ pub struct Cursor {
     /// All records from before this time have been read.
     #[serde(rename = "drained")]
     pub read_to_end_at: Uptime,
-    /// A value of `read_to_end_at` after which the reader found the log intact. That check is needed because
-    /// a log whose records were purged can look like one that was read to its end.
+    /// The latest value of `read_to_end_at` that the reader has confirmed, by finding its last record in the
+    /// log again. Without that check, a log whose records were purged can look like one that was read to its
+    /// end.
     #[serde(rename = "confirmed")]
     pub verified_until: Uptime,
     /// A time just after the latest record that has been read.
@@ -63,7 +64,7 @@ pub struct Cursor {
     /// because the changelog user may have been registered only just before it.
     #[serde(rename = "gaps")]
     pub gap_count: u64,
-    /// The cause of the last gap other than a first record.
+    /// The cause of the last gap. The gap that is counted for the first record is not stored here.
     pub last_gap: Option<Gap>,
     /// The MDT does not accept the user, or has recorded nothing since its log was purged.
     pub user_lost: bool,
@@ -124,7 +125,7 @@ pub struct IndexerState {
     pub paths_final_until: Uptime,
     /// The former names that were lost before this time have been deleted from the index.
     pub names_kept_since: RecordTime,
-    /// The next value of `names_kept_since`, and the uptime at which a reader had reached that time.
+    /// The time that `names_kept_since` will be set to next, and the uptime at which that time was chosen.
     pub next_names_cutoff: Option<(RecordTime, Uptime)>,
     /// When a deleted file last had to wait for its path because a directory above it was unreadable.
     pub last_unreadable_directory: Option<Uptime>,
@@ -134,7 +135,8 @@ pub struct IndexerState {
     pub refreshed: u64,
     /// Why the last unreadable file or directory could not be read.
     pub last_error: Option<String>,
-    /// Since when every change has been queued for the catalogs. An engine without catalogs drops this field.
+    /// All changes since this time have been queued for the catalogs. An older version of the engine, which
+    /// writes no catalogs, drops this field.
     pub queues_for_catalogs_since: Option<Timestamp>,
 }
 
@@ -165,7 +167,7 @@ pub struct Scan {
     pub ended_uptime: Uptime,
     /// For each MDT, the number of gaps that its changelog had had when the scan started.
     pub gaps: BTreeMap<MdtIndex, u64>,
-    /// The number of the last request for a scan when this scan started.
+    /// The value of the counter of scan requests when this scan started.
     pub requests: u64,
     pub entries: u64,
     /// Present once all directories are listed. The scan then looks up the rows that it has not seen in any
@@ -223,7 +225,7 @@ impl Controls {
 pub struct RuleState {
     /// Identifies the version of the rule to which this state applies. Pass it to `enable`.
     pub definition: String,
-    /// The number of the last request for a run when the current or last run started.
+    /// The value of the rule's counter of run requests when the current or last run started.
     pub run_requests: u64,
     pub next_run: Timestamp,
     /// The OSTs that have passed the high watermark, alone or in their sum, and have not reached the low one
@@ -254,12 +256,12 @@ impl RuleState {
 /// data.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct UnfreedSpace {
-    /// One OST, or all whose sum the watermark tests.
+    /// One OST, or all OSTs of a watermark that tests their total usage.
     pub osts: BTreeSet<OstIndex>,
     pub since: Timestamp,
     /// The space that the run should have freed.
     pub expected_bytes: u64,
-    /// The highest usage since then.
+    /// The highest usage since the time in `since`.
     pub peak_used_bytes: u64,
 }
 

@@ -30,8 +30,8 @@ pub(crate) fn destinations(mirror: &Mirror, leaving: &[OstIndex], osts: &[Ost], 
     ranked.into_iter().map(|(_, _, ost)| ost.clone()).collect()
 }
 
-/// Draws from an exponential distribution, so that the chance of the lowest rank is proportional to the free
-/// space.
+/// Returns a random rank from an exponential distribution. The chance that an OST gets the lowest rank is
+/// proportional to its free space.
 fn weighted_rank(ost: &Ost, seed: &impl Hash) -> f64 {
     let mut hasher = DefaultHasher::new();
     (seed, ost.index.0).hash(&mut hasher);

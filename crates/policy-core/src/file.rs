@@ -64,7 +64,7 @@ pub enum HsmState {
     /// The data is both in Lustre and in the archive.
     Archived,
     Released,
-    /// The copy is marked as lost. The file may be released.
+    /// The copy is marked as lost. This state also applies if the file is released.
     Lost,
 }
 
@@ -214,7 +214,7 @@ pub struct Entry {
     pub attributes: Attributes,
 }
 
-/// Numbers the scans of an index, from 1.
+/// The number of a scan. The first scan of an index has the number 1.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 pub struct ScanNumber(pub u32);
 
@@ -224,8 +224,8 @@ pub struct Row {
     pub entry: Entry,
     /// The last scan that had started when the entry was read from Lustre.
     pub scan: ScanNumber,
-    /// Since when the data has had no copy. Present if [`Attributes::lacks_copy`]. Unlike the ctime, further
-    /// writes do not advance it.
+    /// The time since which the data has had no copy. Present if [`Attributes::lacks_copy`] is true. Further
+    /// writes advance the ctime, but not this time.
     pub lacks_copy_since: Option<Timestamp>,
 }
 

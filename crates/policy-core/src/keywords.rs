@@ -20,13 +20,14 @@ impl<T: Copy + PartialEq> Keywords<T> {
         Err(UnknownWord::new(self.noun, word, &known))
     }
 
-    /// Returns the first word for a value.
+    /// Returns the word for a value. If several words stand for the value, returns the first in the table.
     pub(crate) fn word(&self, value: T) -> &'static str {
         self.words.iter().find(|(_, known)| *known == value).map_or("?", |(word, _)| word)
     }
 }
 
-/// Its text suggests a similar word, or else lists all.
+/// The error for a word that is not in the table. Its text suggests a similar word, or else lists all valid
+/// words.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnknownWord {
     noun: &'static str,

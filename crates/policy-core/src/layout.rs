@@ -11,7 +11,8 @@ pub struct MirrorId(pub u16);
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Layout {
-    /// An ordinary file has one. Released files, directories and files without a layout have none.
+    /// An ordinary file has one mirror. Released files, directories and files without a layout have no
+    /// mirror.
     pub mirrors: Vec<Mirror>,
 }
 

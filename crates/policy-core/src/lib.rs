@@ -50,7 +50,7 @@ pub mod units;
 pub use keywords::UnknownWord;
 pub use lustreapi_sys::Fid;
 
-/// Whether a worker has more work at once.
+/// The result of a worker's step: whether the next step should follow immediately.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Step {
     Busy,

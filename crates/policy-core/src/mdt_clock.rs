@@ -13,7 +13,8 @@ pub(crate) struct MdtClock {
     /// The start of the last pass that reached the end of the log. All unread records were written after this
     /// time.
     read_until: Option<Mono>,
-    /// At this moment, the MDT's clock showed at most this time.
+    /// A moment on the engine's monotonic clock, and the latest time that the MDT's clock can have shown at
+    /// that moment.
     upper_bound: Option<(Mono, Timestamp)>,
 }
 
@@ -26,7 +27,8 @@ impl MdtClock {
         self.read_until = Some(self.pass_started);
     }
 
-    /// After a gap, the log can repeat old records.
+    /// Forgets that the log was read to its end. After a gap, the log can repeat old records, which must not
+    /// count as fresh.
     pub(crate) fn forget_position(&mut self) {
         self.read_until = None;
     }

@@ -37,7 +37,8 @@ fn adjust_mirrors(pools: &[Option<String>], drop_others: bool, layout: &Layout) 
         unassigned.remove(found);
     }
 
-    // The remaining mirrors count toward those that may be in any pool.
+    // An element `None` of `pools` accepts a mirror in any pool, so each remaining mirror satisfies one such
+    // element.
     let wanted_anywhere = pools.iter().filter(|pool| pool.is_none()).count();
     if unassigned.len() < wanted_anywhere {
         return Some(Operation::AddMirror { pool: None });

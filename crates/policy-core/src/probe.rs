@@ -13,7 +13,7 @@ pub struct ChangelogFault {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum MissingRecords {
-    /// An MDT records nothing unless it has a changelog user.
+    /// All records are missing. This happens if the MDT has no changelog user.
     All,
     /// The names of the types, as in `changelog_mask`.
     Types(Vec<String>),

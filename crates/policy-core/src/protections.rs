@@ -77,7 +77,7 @@ fn protections(policy: &Policy) -> Vec<(Option<&str>, &Predicate)> {
     all
 }
 
-/// Returns the comparisons whose match moves `condition` toward `result`.
+/// Returns the comparisons that can give `condition` the value `result` when they match a file.
 fn leaves_that_favor(condition: &Condition, result: bool) -> Vec<&Predicate> {
     match condition {
         Condition::Leaf(predicate) if result => vec![predicate],

@@ -69,7 +69,8 @@ impl Reader {
         let step = self.read_records(changelog, index, now.into(), &mut transaction)?;
         self.cursor.is_engine_clock_ahead = self.mdt_clock.is_engine_ahead(now);
 
-        // The commit comes before the clear, so that a crash cannot lose records that the MDT no longer has.
+        // Commit before clearing the records on the MDT. In the opposite order, a crash between the two steps
+        // would lose records.
         if self.cursor != committed_cursor {
             self.commit(index, transaction)?;
         }
@@ -98,7 +99,7 @@ impl Reader {
         }
 
         // A pass starts at the last record of the previous pass, which this reader has left uncleared on
-        // purpose. Without one, it starts at index 0, which is the start of the log.
+        // purpose. If there is no such record, the pass starts at index 0, which is the start of the log.
         let mut expected_first = None;
         if self.pass_started.is_none() {
             self.pass_started = Some(documents::load::<IndexerState>(index, IndexerState::KEY)?.uptime);
@@ -151,16 +152,16 @@ impl Reader {
         self.pass_started = None;
         self.first_end = None;
 
-        // An MDT that drops its last user purges the log and stops recording. Only a new record can tell that
-        // apart from a manual clear.
+        // When an MDT drops its last changelog user, it purges the log and stops recording. A manual clear
+        // also leaves an empty log, so assume that the user is lost until a new record arrives.
         self.cursor.user_lost |= records.is_empty();
     }
 
     /// Records that all changes from before the start of this pass have been read.
     fn finish_pass(&mut self) {
         self.cursor.read_to_end_at = self.pass_started.take().unwrap_or_default();
-        // No record has been read yet, so the next pass has no record to look for, and this pass needs no
-        // confirmation.
+        // Normally the next pass confirms this pass, by finding the last record again. If no record has been
+        // read yet, there is no record to look for, so this pass counts as confirmed.
         if self.cursor.position.is_none() {
             self.cursor.verified_until = self.cursor.read_to_end_at;
         }
@@ -197,8 +198,8 @@ impl Reader {
     /// counts a gap, which leads to a scan.
     fn advance_cursor(&mut self, position: Position, now: Timestamp) {
         match self.cursor.position.replace(position) {
-            // The first record counts as a gap too, because the changelog user may have been registered
-            // only just before it. It also shows that the MDT is recording.
+            // Count a gap before the first record too, because the changelog user may have been registered
+            // only just before that record. The record also shows that the MDT is recording.
             None => {
                 self.cursor.gap_count += 1;
                 self.cursor.user_lost = false;
@@ -210,8 +211,8 @@ impl Reader {
             ),
         }
 
-        // After a gap, the log can repeat older records. The missing ones are later than those already
-        // read.
+        // After a gap, the log can repeat older records. The missing records are later than all records that
+        // were already read, so `gapless_since` must not be earlier than `after_latest_record`.
         self.cursor.gapless_since.get_or_insert(position.time.max(self.cursor.after_latest_record));
         self.cursor.after_latest_record = self.cursor.after_latest_record.max(position.time.next());
     }
@@ -222,7 +223,8 @@ impl Reader {
         let user_lost = match changelog.clear(&self.user, up_to)? {
             Clearing::Done => false,
             Clearing::Rejected if self.first_end.is_some_and(|end| up_to.get() >= end) => true,
-            // The log can begin with records that were kept for another user before ours was registered.
+            // This rejection is harmless. The log can begin with records that the MDT kept for another
+            // changelog user, from the time before our user was registered.
             Clearing::Rejected => return Ok(()),
         };
         if user_lost == self.cursor.user_lost {

@@ -23,7 +23,8 @@ use super::report::{CopyReport, FileFacts, FileReport, FileState};
 use super::walk::is_deleted;
 use crate::destinations::DestinationOptions;
 
-/// How often a file is checked if its state changes during each check.
+/// The maximum number of checks of one file. A check is repeated if it finds a problem and the file's state
+/// has changed meanwhile.
 const MAX_ATTEMPTS: usize = 3;
 
 pub(super) struct Checker {
@@ -94,7 +95,8 @@ impl Checker {
         for _ in 0..MAX_ATTEMPTS {
             let before = self.snapshot(path)?;
             let report = self.compare(path, &before)?;
-            // A concurrent archive or remove replaces copies, which is not damage.
+            // A concurrent archive or remove request replaces copies, which can look like damage. Report a
+            // problem only if the file's state has not changed during the check.
             if !report.state.is_problem() || self.snapshot(path)? == before {
                 return Ok(report);
             }
@@ -192,7 +194,7 @@ fn add_missing_reference(
     // Since the check, the name can have gone to another file, and the file can have been archived again.
     let file = open(path)?;
     let references = References::read(&file, fid)?;
-    // Only an empty file expects no size.
+    // `expected.size` is `None` only for an empty file.
     let size = expected.size.unwrap_or(0);
     let is_unchanged = attributes::fid(&file).or_cannot("read the FID")? == fid
         && references.current().is_none()

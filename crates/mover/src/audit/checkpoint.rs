@@ -28,13 +28,13 @@ pub(super) struct Scope {
 pub(super) struct Checkpoint {
     format: u32,
     scope: Scope,
-    /// All files up to this path have been checked. It need not be UTF-8.
+    /// All files up to this path have been checked. The path need not be UTF-8.
     position: Vec<u8>,
     pub totals: Totals,
     pub first_problems: Vec<FileReport>,
 }
 
-/// Why a file cannot be resumed.
+/// Why a checkpoint file cannot be used to resume a check.
 #[derive(Debug, thiserror::Error)]
 enum InvalidCheckpoint {
     #[error("it was not written by `ctool copy verify`: {0}")]

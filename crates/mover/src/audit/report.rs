@@ -178,7 +178,7 @@ impl FileReport {
     }
 }
 
-/// Numbers of files, except for `bytes`.
+/// The totals of an audit. Each field except `bytes` counts files.
 #[derive(Debug, Default, Serialize, Deserialize)]
 pub(super) struct Totals {
     pub good: u64,

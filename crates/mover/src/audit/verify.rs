@@ -28,7 +28,8 @@ const EXIT_USAGE: u8 = 2;
 const EXIT_NOTHING_MATCHED: u8 = 3;
 /// The time between two updates of the progress bar and the checkpoint.
 const UPDATE_INTERVAL: Duration = Duration::from_secs(1);
-/// How many files the workers may check ahead of a large one.
+/// The maximum number of files whose results wait to be reported. Results are reported in order, so they pile
+/// up while a worker checks a large file.
 const MAX_PENDING_FILES: usize = 4096;
 
 /// A file that a worker has taken, and the channel for its result.
@@ -40,7 +41,7 @@ type PendingFile = (PathBuf, Receiver<FileReport>);
 /// good files that lack one.
 pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let bandwidth = match options.bandwidth.as_deref().map(parse_copytool_option).transpose() {
-        // Zero means no limit.
+        // A bandwidth of zero means no limit.
         Ok(bytes) => bytes.and_then(NonZeroU64::new),
         Err(error) => {
             print_error(&format!("--bandwidth: {error}"));
@@ -68,14 +69,16 @@ pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let pending = run.start_threads(&roots);
     run.report_results(pending)?;
 
-    // A lazy unmount succeeds despite the open mounts, so check that they are still there.
+    // A lazy unmount succeeds although this process has the file systems open, so check that they are still
+    // mounted.
     for mount in &mounts {
         mount_of(mount.path())?;
     }
     run.finish()
 }
 
-/// Opens the file system of each root once. Also returns the names of their destinations.
+/// Opens the file systems that contain `roots`, each only once. Also returns the names of the archive
+/// destinations of these file systems.
 fn open_file_systems(roots: &[PathBuf], checker: &Checker) -> Result<(Vec<Mount>, Vec<String>)> {
     let mut mounts: Vec<Mount> = Vec::new();
     let mut destinations = Vec::new();
@@ -110,7 +113,7 @@ impl<'a> Run<'a> {
             updated_at: Instant::now(),
         };
 
-        // A checkpoint that cannot be written then fails the command before any work is done.
+        // Save the checkpoint now. If it cannot be written, the command fails before it has done any work.
         run.save_progress()?;
         run.print_earlier_problems();
         Ok(run)
@@ -154,7 +157,8 @@ impl<'a> Run<'a> {
     fn report_results(&mut self, pending: Receiver<PendingFile>) -> Result {
         for (path, result) in pending {
             let report = self.wait_for(&result)?;
-            // Continuing would only repeat the error for every file, and leave nothing to resume.
+            // Stop if a destination is unavailable. Otherwise every remaining file would get the same error,
+            // and `--resume` would take these files for checked.
             if let Some(copy) = report.copies.iter().find(|copy| copy.state == CopyState::Unavailable) {
                 self.save_progress()?;
                 let files = count(self.checkpoint.totals.files(), "file");

@@ -19,7 +19,8 @@ pub(super) struct Walk {
 }
 
 impl Walk {
-    /// `roots` come from [`roots`]. Paths up to and including `after` are skipped.
+    /// `roots` must be a result of the function [`roots`]. The walk skips all paths up to and including
+    /// `after`.
     pub(super) fn new(roots: &[PathBuf], after: PathBuf) -> Self {
         Self { pending: roots.iter().rev().map(|root| (root.clone(), root.is_dir())).collect(), after }
     }

@@ -1,9 +1,10 @@
 //! Decides when to probe a destination, and whether it may be called. Pure: no I/O and no clock.
 //!
-//! Only the probes decide. The duration of another call proves nothing: it may be a recall from tape.
+//! Only the probes decide whether a destination is available. Any other call can be slow for a good reason,
+//! such as a recall from tape.
 //!
-//! A probe only reads, unless a request has stalled while writing. A suspended disk still answers from the
-//! cache.
+//! A probe normally only reads. After a request has stalled while writing, probes also write, because a
+//! suspended disk still answers reads from the cache.
 
 use std::time::Duration;
 
@@ -19,7 +20,7 @@ const WRITE_HANG_TIMEOUT: Duration = Duration::from_secs(45);
 const HEALTHY_PROBE_INTERVAL: Duration = Duration::from_secs(30);
 const UNAVAILABLE_PROBE_INTERVAL: Duration = Duration::from_secs(2);
 const PROBE_INTERVAL_AFTER_ERROR: Duration = Duration::from_secs(1);
-/// A call that takes this long makes a probe due, and so does each further period of this length.
+/// While a call has been running for at least this long, the destination is probed at this interval.
 pub(crate) const SLOW_CALL: Duration = Duration::from_secs(3);
 /// The daemon's permission to adopt an empty destination is outdated after this time.
 const PERMISSION_LIFETIME: Duration = Duration::from_secs(2);
@@ -86,7 +87,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
     }
 
     pub(crate) fn problem(&self, now: Mono) -> Option<Problem> {
-        // A probe also calls Lustre, and that time must not count against the destination.
+        // Measure each call to the destination, and not the whole probe. A probe also calls Lustre, and a
+        // slow Lustre must not make the destination appear hung.
         let mut overdue = self.calls.iter().take_while(|call| now.since(call.started_at) >= HANG_TIMEOUT);
         if overdue
             .any(|call| self.is_probe(call.thread) && now.since(call.started_at) >= self.time_limit(call))
@@ -104,7 +106,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
         if self.writing_probes.contains(&call.thread) { WRITE_HANG_TIMEOUT } else { HANG_TIMEOUT }
     }
 
-    /// Makes the probes write if one of these threads, whose writes have stalled, is inside a call.
+    /// `threads` are the threads whose writes have stalled. If one of them is in a call to this destination,
+    /// the next probes also test a write.
     pub(crate) fn note_stalled_writers(&mut self, threads: &[Thread]) {
         self.has_stalled_write |= self.calls.iter().any(|call| threads.contains(&call.thread));
     }
@@ -118,12 +121,14 @@ impl<Thread: Copy + Eq> Health<Thread> {
         true
     }
 
-    /// Allows one attempt to adopt the destination while it is empty.
+    /// Allows one attempt to *adopt* the destination, which means to mark it as an archive, even if it is
+    /// empty.
     pub(crate) fn permit_adoption(&mut self, now: Mono) {
         self.adoption_permitted_at = Some(now);
     }
 
-    /// Returns the argument for a probe, if one is due.
+    /// Returns `None` if no probe is due. Otherwise, returns in which case the probe may mark the destination
+    /// as an archive.
     pub(crate) fn due_probe(&self, now: Mono) -> Option<Adopt> {
         // A call on a mount that was detached and replaced never returns, so only a new probe can find the
         // new mount. Each probe that hangs costs a thread, so the intervals grow.
@@ -173,7 +178,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
             self.has_stalled_write = false;
         }
 
-        // The earlier probes may never return. Their calls must not make further probes due.
+        // Forget this probe and all earlier ones. The earlier probes may never return, and their hanging
+        // calls must not cause further probes.
         for probe in self.probes.drain(..=index) {
             self.calls.retain(|call| call.thread != probe.thread);
             self.writing_probes.retain(|writer| *writer != probe.thread);
@@ -205,7 +211,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
         self.has_error_since_probe = true;
     }
 
-    /// Returns the threads that are inside a call although the destination is unavailable.
+    /// If the destination is unavailable, returns the threads that are still in a call to it. Otherwise,
+    /// returns no threads.
     pub(crate) fn endangered_threads(&self, now: Mono) -> Vec<Thread> {
         match self.problem(now) {
             Some(_) => self.calls.iter().map(|call| call.thread).collect(),

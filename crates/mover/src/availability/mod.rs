@@ -27,7 +27,8 @@ const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
 const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
 /// Younger leftovers may belong to a running request of another mover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(24 * 3600);
-/// Stands for the location if no probe shows which old destination fails, or if its line is missing.
+/// The name that an alert uses for an unknown old destination. This is the case if no probe shows which old
+/// destination fails, or if the configuration lacks the `old_destination` line.
 const UNKNOWN_OLD_DESTINATION: &str = "an old_destination";
 
 pub(crate) struct ServedArchive {
@@ -69,7 +70,8 @@ impl ServedArchive {
         own.iter().map(|health| health.lock().problem(self.now()).is_none())
     }
 
-    /// Notes a restore that an old destination has failed, unless a probe has already found the cause.
+    /// Records that a restore has failed because of an old destination. Does nothing if a probe has already
+    /// found a problem with an old destination.
     pub(crate) fn record_old_destination_error(&self, fid: Fid, message: String) {
         let now = self.now();
         let old = &self.health[self.archive.destinations().len()..];
@@ -112,7 +114,8 @@ impl ServedArchive {
             }
         }
 
-        // An unavailable destination already explains the delays.
+        // Report delayed requests only if all destinations are available. An unavailable destination has its
+        // own alert, which explains the delays.
         if self.availability().all(|is_available| is_available)
             && let Some(reason) = self.delays.lock().alert(now)
         {
@@ -122,7 +125,8 @@ impl ServedArchive {
         problems
     }
 
-    /// Runs a probe that [`Health::begin_probe`] has recorded for this thread. `index` is that of `health`.
+    /// Runs a probe that [`Health::begin_probe`] has recorded for this thread. `index` is the position of the
+    /// destination in `self.health`.
     pub(crate) fn probe(&self, index: usize, adopt: Adopt) {
         let thread = thread::current().id();
         let old_index = index.checked_sub(self.archive.destinations().len());
@@ -133,7 +137,8 @@ impl ServedArchive {
 
         let result = self.archive.probe_destination(index, adopt);
 
-        // Only a hang counts. An archive that is full or read-only still serves restores.
+        // The write test only looks for a hang, so its errors are ignored. An archive that is full or
+        // read-only still serves restores.
         let must_test_write = result.is_ok() && self.health[index].lock().begin_write_test(thread);
         if must_test_write && let Err(error) = self.archive.destinations()[index].test_write() {
             tracing::debug!("{error}");

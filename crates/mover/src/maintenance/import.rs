@@ -28,8 +28,9 @@ struct Importer<'a> {
 
 /// Creates released files in `target` for the data at `source` in the archive. No data is copied.
 ///
-/// Each source file becomes the copy of its new file through a hard link, and only in the first destination.
-/// Except in a dry run, that destination becomes the property of this file system if it has no owner.
+/// Each source file becomes the archive copy of its new file through a hard link. Only the first destination
+/// gets these copies. If that destination has no owner, this file system is recorded as its owner, except in
+/// a dry run.
 pub(crate) fn import(
     options: &Options,
     locations: &Locations,
@@ -50,7 +51,8 @@ pub(crate) fn import(
         path.metadata().with_context(|| format!("cannot import {}", path.display())).map_err(user_failure)?;
 
     // Record this file system as the archive's owner. That is normally refused for an archive without copies,
-    // because it may be unmounted. Here the source exists in it.
+    // because such an archive may be an empty mount point. Here the archive contains the source of the
+    // import, so it is mounted.
     if !options.dry_run {
         let opened = locations.open(archive, &mount).map_err(user_failure)?;
         opened.adopt_destination(FIRST_DESTINATION, Adopt::EvenIfEmpty).map_err(system_failure)?;

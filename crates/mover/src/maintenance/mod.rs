@@ -20,7 +20,8 @@ use crate::{system_failure, user_failure};
 const LIST_PAGE_SIZE: usize = 10_000;
 
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
-    // Adopt only one archive at a time. Another one may be empty only because it is not mounted.
+    // Accept only one archive per command. A further archive could appear empty only because its file system
+    // is not mounted, and must not be marked by accident.
     let archive =
         locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     for (index, destination) in archive.destinations().iter().enumerate() {

@@ -61,8 +61,9 @@ pub(crate) fn rebind(
     let archive =
         locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     if !options.dry_run {
-        // A mover normally checks that an archive's copies match living files before it records the owner.
-        // Here those files are gone, so the administrator's command must be enough.
+        // Before a mover records a file system as the owner of an archive, it normally checks that the copies
+        // match existing files. The files with the old FIDs are gone, so trust the administrator's command
+        // and skip that check.
         for index in 0..archive.destinations().len() {
             archive.adopt_destination(index, Adopt::IfItHoldsCopies).map_err(system_failure)?;
         }
@@ -95,10 +96,11 @@ fn read_pairs(operands: &[PathBuf]) -> Result<Vec<(Fid, Fid)>> {
     Ok(parse_rebind_list(&text).map_err(|error| format!("{name}:{error}"))?)
 }
 
-/// Plans a rebind to a file that stays released and unchanged until the plan is complete.
+/// Plans a rebind to the file `new`. Fails if that file is restored or changed during the planning.
 ///
-/// Planning can recall a copy from tape, and users can read or write the file meanwhile. No restore would
-/// then fetch the rebound copy, and the file's next archive would replace it.
+/// Planning can recall a copy from tape, and users can read or write the file meanwhile. If the rebind went
+/// ahead after that, no restore would fetch the rebound copy, and the next archive request for the file would
+/// replace the copy.
 fn plan_unless_file_changes<'a>(
     archive: &'a Archive,
     files: &LustreFiles,

@@ -46,16 +46,20 @@ impl CoordinatorLink {
         self.shim.handle(self.clock.now().mono, event, &mut self.effects);
     }
 
-    /// Returns whether the current connection has not carried a report yet, or deferred restores need one.
+    /// Returns whether a report is needed now: either the current connection has not carried one yet, or
+    /// deferred restores wait to be reported.
     pub(super) fn needs_report(&self) -> bool {
         let is_first = self.reported.as_ref().map(|(conn, _)| *conn) != self.shim.conn();
         self.shim.is_ready() && (is_first || self.shim.has_deferrals_to_send())
     }
 
-    /// Sends a report if it has news, or if the reply may allow the adoption of a destination.
+    /// Sends a report to the coordinator, unless it only repeats the last one. A report with an unavailable
+    /// destination is always sent, because the reply may permit the mover to mark an empty destination as an
+    /// archive.
     pub(super) fn report(&mut self, report: MoverReport) {
         let wants_reply = !report.unavailable.is_empty();
-        // The same restore can be deferred twice in a row.
+        // Always send a report with deferred restores, even if it equals the last report. The same restore
+        // can be deferred twice in a row.
         let has_deferrals = !report.cold_restores.is_empty();
         let effect = self.shim.report(&report);
         let ready_conn = if self.shim.is_ready() { self.shim.conn() } else { None };

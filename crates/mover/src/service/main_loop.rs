@@ -74,15 +74,16 @@ impl<'a> MainLoop<'a> {
         })
     }
 
-    /// Runs until a shutdown has ended, which a signal or `--abort-on-error` begins. Between iterations it
-    /// sleeps until the connection or the mailbox has an event, or at most until the next `TICK`.
+    /// Runs until the mover has shut down. A signal or `--abort-on-error` starts the shutdown. Between
+    /// iterations, the loop sleeps until the connection or the mailbox has an event, but at most until the
+    /// next `TICK`.
     pub(super) fn run(mut self) -> Result<(), Failure> {
         // The first report is due at once.
         let mut next_tick = Mono::default();
         loop {
-            // First end the requests that cannot continue or have completed. The mailbox has the results of
-            // the workers, and signals. A request that hangs in an unavailable archive goes back to the HSM
-            // daemon, and its thread is left behind.
+            // First end the requests that have completed, and those that cannot continue. The mailbox
+            // delivers signals and the workers' results. A request that hangs in an unavailable archive goes
+            // back to the HSM daemon, and its thread is abandoned.
             let now = self.shared.lease.clock.now().mono;
             self.stop_requests_if_lease_expired(now);
             for message in self.mailbox.take() {
@@ -90,7 +91,7 @@ impl<'a> MainLoop<'a> {
             }
             self.return_stuck_requests(now);
 
-            // This receives new requests, revocations and the lease.
+            // Receive new requests, revocations and the lease from the coordinator.
             self.exchange_with_coordinator(now);
             // `offer` decides for which archive ids the mover asks for work: those whose destinations have
             // passed their last periodic check.
@@ -123,19 +124,21 @@ impl<'a> MainLoop<'a> {
             now
         });
 
-        // A REMOVE is returned at once, without waiting for the lease to be renewed. A coordinator that has
-        // lost its assignments in a failover would let this mover keep the request, even if another mover has
-        // already run it.
+        // A REMOVE goes back to the coordinator at once, without waiting for a renewal of the lease. After a
+        // failover, the coordinator may no longer know which mover has which request. It would then let this
+        // mover keep the REMOVE, even if another mover has already run it.
         let is_overdue = now.since(lost_at) >= LEASE_WAIT_TIMEOUT;
         self.requests.stop(StopReason::Returned, |item| is_overdue || item.action == Action::Remove);
     }
 
-    /// Returns the requests that make no progress in an unavailable destination. Their threads stay behind.
+    /// Gives the coordinator back the requests that are stuck in an unavailable destination. Their threads
+    /// are abandoned.
     fn return_stuck_requests(&mut self, now: Mono) {
         let stalled_writers = self.requests.stalled_writers(now);
         let mut stuck = Vec::new();
         for health in self.shared.archives.iter().flat_map(|served| &served.health) {
-            // While this lock is held, no thread can leave the destination and report to the MDT.
+            // While this lock is held, no thread can end its call to the destination and then report to the
+            // MDT.
             let mut health = health.lock();
             health.note_stalled_writers(&stalled_writers);
             stuck.extend(self.requests.abandon_stalled(now, &health.endangered_threads(now)));
@@ -169,7 +172,7 @@ impl<'a> MainLoop<'a> {
                     self.link.feed(event);
                 }
             }
-            // Every iteration refreshes the offer.
+            // This message only wakes the loop. Every iteration applies the results of the probes.
             Message::Probed => {}
             Message::Signal(name) => {
                 tracing::info!(target: NOTICE, "received {name}; returning unfinished requests and exiting");
@@ -241,7 +244,8 @@ impl<'a> MainLoop<'a> {
         self.requests.sample_progress(now);
 
         let interval = Duration::from_secs(self.options.update_interval.into());
-        // While an MDT hangs, reports are skipped. The coordinator's keepalives prevent timeouts.
+        // While an MDT hangs, the channel is full, and the progress reports are dropped. The coordinator's
+        // keepalives prevent the requests from timing out.
         let _ = self.progress.try_send(self.requests.take_progress_due(now, interval));
         let bytes = self.requests.copied_bytes();
         let cold_restores = self.link.shim.take_deferrals();

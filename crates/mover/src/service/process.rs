@@ -19,7 +19,8 @@ pub(super) fn is_background_process() -> bool {
     std::env::var_os(BACKGROUND_VARIABLE).is_some()
 }
 
-/// Runs this program again, and waits until it calls [`announce_ready`]. It keeps our standard error.
+/// Runs this program again, and waits until the new process calls [`announce_ready`]. The new process
+/// inherits standard error.
 pub(super) fn start_in_background() -> Result<(), Failure> {
     spawn_and_wait().context("cannot start in the background").map_err(crate::system_failure)
 }
@@ -38,7 +39,7 @@ fn spawn_and_wait() -> io::Result<()> {
 pub(super) fn announce_ready(status: &str) {
     supervisor::ready(status);
     if is_background_process() {
-        // Neither failure matters to a running mover.
+        // Ignore the errors of both calls, because the mover can run without them.
         let _ = rustix::process::setsid();
         let _ = writeln!(io::stdout());
     }

@@ -40,7 +40,7 @@ impl Requests {
         self.waiting.push_back(attempt);
     }
 
-    /// Marks the next request whose file is free as running.
+    /// Finds the first waiting request whose file has no running request, and marks it as running.
     pub(super) fn start_next(&mut self, now: Mono) -> Option<Arc<Attempt>> {
         let index = self.waiting.iter().position(|attempt| !self.running.contains_key(&attempt.item.fid))?;
         let attempt = Arc::new(self.waiting.remove(index)?);
@@ -88,8 +88,8 @@ impl Requests {
             .collect()
     }
 
-    /// Revokes and forgets the attempts on these threads that have stopped making progress. Returns the
-    /// requests that must go back to the coordinator.
+    /// Revokes and forgets each attempt that runs on one of `threads` and has stopped making progress.
+    /// Returns the requests that must go back to the coordinator.
     pub(super) fn abandon_stalled(&mut self, now: Mono, threads: &[ThreadId]) -> Vec<RequestKey> {
         let stalled: Vec<_> = self
             .running

@@ -9,7 +9,8 @@ use coordinatool_archive::Error;
 use crate::availability::ServedArchive;
 use crate::worker::Shared;
 
-/// Each pass reads the whole trash, so a copy is visited about this often before it is deleted.
+/// The number of passes over the trash while a copy waits there for its deletion. Each pass reads the whole
+/// trash.
 const PASSES_PER_TRASH_PERIOD: u32 = 8;
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
 const MAX_INTERVAL: Duration = Duration::from_secs(24 * 3600);
@@ -49,7 +50,8 @@ fn empty_forever(served: &ServedArchive, destination_index: usize, trash_period:
 
         let delay = match result {
             Ok(()) => interval,
-            // The mover's periodic probe already reports an unavailable destination. Try again soon.
+            // Log nothing, because the mover's periodic probe reports an unavailable destination. Try again
+            // soon.
             Err(Error::Unavailable(_)) => MIN_INTERVAL,
             Err(error) => {
                 tracing::warn!("cannot empty the trash of {name}: {error}");

@@ -27,7 +27,8 @@ impl Worker<'_> {
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
 
-        // An open file cannot be released, and users release as soon as the MDT shows the file as archived.
+        // Close the file before reporting the success. Users can request a release as soon as the MDT shows
+        // the file as archived, and Lustre cannot release an open file.
         drop(file);
         let reply = transfer::end_archive(self.mount, self.item, data_version);
         if was_archived {
@@ -61,11 +62,12 @@ impl Worker<'_> {
         }
     }
 
-    /// Returns the current data version of a file with data on the MDT, if the file still holds `stored`.
+    /// Returns the current data version of a Data-on-MDT file. Fails if its content differs from `stored`.
     ///
-    /// Up to Lustre 2.15, that is the version of the inode (`mdt_data_version_get`, lustre/mdt/mdt_io.c), so
-    /// the reference has changed it. Only the content shows that no user has written at the same time. Lustre
-    /// rejects the archive if the version changes once more.
+    /// Up to Lustre 2.15, the data version of such a file is the version of its inode
+    /// (`mdt_data_version_get`, lustre/mdt/mdt_io.c). Writing the reference xattr has therefore changed the
+    /// data version. Only the content can show that no user has written to the file at the same time. Lustre
+    /// rejects the archive request if the version changes once more.
     fn confirm_data_version(&self, file: &File, before: u64, stored: Version) -> Result<u64> {
         let current = attributes::data_version(file).or_cannot("read the data version")?;
         if current == before {

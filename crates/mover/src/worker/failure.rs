@@ -14,13 +14,14 @@ pub(super) struct FailureContext {
     pub mdt_reply: i32,
     /// The file is archived and not dirty.
     pub has_current_copy: bool,
-    /// The coordinator completes withheld requests on the MDT. The C coordinatool does not.
+    /// If the mover reports a failure only to the coordinator, the coordinator completes the request on the
+    /// MDT. The C coordinatool does not.
     pub coordinator_completes: bool,
     /// The coordinator takes back restores whose copy is cold. Older daemons do not.
     pub can_defer: bool,
 }
 
-/// `status` is the errno for the coordinator.
+/// To whom a failure is reported. In each variant, `status` is the errno for the coordinator.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum FailureReport<'a> {
     /// Report nothing to the MDT, because that would abort the attempt of the next mover.
@@ -31,8 +32,8 @@ pub(super) enum FailureReport<'a> {
     Defer(&'a ColdCopy),
     /// Give the restore back to the coordinator, which tries it again from time to time.
     AwaitOldDestination,
-    /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT delivers it again with
-    /// the same cookie at any moment, and a completion would then fail that delivery.
+    /// Tell only the coordinator that the MDT has forgotten a restore. A restarted MDT can send the restore
+    /// again with the same cookie at any moment. A failure report to the MDT would then end that new request.
     Forgotten,
     /// Report the failure to the MDT, and then to the coordinator.
     ToMdt { mdt_errno: i32, status: i32 },
@@ -46,8 +47,8 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         return FailureReport::Return;
     }
 
-    // A failure that reaches the MDT fails the user's read, so a restore avoids that where the coordinator
-    // allows it.
+    // If the MDT learns that a restore has failed, the user's read fails. So report the failure only to the
+    // coordinator, if the coordinator supports that.
     let status = coordinator_status(error, context);
     if action == Action::Restore && coordinator_completes {
         let is_forgotten =
@@ -66,8 +67,8 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
         }
     }
 
-    // If the coordinator has stopped taking deferrals meanwhile, the protocol's state machine returns the
-    // request to the coordinator instead.
+    // The coordinator may no longer accept deferred restores. The protocol's state machine then returns the
+    // request to the coordinator in the ordinary way.
     if matches!(error, Error::OldDestinationUnavailable(_)) && status != ECANCELED {
         return FailureReport::AwaitOldDestination;
     }
@@ -98,11 +99,12 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
 /// Returns the errno for the MDT. See `hsm_cdt_request_completed` in mdt_coordinator.c.
 fn mdt_errno(action: Action, status: i32, context: FailureContext) -> i32 {
     if action == Action::Archive && context.has_current_copy {
-        // Any other error marks the file dirty, although its copy is intact. A released file could then not
-        // be restored.
+        // With any errno other than EALREADY, the MDT marks the file dirty, although its copy is intact. A
+        // released file could then not be restored.
         EALREADY
     } else if status == ECANCELED && context.mdt_reply != ECANCELED {
-        // An operator's cancel has no record on the MDT, so ECANCELED would show the request as succeeded.
+        // The MDT has no record of a cancel by an operator of the HSM daemon. With ECANCELED, the MDT would
+        // show the request as succeeded.
         ENOSYS
     } else {
         status

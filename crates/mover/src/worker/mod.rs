@@ -100,9 +100,8 @@ impl<'a> Worker<'a> {
                 Err(error) => error,
             };
 
-            // A restore that waits for an old destination goes back to the coordinator at once. The mover
-            // keeps getting restores for its own destinations, and this one must not occupy a slot that they
-            // need.
+            // A restore that waits for an old destination goes back to the coordinator at once. Otherwise it
+            // would occupy a slot that the mover needs for restores from its own destinations.
             let is_of_old_destination = matches!(error, Error::OldDestinationUnavailable(_));
             if is_of_old_destination {
                 self.archives_of_request()
@@ -136,8 +135,8 @@ impl<'a> Worker<'a> {
                     self.attempt.control.sleep(delay)?;
                 }
                 NextStep::ReturnToCoordinator => {
-                    // With this reason, the caller gives the request back to the HSM daemon, and reports
-                    // nothing to the MDT.
+                    // `StopReason::Returned` makes the caller give the request back to the HSM daemon, and
+                    // report nothing to the MDT.
                     self.attempt.stop(StopReason::Returned);
                     return Err(error);
                 }
@@ -327,7 +326,8 @@ impl<'a> Worker<'a> {
     /// Queries the MDT and the lease for [`failure::decide`].
     fn failure_context(&self) -> FailureContext {
         let mut context = FailureContext::default();
-        // A request that is returned anyway must not wait for the MDT.
+        // Skip the queries if the request goes back to the coordinator in any case, because they can wait for
+        // the MDT.
         if self.attempt.stop_reason() < Some(StopReason::Returned) {
             let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
             context.has_current_copy =

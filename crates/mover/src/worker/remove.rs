@@ -38,7 +38,7 @@ impl Worker<'_> {
             had_copy |= served.archive.remove(self.item.fid)?;
         }
         if !had_copy && !self.is_recovered(file.as_ref())? {
-            // After this error, the coordinator tries the movers with other destinations.
+            // This error makes the coordinator try the movers that have other destinations.
             return Err(Error::Missing("the archive has no copy of the file".to_owned()));
         }
 
@@ -71,7 +71,8 @@ impl Worker<'_> {
         }
     }
 
-    /// Ensures that the file is not released, and stays so if this process dies after it has removed a copy.
+    /// Fails if the file is released. Otherwise, prevents its release, even if this process dies after it has
+    /// removed a copy.
     fn prevent_release_or_fail(&self, file: &File) -> Result<()> {
         let state = attributes::state(file).or_cannot("read the HSM state")?;
         if state.is_released() {
@@ -82,8 +83,8 @@ impl Worker<'_> {
         }
         attributes::mark_lost(file).or_cannot("protect the file from a release")?;
 
-        // An eviction of this client closes the file, so it can have been released after all. With the flag,
-        // Lustre would refuse to restore it.
+        // An eviction of this client closes the file, so a user may have released the file after all. Then
+        // clear the flag `lost` again, because Lustre refuses to restore a file with that flag.
         if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
             attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
             return Err(is_only_data());

@@ -30,18 +30,21 @@ impl Worker<'_> {
         volatile.finish().or_cannot("sync the restored data")?;
         self.check_may_report_success()?;
 
-        // A restarted MDT may have given the cookie to the restore of another file, which would get this
-        // data. A progress report binds that restore to our file's FID, so that the MDT rejects the
-        // completion (`mdt_hsm_update_request_state`). The report's own result does not matter.
+        // A restarted MDT may have given our cookie to the restore of another file, and that file would get
+        // our data. A progress report binds the restore with this cookie to our file's FID. The MDT then
+        // rejects the completion if the restore was for another file (`mdt_hsm_update_request_state`). The
+        // result of the progress report does not matter.
         if self.shared.lease.clock.now().mono.since(started_at) >= MIN_MDT_RESTART_TIME {
             let _ = self.query_mdt();
         }
         Ok(transfer::end_restore(self.mount, self.item, &volatile))
     }
 
-    /// Starts the recall of a cold copy if the coordinator has counted it against the daily limit.
+    /// Starts the recall of a cold copy if the request carries the coordinator's permit. The permit shows
+    /// that the coordinator has counted the recall against the daily limit.
     ///
-    /// After a failure the restore is deferred too. It keeps its permit, and takes no slot from warm copies.
+    /// The restore is deferred even if the recall cannot be started. The request then keeps its permit, and
+    /// occupies no slot that restores of warm copies need.
     fn recall_if_permitted(&self, copy: &mut ColdCopy) -> Result<()> {
         if copy.is_recalling || !recall::has_permit(self.item, &copy.location) {
             return Ok(());
@@ -86,7 +89,8 @@ impl Worker<'_> {
         self.begin_transfer(&metadata, copy_passes);
         let restored = sources.restore(volatile.file(), &self.attempt.control)?;
 
-        // The data is right in any case. Without the new reference, the next restore only has less to check.
+        // A failure to store the new reference is only logged, because the restored data is correct. The next
+        // restore can then make fewer checks.
         if let Some(version) = restored.new_reference(&metadata)
             && let Err(error) = references.replace(&released, fid, version)
         {
@@ -117,8 +121,8 @@ impl Worker<'_> {
         })
     }
 
-    /// Returns the layout that the file had when it was archived. The data matters more, so an unreadable
-    /// layout fails the restore only if a retry can help.
+    /// Returns the layout that the file had when it was archived. The data is more important than the layout,
+    /// so an unreadable layout fails the restore only if a retry can help.
     fn stored_layout(&self, sources: &RestoreSources<'_>) -> Result<Option<Vec<u8>>> {
         match sources.layout() {
             Err(error) if !matches!(error, Error::Unavailable(_) | Error::OldDestinationUnavailable(_)) => {
@@ -133,7 +137,8 @@ impl Worker<'_> {
         let fid = self.item.fid;
         let create = |layout| Volatile::create(self.mount, fid, released, metadata.path.as_deref(), layout);
         let volatile = match create(metadata.layout.as_deref()) {
-            // The layout may name a pool or an OST that no longer exists. The data matters more.
+            // The layout may name a pool or an OST that no longer exists. Use the default layout then,
+            // because the data is more important than the layout.
             Err(error) if metadata.layout.is_some() => create(None).inspect(|_| {
                 tracing::warn!(
                     "restoring {fid} with the default layout: Lustre rejects the stored one: {error}"

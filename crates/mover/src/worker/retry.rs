@@ -58,16 +58,16 @@ pub(super) fn next_step(
     match (action, available) {
         // The mover has stopped requesting work for this archive, so the request does not come straight back.
         (_, AvailableDestinations::None) => NextStep::ReturnToCoordinator,
-        // An archive request needs both destinations, and one is down. It fails, and is not returned, because
-        // only failures make the coordinator stop sending archives to this mover while its restores continue.
-        // The coordinator resubmits the request.
+        // An archive request needs both destinations, and one is down. Fail the request instead of returning
+        // it to the coordinator. Only failures make the coordinator stop sending archive requests to this
+        // mover, while it still sends restores. The coordinator resubmits the request.
         (Action::Archive, AvailableDestinations::Some) if failing_for >= CONFIRMATION_PERIOD => {
             NextStep::Fail
         }
         (Action::Archive, _) if failing_for >= RETRY_PERIOD => NextStep::Fail,
         // The fault may be local to this host, so another mover gets a chance.
         _ if failing_for >= RETRY_PERIOD => NextStep::ReturnToCoordinator,
-        // Waiting as long as the request has been failing doubles the delay each time.
+        // The delay equals the time since the first failure, so it doubles with each retry.
         _ => NextStep::RetryAfter(failing_for.clamp(MIN_DELAY, MAX_DELAY)),
     }
 }

@@ -26,7 +26,8 @@ impl UserField {
             separator,
             fields_before: before.matches(separator).count(),
             fields_after: after.matches(separator).count(),
-            // Program names and full host names can contain the separator.
+            // Program names and full host names can contain the separator. If one of them follows the uid,
+            // count the fields from the start of the id.
             counts_from_start: after.contains("%e") || after.contains("%h"),
         })
     }
@@ -62,8 +63,9 @@ impl HostField {
             separator,
             fields_before: before.matches(separator).count(),
             fields_after: after.matches(separator).count(),
-            // If an id has more separators than the format, they belong to the host name. The exception is a
-            // short host name (`%H`), which has no dots, after a program name (`%e`), which can have some.
+            // If an id has more separators than the format, the extra separators belong to the host name. The
+            // exception is a program name (`%e`) before a short host name (`%H`): the program name can
+            // contain dots, and the short host name cannot.
             counts_from_start: !(before.contains("%e") && format.contains("%H") && separator == '.'),
         })
     }

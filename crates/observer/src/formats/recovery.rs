@@ -53,7 +53,7 @@ pub struct Recovery {
     /// own (`lod_show_update_logs_retrievers`, lustre/lod/lod_dev.c).
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub awaited_mdts: Vec<String>,
-    /// Seconds for which the MDT has waited for them.
+    /// Seconds for which the MDT has waited for `awaited_mdts`.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub time_waited: Option<u64>,
 }

@@ -78,7 +78,8 @@ impl Buffer {
         self.end != before
     }
 
-    /// Returns the next lines. Without a cursor of this buffer, it starts at the oldest line.
+    /// Returns the lines after `cursor`. Starts at the oldest line if there is no cursor, or if the cursor is
+    /// from an earlier run of the observer.
     pub(crate) fn after(&self, cursor: Option<Cursor>) -> Batch<'_> {
         let oldest = self.end.position - self.lines.len() as u64;
         let cursor = cursor.filter(|cursor| cursor.started_us == self.end.started_us);

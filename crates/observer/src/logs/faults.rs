@@ -41,8 +41,8 @@ pub(super) enum FaultKind {
 }
 
 impl FaultKind {
-    /// The thread that hits one of these never continues, and keeps its locks (`lbug_with_loc` in libcfs,
-    /// `spl_panic` in OpenZFS).
+    /// Returns whether the fault lasts until the reboot. The thread that hits such a fault never continues,
+    /// and keeps its locks (`lbug_with_loc` in libcfs, `spl_panic` in OpenZFS).
     fn lasts_until_reboot(self) -> bool {
         matches!(self, Self::Lbug | Self::ZfsPanic | Self::KernelBug)
     }
@@ -65,8 +65,8 @@ const LUSTRE_MESSAGES: &[Pattern] = &[
     (FaultKind::LockEviction, "lock callback timer expired", ""),
     (FaultKind::LockEviction, "A client on nid ", "was evicted due to a lock"),
     (FaultKind::Evicted, "This client was evicted by", ""),
-    // lustre/osc/osc_request.c and lustre/target/tgt_handler.c. A client's other messages about writes blame
-    // its own mmap I/O.
+    // lustre/osc/osc_request.c and lustre/target/tgt_handler.c. A client's other messages about write
+    // checksums are left out, because they name the client's own mmap I/O as the cause.
     (FaultKind::BadChecksum, "BAD READ CHECKSUM: ", ""),
     (FaultKind::BadChecksum, "BAD WRITE CHECKSUM: from ", ""),
     (FaultKind::BadChecksum, "BAD WRITE CHECKSUM: changed in transit before arrival", ""),
@@ -133,8 +133,8 @@ impl Fault {
             return None;
         }
 
-        // The MGS evicts every host that has rebooted, when it next changes the configuration. Its locks
-        // protect no data.
+        // Ignore evictions by the MGS, whose locks protect no data. At the next change of the configuration,
+        // the MGS evicts every host that has rebooted.
         if kind == FaultKind::LockEviction && [" ns: MGS ", " MGS: "].iter().any(|name| text.contains(name)) {
             return None;
         }
@@ -192,8 +192,8 @@ fn word_after(text: &str, prefix: &str) -> Option<String> {
     if word.len() <= MAX_NAME_BYTES { Some(word.to_owned()) } else { None }
 }
 
-/// Finds a target also in the names of its devices and lock namespaces, such as `a-OST0000-osc-ffff`,
-/// `a-MDD0000` and `filter-a-OST0000_UUID`.
+/// Returns the first target that `text` names. The name can be part of the name of a device or a lock
+/// namespace, such as `a-OST0000-osc-ffff`, `a-MDD0000` or `filter-a-OST0000_UUID`.
 pub(super) fn first_target(text: &str) -> Option<String> {
     let words = text.split(|character| !is_in_name(character));
     words.filter(|word| word.len() <= MAX_NAME_BYTES).find_map(|word| {

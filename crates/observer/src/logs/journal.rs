@@ -108,7 +108,8 @@ impl Reader {
         let backlog = format!("--lines={BACKLOG_ENTRIES}");
         self.run(Purpose::NewEntries, &[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
 
-        // Every kernel logs messages while it boots, so a journal without any does not record them.
+        // Every kernel logs messages while it boots. If the journal has none, journald is not recording
+        // kernel messages.
         let problem = if self.stream == Stream::Kernel && self.cursor.is_none() {
             Some("the journal has no kernel messages; check Storage and ReadKMsg in journald.conf".to_owned())
         } else {
@@ -185,7 +186,8 @@ impl Sink for Reader {
             self.partial.extend_from_slice(piece);
             self.partial.truncate(MAX_ENTRY_BYTES);
             if piece.ends_with(b"\n") {
-                // Only other programs write entries that are too long or have repeated fields.
+                // Skip an entry that is too long or has repeated fields. Only programs whose lines the
+                // observer does not serve write such entries.
                 if let Ok(entry) = serde_json::from_slice(&self.partial) {
                     match self.purpose {
                         Purpose::NewEntries => self.accept(entry),

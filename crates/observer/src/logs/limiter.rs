@@ -13,7 +13,8 @@ const MAX_SIMILAR_PER_WINDOW: usize = 50;
 pub(crate) struct Limiter {
     window: u64,
     passed: usize,
-    /// The number of passed lines, by their words without digits.
+    /// For each group of similar lines, the number that have passed in this window. The key consists of those
+    /// words of a line that contain no digit.
     similar: HashMap<String, usize>,
     dropped: u64,
     last_dropped: Option<Line>,

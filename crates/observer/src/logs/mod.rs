@@ -76,8 +76,8 @@ impl Logs {
         Self(watch::Sender::new(collected))
     }
 
-    /// Returns the lines after `cursor` as JSON. It waits for the next line, so that the last messages of a
-    /// crashing server still leave it.
+    /// Returns the lines after `cursor` as JSON. If there are none, waits up to `MAX_WAIT` for the next line.
+    /// A client thus gets each line at once, even if the server crashes soon afterwards.
     pub async fn json_after(&self, cursor: Option<Cursor>) -> String {
         let mut changes = self.0.subscribe();
         let has_news = changes.wait_for(|collected| Some(collected.buffer.end()) != cursor);
@@ -105,8 +105,9 @@ impl Logs {
         }
     }
 
-    /// A host without a journal is `unavailable`, which is not a failure of the source. A journal that could
-    /// be read earlier is among the `problems`, because the administrator relies on its alerts.
+    /// Returns the JSON of the `kernel` source. On a host without a journal, it only sets `unavailable`, and
+    /// the source has not failed. If the journal was readable earlier, the error goes into `problems`
+    /// instead, because the administrator relies on the alerts from the journal.
     fn fault_report(&self) -> serde_json::Value {
         let collected = self.0.borrow();
         let problem = collected.problems.get(&Stream::Kernel);

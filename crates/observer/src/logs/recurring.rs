@@ -74,7 +74,7 @@ impl Series {
     }
 }
 
-/// The JSON of a series. As for a fault, the times are relative to now.
+/// The JSON of a series. The times are relative to now, as they are in the JSON of a fault.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct SeriesReport<'a> {
     target: Option<&'a str>,
@@ -90,7 +90,7 @@ impl RecurringMessages {
         self.0.retain(|_, series| !series.has_ended(at));
 
         if let Some(series) = self.0.get_mut(&kind) {
-            // The messages of one second usually have one cause.
+            // Count the messages of the same second only once, because they usually have one cause.
             if at != series.last {
                 series.messages = series.messages.saturating_add(1);
                 series.last = at;

@@ -93,7 +93,7 @@ pub async fn query(path: &Path, deadline: Duration) -> Result<Reading, PluginErr
 /// Sends the request `list` to a plugin, and returns its standard output.
 ///
 /// Refuses a plugin with unsafe permissions. After a failure or at the `deadline`, kills the plugin's process
-/// group and waits for the plugin without a time limit.
+/// group. It then waits until the plugin has exited, however long that takes.
 async fn run(path: &Path, deadline: Duration) -> Result<Vec<u8>, PluginError> {
     check_permissions(path).map_err(|error| PluginError::NotStarted(error.into()))?;
     let request = json!({"version": 1, "action": "list", "host": coordinatool_system::hostname()});

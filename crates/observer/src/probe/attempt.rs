@@ -134,7 +134,8 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
 
 fn request_status(target: &Target) -> Result<(), AttemptError> {
     let Err(error) = fs::read(&target.status_file) else { return Ok(()) };
-    // This request does not wait for a connection (`ptlrpc_import_delay_req`, lustre/ptlrpc/client.c).
+    // Without a connection, the `statfs` request fails at once instead of waiting (`ptlrpc_import_delay_req`,
+    // lustre/ptlrpc/client.c).
     match Errno::from_io_error(&error) {
         Some(Errno::AGAIN | Errno::NOTCONN | Errno::SHUTDOWN) => Err(AttemptError::NotConnected),
         _ => Err(error.into()),

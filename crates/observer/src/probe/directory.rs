@@ -46,7 +46,7 @@ pub(super) fn open_or_create(path: &Path) -> Result<File, AttemptError> {
 
         let mut opened = rustix::fs::openat(&directory, name, FLAGS, Mode::empty());
         if is_last && matches!(opened, Err(Errno::NOENT)) {
-            // The attempts on other targets create the same directory.
+            // `EEXIST` is no error, because the attempts on other targets create the same directory.
             match rustix::fs::mkdirat(&directory, name, Mode::RWXU) {
                 Ok(()) | Err(Errno::EXIST) => {}
                 Err(errno) => return Err(set_up_error(errno)),

@@ -58,7 +58,8 @@ pub(super) struct Schedule {
     time_limit: Duration,
     attempt: Attempt,
     targets: Vec<Target>,
-    /// By target name. It includes a target that has disappeared, as long as an attempt on it hangs.
+    /// The progress of each target, by target name. A target that has disappeared stays here while an attempt
+    /// on it hangs.
     progress: BTreeMap<String, Progress>,
     sender: Sender<Completion>,
     completions: Receiver<Completion>,
@@ -114,7 +115,8 @@ impl Schedule {
         }
     }
 
-    /// Returns `None` if no thread can be started. The target then stays due, and its result ages.
+    /// Starts an attempt on a new thread. Returns `None` if no thread can be started. The target then stays
+    /// due for an attempt, and keeps its previous result.
     fn start(&self, target: Target) -> Option<Arc<CurrentStep>> {
         let running = Arc::new(CurrentStep::new());
         let step = running.clone();
@@ -148,7 +150,8 @@ impl Progress {
     }
 
     /// Returns the time since which the target has been failing, assuming that `step`, which started at
-    /// `began`, fails. An earlier wait for an MDT does not count against an OST.
+    /// `began`, fails. Earlier failures count only if they are of the same kind. For example, a wait for an
+    /// MDT does not count against an OST.
     fn start_of_failures(&self, step: Step, began: Instant) -> Instant {
         match (&self.last_result, self.failing_since) {
             (Some(Err(last)), Some(since)) if last.step.tests_target() == step.tests_target() => since,

@@ -88,7 +88,8 @@ impl TargetSums {
 
 #[derive(Debug)]
 pub struct RankedTarget {
-    /// The busiest entries, each id once. Idle entries with the highest totals fill the list.
+    /// The busiest entries, with each id only once. If few entries are active, the idle entries with the
+    /// highest totals fill the rest of the list.
     pub busiest: Vec<Entry>,
     pub entry_count: usize,
     /// Whether the target has more entries than the next reading can compute rates for.
@@ -126,7 +127,8 @@ impl Ranker {
         now: Duration,
         entries: impl Iterator<Item = Result<Entry, E>>,
     ) -> Result<RankedTarget, E> {
-        // A baseline has the counters of a target's entries at one reading. Rates are the differences to it.
+        // A baseline has the counters of a target's entries at one reading. The rates are computed from the
+        // increase of the counters since the baseline.
         let before = self.before.0.remove(target).filter(|before| before.read_at < now);
         let interval = before.as_ref().map(|before| Interval::since(before, now));
 
@@ -247,7 +249,8 @@ impl<'a> Interval<'a> {
         {
             return Some(rates);
         }
-        // The previous reading may have missed an old entry. Its totals must not appear as a spike.
+        // The entry may be old, and the previous reading may just have missed it. Its totals would then
+        // appear as a spike, so compute rates only for an entry that is new.
         let is_new =
             entry.elapsed_seconds.is_none_or(|elapsed| elapsed as f32 <= self.seconds + READ_DELAY_SECONDS);
         if !is_new || self.is_truncated {
@@ -257,8 +260,8 @@ impl<'a> Interval<'a> {
     }
 }
 
-/// Assigns each entry a key that is the same in the next reading. Different entries can print as the same id.
-/// Their start times, or else their order, tell them apart.
+/// Assigns each entry a key that is the same in the next reading. Lustre can print the same id for different
+/// entries. Such entries are distinguished by their start times, or else by their order.
 #[derive(Default)]
 struct Keys {
     occurrences: HashMap<u64, u64>,

@@ -95,7 +95,7 @@ pub(crate) fn retain_of_running_mdts(parameters: &Parameters, restrictions: &mut
         match line.split_ascii_whitespace().collect::<Vec<_>>()[..] {
             [_, "UP", "mdt", name, ..] => running.insert(name),
             [_, _, _, _, ..] => continue,
-            // A list that is not understood must not hide a restriction.
+            // Keep all restrictions if a line has an unknown format.
             _ => return,
         };
     }

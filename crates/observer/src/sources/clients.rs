@@ -44,7 +44,8 @@ fn read_target(
     let exports = format!("{directory}/exports");
     let nids = parameters.names(&exports);
 
-    // Every client connects to each MDT, but drops its connection to an OST that it does not use.
+    // Count the connected clients only on an MDT. Every client connects to each MDT, but drops its connection
+    // to an OST that it does not use.
     let mut connected = None;
     if *component == "mdt" {
         let count = nids.iter().map(|nid| count_mounts(parameters, &format!("{exports}/{nid}"))).sum();
@@ -52,7 +53,8 @@ fn read_target(
         connected = Some(count);
     }
 
-    // The ranker accepts entries that can fail, as those of `job_stats` do. These cannot.
+    // The ranker takes each entry as a `Result`, because reading `job_stats` can fail. The entries of clients
+    // are always `Ok`.
     let entries =
         nids.iter().filter_map(|nid| Some(Entry::of_client(nid, &read_stats(parameters, &exports, nid)?)));
     let Ok(mut ranked) = ranker.rank_target(name, now, entries.map(Ok::<_, Infallible>));
@@ -60,7 +62,8 @@ fn read_target(
         parameters.note_problem(format!("too many clients on {name} to rank all of them"));
     }
 
-    // The metrics also need the units. Reading a few files again is cheaper than keeping all of them.
+    // The metrics also need the units, which the ranked entries lack. Read the files of the busiest clients
+    // again. That is cheaper than keeping the files of all clients in memory.
     for client in &ranked.busiest {
         let text = read_stats(parameters, &exports, &client.id).unwrap_or_default();
         for operation in stats::operations(&text) {

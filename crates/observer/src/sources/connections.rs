@@ -53,7 +53,7 @@ pub(crate) fn of(parameters: &Parameters, owner: Owner) -> Vec<Connection> {
     let mut connections = Vec::new();
     for (directory, file) in state_files {
         for name in parameters.names(directory) {
-            // Older versions also list an MDT's connections under `osc`.
+            // Skip the connections of MDTs, which older Lustre versions also list under `osc`.
             if owner == Owner::Client && name.contains("-osc-MDT") {
                 continue;
             }

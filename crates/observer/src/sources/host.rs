@@ -126,7 +126,7 @@ fn read_services(parameters: &Parameters, metrics: &mut Metrics) -> BTreeMap<&'s
 }
 
 /// Returns the services in which an NRS policy is holding requests back. Requests also queue up in such a
-/// policy if no thread is free, so most threads must be idle.
+/// policy if no thread is free. A service therefore counts only if most of its threads are idle.
 fn rate_limited_services(parameters: &Parameters) -> Vec<&'static str> {
     let mut services = Vec::new();
     for directory in SERVICES.iter().filter_map(|(path, _)| path.strip_suffix("/stats")) {

@@ -184,7 +184,8 @@ pub(crate) struct BulkIo {
 
 impl BulkIo {
     fn add(&mut self, bucket: histogram::Bucket<'_>) {
-        /// A bucket spans from half of its bound to its bound, so its middle is 750 µs per millisecond.
+        /// A bucket spans from half of its upper bound to its upper bound, so its middle is at 75% of the
+        /// bound. That is 750 µs for each millisecond of the bound.
         const MIDDLE_MICROSECONDS: u64 = 750;
         let histogram::Bucket { title, size, reads, writes } = bucket;
         match title {

@@ -47,8 +47,9 @@ struct Pool {
 }
 
 impl Pool {
-    /// Parses a pool's `glb-*` file. Returns `None` if it sets no limit, because every pool has a record for
-    /// each id that writes to its OSTs (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
+    /// Parses a pool's `glb-*` file. Returns `None` if the file sets no limit. Records alone do not show a
+    /// limit, because every pool has a record for each id that writes to its OSTs (`qmt_lqe_read`,
+    /// lustre/quota/qmt_entry.c).
     fn parse(name: &str, text: &str) -> Option<Self> {
         let limits = records(text, LIMIT_FIELDS);
         if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {

@@ -11,7 +11,7 @@ use super::{AlertKind, PolicyAlert, SuggestedAction};
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(from = "AlertJson", into = "AlertJson")]
 pub struct StatusAlert {
-    /// Its `started_ms` is 0 if the engine is too old to report a start time.
+    /// `common.started_ms` is 0 if the engine's version is too old to report a start time.
     pub common: PolicyAlert,
 }
 

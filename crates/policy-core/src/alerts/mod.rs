@@ -71,7 +71,7 @@ impl AlertKind {
         AlertId::new(&self.to_string(), subject)
     }
 
-    /// [`find`] sets the start time.
+    /// Creates a warning of this kind. [`find`] sets its start time later.
     fn warning(self, subject: &str, text: String, suggested_action: Option<SuggestedAction>) -> PolicyAlert {
         PolicyAlert {
             id: self.id(subject),
@@ -89,7 +89,7 @@ impl AlertKind {
     }
 }
 
-/// The name in JSON.
+/// Writes the name that the kind has in JSON.
 impl std::fmt::Display for AlertKind {
     fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
         self.serialize(f)
@@ -264,7 +264,8 @@ fn changelog_alert(
         return Some(AlertKind::ChangelogGap.warning(mdt, text, list_changelog_users));
     }
 
-    // Without a failed test, the MDT may just be idle, so this is only a warning.
+    // No probe has shown that records are missing, so the MDT may just be idle. This is therefore only a
+    // warning.
     if changelog.last_record.is_none() && index.uptime_seconds > MAX_SILENCE.as_secs() {
         let advice = changelog_user_advice(mdt, user);
         let text = format!("{mdt} has never delivered a changelog record; {advice}");
@@ -346,7 +347,7 @@ fn overdue_catalog(catalog: &CatalogStatus) -> Option<PolicyAlert> {
 fn blocked(rule: &RuleStatus) -> Option<PolicyAlert> {
     let reason = rule.state.blocked.as_ref()?;
     let (kind, advice, action) = match reason {
-        // These are part of normal operation.
+        // These two reasons are part of normal operation, and raise no alert.
         Blocked::IndexIncomplete | Blocked::SlotsReserved => return None,
         Blocked::ClockJump | Blocked::ClockAhead => {
             (AlertKind::ClockJump, "", Some(SuggestedAction::CheckClock))

@@ -1,8 +1,8 @@
 //! Writes the layers of one catalog, a bounded piece at a time.
 //!
 //! The index keeps changing meanwhile. The indexer queues the FID of each changed row in the transaction that
-//! changes it. A draft reads the queue before the rows, so a row that changes later is in a later batch, and
-//! thereby in the next layer or catalog.
+//! changes it. A draft reads the queue before it reads the rows. If a row changes after that, its FID is in a
+//! later batch of the queue, and the next layer or catalog includes the change.
 
 use super::reader::MAX_LAYERS;
 use super::state::QueueState;
@@ -26,7 +26,8 @@ pub(super) struct Draft {
     /// The last batch of the queue that the layers cover.
     pub position: BatchId,
     pub current_until: Timestamp,
-    /// The entries that were written without their details. The next catalog tries them again.
+    /// The entries that were written without the details that only Lustre has, such as further names. The
+    /// next catalog tries to read these details again.
     pub partial: Vec<Fid>,
     first_position: BatchId,
     earlier_layers: usize,
@@ -42,9 +43,9 @@ enum Phase {
     AllRows {
         after: Fid,
     },
-    /// The FIDs of the next layer are not read yet.
+    /// The next step reads the FIDs for the next layer from the queue.
     Queue,
-    /// `remaining` is in descending order.
+    /// The draft writes the entries of the FIDs in `remaining`, which is in descending order.
     Changes {
         remaining: Vec<Fid>,
         is_last_layer: bool,
@@ -53,9 +54,10 @@ enum Phase {
 }
 
 impl Draft {
-    /// Starts a full catalog. The caller must already have stopped the trimming of the queue of changes.
+    /// Starts a full catalog. The caller must already have stopped the deletion of old batches from the queue
+    /// of changes, by storing `is_writing_full`.
     pub(super) fn full(id: CatalogId, current_until: Timestamp, ports: Ports<'_>) -> Result<Self> {
-        // The rows already have the changes that are queued now.
+        // Skip the changes that are in the queue now, because the rows already include them.
         let mut position = BatchId::default();
         loop {
             let batches = ports.index.peek_after(Queue::Catalog, position, MAX_CHANGES_PER_LAYER)?;
@@ -176,7 +178,8 @@ impl Draft {
         Ok(if is_last_layer { Phase::Done } else { Phase::Queue })
     }
 
-    /// Completes the items with what only Lustre has, and appends them to the current layer.
+    /// Reads from Lustre the details that the index lacks, adds them to the items, and appends the items to
+    /// the current layer.
     fn add(&mut self, mut items: Vec<Item>, ports: Ports<'_>) -> Result<()> {
         let mut lacking: Vec<&mut CatalogEntry> = Vec::new();
         for item in &mut items {

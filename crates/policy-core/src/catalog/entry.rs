@@ -18,7 +18,7 @@ pub struct CatalogEntry {
     /// The names of the entry. The root has none, and any other directory has one. A file can have fewer
     /// names here than `attributes.links`, because Lustre records only as many names as fit in 4096 bytes.
     pub names: Vec<Link>,
-    /// `restored` is not stored. The size of a file can be the MDT's estimate.
+    /// A catalog does not store `attributes.restored`. The size of a file can be the MDT's estimate.
     pub attributes: Attributes,
     pub directory: Option<DirectoryLayout>,
     pub special: Option<SpecialFile>,

@@ -4,13 +4,15 @@ use crate::documents::{self, Cursors, IndexerState, MdtIndex};
 use crate::ports::{Clock, Index, Result};
 use crate::time::{Timestamp, Uptime};
 
-/// The index measures its progress in uptime, which stands still while no engine runs. So this notes the
-/// uptime together with the time of day, and waits until the index has passed that uptime.
+/// Finds the time of day up to which the index is current. The index measures its progress in the engine's
+/// uptime, which does not advance while no engine runs. `Freshness` therefore notes an uptime together with
+/// the time of day, and waits until the progress of the index has passed that uptime.
 #[derive(Debug, Default)]
 pub(super) struct Freshness {
     awaited: Option<(Uptime, Timestamp)>,
-    /// `None` until this worker has seen the index catch up. An index from a backup looks complete until the
-    /// readers have found the gap.
+    /// The index has every change from before this time. `None` until this worker has seen the index catch up
+    /// with the changelogs. Before that, an index that was restored from a backup can look complete, because
+    /// the readers have not yet found the gap in the changelogs.
     pub current_until: Option<Timestamp>,
     /// A scan has made up for all changelog records that are known to be lost.
     pub is_complete: bool,

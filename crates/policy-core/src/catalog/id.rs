@@ -20,8 +20,8 @@ pub struct InvalidName;
 pub struct SourceId {
     /// The id that the movers store in Lustre and in each destination.
     pub file_system_id: u128,
-    /// The CRC-32 of the identity that the policy engine stores in Lustre. It keeps a new file system apart
-    /// from a lost one, even if an administrator has given it the lost one's id.
+    /// The CRC-32 of the identity that the policy engine stores in Lustre. The checksum distinguishes a new
+    /// file system from a lost one, even if an administrator has given both the same `file_system_id`.
     pub identity_checksum: u32,
 }
 
@@ -94,8 +94,8 @@ impl CatalogId {
         file.strip_prefix(MANIFESTS)?.strip_suffix(MANIFEST_SUFFIX)?.parse().ok()
     }
 
-    /// Returns the name of the *seal*, an empty file. It shows that the manifest of this full catalog may
-    /// still be stored at any time.
+    /// Returns the name of the *seal*, an empty file that protects the parts of this full catalog from
+    /// deletion. Once the seal exists, the catalog's manifest can appear at any time.
     pub(super) fn seal_file(self) -> String {
         format!("{}{:016x}{SEAL_SUFFIX}", self.source.series_directory(self.series), self.nonce)
     }

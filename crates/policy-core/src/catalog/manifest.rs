@@ -20,7 +20,7 @@ const MAX_JSON_BYTES: u64 = 256 << 20;
 pub struct Manifest {
     pub version: u64,
     pub id: CatalogId,
-    /// The catalog whose layers lie below those of this one. `None` in a full catalog.
+    /// The catalog that this incremental catalog builds on. `None` in a full catalog.
     pub previous: Option<CatalogId>,
     pub fsname: String,
     pub written: Timestamp,
@@ -82,7 +82,8 @@ impl Manifest {
         store.put(&file, &content)
     }
 
-    /// Each predecessor has a lower number, so following them ends at the full catalog.
+    /// Returns whether the predecessor and all parts belong to this catalog's series. The predecessor must
+    /// also have a lower number, so that the chain of predecessors ends at the full catalog.
     fn names_only_own_files(&self) -> bool {
         let id = self.id;
         let has_valid_predecessor = match self.previous {

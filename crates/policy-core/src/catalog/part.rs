@@ -42,7 +42,7 @@ impl From<CatalogEntry> for Item {
     }
 }
 
-/// Stores a layer part by part. After an error, drop it.
+/// Stores a layer part by part. The writer must not be used after an error.
 #[derive(Debug)]
 pub struct LayerWriter {
     /// The start of the names of the parts.
@@ -53,7 +53,7 @@ pub struct LayerWriter {
 }
 
 impl LayerWriter {
-    /// Starts a layer of `catalog`. Each of its layers needs another number.
+    /// Starts a layer of `catalog`. The number `layer` must differ for each layer of that catalog.
     pub fn new(catalog: CatalogId, layer: usize) -> Self {
         let directory = catalog.source.series_directory(catalog.series);
         let prefix = format!("{directory}{:06}-{:016x}-{layer}", catalog.number, catalog.nonce);

@@ -8,7 +8,8 @@ use super::{CatalogEntry, CatalogError, CatalogId, Damage, Item, Layer, Manifest
 use crate::Fid;
 use crate::ports::CatalogStore;
 
-/// The most layers, and the most catalogs, of one series. This bounds a reader's memory.
+/// The maximum number of layers in one series, and also the maximum number of its catalogs. This bounds a
+/// reader's memory.
 pub(super) const MAX_LAYERS: usize = 2048;
 
 /// The namespace at one time. It holds no entries in memory.

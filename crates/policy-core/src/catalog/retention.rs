@@ -25,7 +25,8 @@ pub(super) struct Expiry {
 }
 
 impl Retention {
-    /// Changes nothing. `nonce` makes the name of a new mark unique.
+    /// Returns the steps that delete the expired series, without performing them. `nonce` makes the name of a
+    /// new expiry mark unique.
     pub(super) fn plan_expiry(
         self,
         source: SourceId,
@@ -58,8 +59,9 @@ impl Retention {
 
     /// Returns the series that describes the file system as it was `keep` ago, or `None` if all must be kept.
     ///
-    /// Both the age and the number of the later series must suffice. By age alone, a clock that is ahead
-    /// would delete the history. By number alone, a burst of full catalogs would.
+    /// The returned series must be old enough, and enough later series must exist. With only the test of the
+    /// age, a clock that is ahead would delete the history. With only the test of the number, a burst of full
+    /// catalogs would delete it.
     fn oldest_kept_series(
         self,
         catalogs: &[CatalogId],

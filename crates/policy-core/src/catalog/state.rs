@@ -74,8 +74,8 @@ impl QueueState {
 /// Deletes the oldest batches of [`Queue::Catalog`] that are already in the catalogs of all `destinations`.
 /// It must also run if there are no destinations, because the indexer always fills the queue.
 pub fn trim_queue(destinations: &[String], index: &dyn Index) -> Result<Step> {
-    // The batches are read before the states. A full catalog that starts later finds their changes in the
-    // rows.
+    // Read the batches before the states of the destinations. A full catalog that starts after this point
+    // does not need these batches, because the rows already include their changes.
     let mut batches = index.peek(Queue::Catalog, Queue::Catalog.batch_len())?;
     if index.queue_size(Queue::Catalog)?.changes <= MAX_QUEUED_CHANGES {
         for destination in destinations {

@@ -1,8 +1,9 @@
 //! Gives each entry of a catalog its paths.
 //!
 //! The entries were read from Lustre at different times, and a catalog can be forged. So a parent can be
-//! missing, directories can form a cycle, and two can have the same name. A directory that has no place of
-//! its own is an *orphan*, and so is a file none of whose names has a place.
+//! missing, directories can form a cycle, and two directories can have the same name. A directory that gets
+//! no position in the tree for such a reason is an *orphan*. A file is an orphan if none of its names can be
+//! placed in the tree.
 
 use std::cmp::Reverse;
 
@@ -84,8 +85,8 @@ impl Tree {
     /// Returns the directories with their paths, each after its parent. The first is the root, whose path is
     /// empty. If the catalog lacks the root, a private directory with the zero FID stands in for it.
     ///
-    /// [`ORPHANS_DIRECTORY`] is such a directory too. It is included only if a *directory* is an orphan; see
-    /// [`Self::orphans_directory`].
+    /// [`ORPHANS_DIRECTORY`] is also a private directory with the zero FID. It is included only if a
+    /// *directory* is an orphan; see [`Self::orphans_directory`].
     pub fn directories(
         &self,
     ) -> impl DoubleEndedIterator<Item = (Vec<u8>, &CatalogEntry)> + ExactSizeIterator {
@@ -103,9 +104,9 @@ impl Tree {
         self.others
     }
 
-    /// Returns the paths of an entry, at least one. A name without a place is left out, and an orphan has
-    /// one path in [`ORPHANS_DIRECTORY`]. Two files can have the same path, if one was just replacing the
-    /// other.
+    /// Returns the paths of an entry, at least one. A name is left out if it is reserved, or if its directory
+    /// is not in the tree. An orphan has one path in [`ORPHANS_DIRECTORY`]. Two files can have the same path,
+    /// if one was replacing the other while the catalog was written.
     pub fn paths(&self, entry: &CatalogEntry) -> Vec<Vec<u8>> {
         if entry.is_directory()
             && let Some(position) = self.positions.get(&entry.fid)

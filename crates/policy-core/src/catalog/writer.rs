@@ -4,12 +4,14 @@
 //! continue meanwhile, and take precedence.
 //!
 //! No file is ever overwritten. Before the worker publishes or deletes, it confirms that its engine is still
-//! the active one, and it deletes only files that it has listed before that. An engine that has been replaced
-//! can thus not harm the catalogs of its successor, however late it acts.
+//! the active one. It deletes only files that it has listed before that confirmation. An engine that has been
+//! replaced can thus not harm the catalogs of its successor, however late it acts.
 //!
-//! The manifest of such an engine can also appear late, and is then either whole or not listed. Parts are
-//! deleted only in a series that has expired, which hides its manifests, or in one without a *seal*. The
-//! worker stores the seal of a full catalog before its last confirmation, so every successor finds it.
+//! A replaced engine can also store a manifest late. That catalog is then either complete or not listed,
+//! because parts are deleted in only two cases. Either their series has expired, and its manifests are no
+//! longer listed. Or their series has no *seal*, an empty file that the worker stores for a full catalog
+//! before its last confirmation. Every successor therefore finds the seal of a catalog that can still be
+//! published.
 
 use std::time::Duration;
 
@@ -140,8 +142,8 @@ impl Writer {
     /// Does the work of one step. A catalog whose draft fails is abandoned.
     fn work(&mut self, ports: Ports<'_>) -> Result<Step> {
         let is_due = ports.clock.now().mono >= self.next_catalog;
-        // After a start, a complete index catches up within seconds. Waiting for that gives the first catalog
-        // a current time. An index that stays behind delays it by one interval.
+        // After the engine starts, a complete index catches up within seconds. Wait for that, so that the
+        // first catalog is current. If the index stays behind, start the catalog after one interval anyway.
         let is_ready = self.freshness.current_until.is_some()
             || ports.clock.now().mono >= self.next_catalog + self.settings.interval;
 
@@ -183,8 +185,8 @@ impl Writer {
             }
         }
 
-        // Without a previous catalog to build on, check again soon, because the index may then allow a full
-        // catalog.
+        // If there is no previous catalog, no incremental one has started. Check again soon, because the
+        // index may then be ready for a full catalog.
         let now = ports.clock.now();
         self.next_catalog = now.mono + self.settings.interval.min(MAX_RETRY_DELAY);
 
@@ -192,7 +194,8 @@ impl Writer {
         // the previous series has.
         let is_full_due = base.is_none_or(|base| self.needs_successor(base, now.into()));
         if is_full_due && can_start_full && self.full.is_none() && now.mono >= self.next_full_attempt {
-            // An outdated listing must not make the parts of the last catalog look like leftovers.
+            // The listing can be outdated and lack the last catalog. Its series number must not be used
+            // again, because its parts would then be deleted as the remains of a failed attempt.
             let last = self.state.last.map(|last| last.id).filter(|id| id.source == source);
             let series = catalogs.last().copied().max(last).map_or(1, |id| id.series.saturating_add(1));
             self.start_full(source, series.max(listing.first_series(source)), ports)?;
@@ -215,7 +218,7 @@ impl Writer {
         let Some(last) = self.state.last else { return Ok(None) };
         let CatalogId { source, series, number, .. } = last.id;
 
-        // With a later catalog in the destination, the index is from a backup.
+        // If the destination has a later catalog than `last`, the index was restored from a backup.
         let is_newest = catalogs.contains(&last.id)
             && catalogs.last().is_some_and(|newest| (newest.series, newest.number) == (series, number));
         let has_room = last.layers < MAX_LAYERS && (number as usize) < MAX_LAYERS;
@@ -224,7 +227,8 @@ impl Writer {
             return Ok(None);
         }
 
-        // A series that has lost a file is useless from there on.
+        // Check that no manifest or part of the series is missing. A catalog that builds on a missing file
+        // would be useless.
         let mut numbers: Vec<u32> =
             catalogs.iter().filter(|id| id.series == series).map(|id| id.number).collect();
         numbers.dedup();
@@ -250,9 +254,10 @@ impl Writer {
         age >= self.settings.full_interval || last.layers.max(last.id.number as usize) >= LONG_SERIES
     }
 
-    /// Starts a full catalog. No catalog has the series number `series` or a higher one. The new catalog
-    /// takes the first such number whose directory has no seal. Any parts in that directory are left over
-    /// from attempts that can no longer be published.
+    /// Starts a full catalog. The caller ensures that no catalog has the series number `series` or a higher
+    /// one. The new catalog takes the first of these numbers whose directory has no seal (see
+    /// [`CatalogId::seal_file`]). Any parts in that directory are left over from attempts that can no longer
+    /// be published.
     fn start_full(&mut self, source: SourceId, mut series: u32, ports: Ports<'_>) -> Result<()> {
         let leftovers = loop {
             let files = ports.destination.list(&source.series_directory(series))?;

@@ -96,7 +96,7 @@ impl<T> Expression<T> {
         }
     }
 
-    /// Returns the expressions of which one must be true for this one to be true.
+    /// Returns the alternatives of this expression. The expression is true if at least one of them is true.
     pub(crate) fn alternatives(&self) -> &[Self] {
         match self {
             Self::Constant(false) => &[],

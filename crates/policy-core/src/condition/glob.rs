@@ -21,7 +21,8 @@ fn matches<T, I>(mut pattern: &[Element<T>], mut items: I, accepts: impl Fn(&T, 
 where
     I: Iterator + Clone,
 {
-    // The pattern after the last star, and the items that this star has not consumed.
+    // The state for backtracking: the rest of the pattern after the last star, and the items that this star
+    // has not consumed.
     let mut last_star = None;
     loop {
         match pattern {
@@ -260,7 +261,8 @@ fn parse_path(text: &str, mount: &Path) -> Result<Vec<Element<Glob>>, ParseError
         let Some(relative) = Path::new(text).strip_prefix(mount).ok().and_then(Path::to_str) else {
             return Err(ParseError::OutsideMount { path: text.to_owned(), mount: mount.to_owned() });
         };
-        // The prefix `./` gets past the two checks above: the rest may be empty, or start with `~` or `$`.
+        // The relative path may be empty, or start with `~` or `$`. The prefix `./` keeps the two checks
+        // above from rejecting it.
         return parse_path(&format!("./{relative}"), mount);
     }
 

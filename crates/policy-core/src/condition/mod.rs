@@ -26,7 +26,7 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Copy)]
 pub struct FileView<'a> {
     pub attributes: &'a Attributes,
-    /// Anything but [`Accuracy::Current`] occurs only for deleted files.
+    /// Always [`Accuracy::Current`], unless the file is deleted.
     pub accuracy: Accuracy,
     pub name: Option<&'a [u8]>,
     /// Relative to the root of the file system.

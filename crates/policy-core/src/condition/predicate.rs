@@ -169,7 +169,8 @@ impl Predicate {
         }
     }
 
-    /// Returns the first second in which the comparison of an age has its final result.
+    /// Returns the time at which the result of an age comparison changes, if the file stays as it is. Returns
+    /// `None` for other comparisons.
     pub(super) fn changes_at(&self, file: &Attributes) -> Option<Timestamp> {
         let Self::Age(time, comparison, age) = self else { return None };
         let reached = time.of(file).plus(*age);

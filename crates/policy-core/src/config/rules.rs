@@ -27,7 +27,7 @@ const MAX_PARALLEL_REQUESTS: usize = 100_000;
 pub(crate) const MAX_PARALLEL_OPERATIONS: usize = 256;
 /// `LUSTRE_MIRROR_COUNT_MAX` in Lustre 2.12 and 2.15.
 const MAX_MIRRORS: usize = 16;
-/// Shorter than the default for archiving, so that a file is placed before it is archived.
+/// Shorter than the default for archiving, so that a file is mirrored or migrated before it is archived.
 const DEFAULT_PLACEMENT_QUIET: Duration = MINUTE.saturating_mul(10);
 
 pub(super) const COMMON_KEYS: &[&str] = &["name", "action", "when", "unless", "every", "limits"];

@@ -53,7 +53,8 @@ const DEFAULT_SCAN_THREADS: usize = 8;
 const MAX_SCAN_THREADS: usize = 256;
 /// Relative to the mount point, so that the journal is not on the disk of the index.
 const DEFAULT_JOURNAL_DIR: &str = ".coordinatool-policy";
-/// Leaves five minutes for the index and for the writing, so that a catalog is at most 15 minutes old.
+/// A catalog should be at most 15 minutes old. This interval leaves five minutes for the index to catch up,
+/// and for writing the catalog.
 const DEFAULT_CATALOG_INTERVAL: Duration = Duration::from_secs(600);
 const DEFAULT_KEEP_CATALOGS: Duration = DAY.saturating_mul(7);
 
@@ -72,8 +73,9 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let mount = file.required("mount", "the mount point of the Lustre client");
     let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
 
-    // Undelete needs the record of a deleted file for at least as long as its copy is kept. The quarantine
-    // gets a margin, because it lasts longer while its rule is paused.
+    // Undelete needs the record of a deleted file for at least as long as its copy is kept. The records of
+    // files in the purge quarantine get 30 extra days, because a file stays there longer while its rule is
+    // paused.
     let policy = read_policy(file, &mount, rule_reading);
     let default_keep_deleted = match rule_reading {
         Rules::Read(_) => longest_grace(&policy).max(longest_quarantine(&policy) + 30 * DAY),
@@ -97,7 +99,8 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     let journal_dir = file.optional("journal_dir", parse_path);
     let unarchived_alert = file.optional("unarchived_alert", parse_interval_or_never);
     let catalog_interval = file.optional("catalog_interval", parse_interval_or_never);
-    // By default, data is overdue a day after every archive rule could have taken it.
+    // By default, unarchived data raises an alert one day after the longest `quiet` time of the archive
+    // rules.
     let default_unarchived_alert = longest_archive_quiet(&policy).map(|quiet| quiet + DAY);
 
     Some(Config {

@@ -107,8 +107,8 @@ impl Recorder<'_> {
         Ok(failed)
     }
 
-    /// Sets the time of the deletion to now, which starts the grace period. With changelogs, the evidence
-    /// becomes `Pending`, until the path search has found the final path.
+    /// Sets the time of the deletion to now, which starts the grace period. If the engine reads changelogs,
+    /// `record.evidence` is `Pending` until the path search has found the final path.
     fn start_grace_period(&self, record: &mut Deleted, last_name: Option<&FormerName>) {
         record.logged = last_name.map(|name| name.until);
         record.time = self.now;
@@ -127,9 +127,10 @@ impl Recorder<'_> {
         last_name: Option<&FormerName>,
         transaction: &mut Transaction,
     ) -> Result<()> {
-        // All other states are final for the indexer. A removal or an undelete has taken the copy, or the
-        // file has moved to another MDT, which a changelog record that is applied out of order must not undo.
-        // A removal or an undelete can also take the copy right now, so compare and set.
+        // The indexer may change only the states `Absent` and `Kept`. In any other state, a removal or an
+        // undelete has taken the copy, or the file has moved to another MDT. A changelog record that is
+        // applied out of order must not undo that. A removal or an undelete can also take the copy at this
+        // very moment, so use compare-and-set.
         let can_change = matches!(stored.copy, CopyState::Absent | CopyState::Kept);
         if let Some(reported) = copy_state_from_changelog(changes)
             && can_change
@@ -141,15 +142,17 @@ impl Recorder<'_> {
         let mut record = stored.clone();
         mark_outdated_attributes(&mut record, changes);
 
-        // The file has lost a name after the one in the record, so it was deleted later than the record says.
+        // If the changelog has a later unlink than `record.logged`, the file was deleted later than the
+        // record states.
         let is_newer =
             |name: &FormerName| record.logged.is_none_or(|logged| name.until.order() > logged.order());
         if can_change && last_name.is_some_and(is_newer) {
             self.start_grace_period(&mut record, last_name);
         }
 
-        // This unlink can be that of another hard link, whose path must be searched. A `Pending` record, which
-        // a new grace period also produces, gets that search anyway from `queue_path_searches`.
+        // The unlink can belong to another hard link of the file, so queue a search for its path. A `Pending`
+        // record, such as one whose grace period has just restarted, needs no entry here, because
+        // `queue_path_searches` queues it.
         if has_unlink(changes) && record.evidence != Evidence::Pending {
             transaction.enqueue(Queue::PathSearches, &[Change::ReadAgain(record.fid)]);
         }
@@ -185,14 +188,15 @@ fn entry_from_changelog(name: &FormerName) -> Entry {
     }
 }
 
-/// The file can no longer be read, but undelete must not take its outdated attributes for the last ones.
+/// Marks in the record which attributes have changed since the file was last read. The deleted file cannot be
+/// read again, and undelete must not treat outdated attributes as current.
 fn mark_outdated_attributes(record: &mut Deleted, changes: &[Change]) {
     let file = &mut record.attributes;
     for change in changes {
         match change {
             Change::Dirtied(_) => file.hsm.flags = (file.hsm.flags | HS_DIRTY) & !HS_RELEASED,
-            // A file that was indexed as empty may have received data. Lustre marks only files with a copy as
-            // dirty, so set the flag here.
+            // A file that was indexed as empty may have received data. Lustre sets the `dirty` flag only on
+            // files that have a copy, so set the flag here.
             Change::Written(_) if file.size == 0 && record.accuracy != Accuracy::NeverRead => {
                 file.hsm.flags |= HS_DIRTY
             }
@@ -237,16 +241,16 @@ fn initial_copy_state(
 
 /// Deletes the earlier record of a file that has been deleted a second time, because the file needs a new
 /// record with a new grace period. This happens if an MDT has lost the first deletion in a crash. It also
-/// happens if the file has come back from the quarantine, and its record has since stood for one of its
-/// names.
+/// happens if the file has come back from the purge quarantine, and the earlier record has since described
+/// only one of the file's names.
 fn delete_outdated_record(earlier: Option<&Deleted>, index: &dyn Index) -> Result<()> {
     if let Some(earlier) = earlier
         && (matches!(earlier.copy, CopyState::Absent | CopyState::Kept)
             || [CopyState::HardLinkOf(earlier.fid), CopyState::Undeleted(earlier.fid)]
                 .contains(&earlier.copy))
     {
-        // The empty commit fails if another engine has taken over. The record could then be a new one of that
-        // engine, and must not be deleted.
+        // The empty commit fails if another engine has taken over. That engine may have stored a new record
+        // for the file, which must not be deleted.
         index.commit(&Transaction::default())?;
         index.drop_record_if_copy_state_is(earlier.fid, earlier.copy)?;
     }

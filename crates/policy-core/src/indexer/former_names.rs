@@ -52,9 +52,10 @@ impl FormerNames {
 impl Indexer {
     /// Deletes the former names that no deletion can need any more.
     ///
-    /// This takes at least two calls. The first only chooses a cutoff. A later one deletes the names that
-    /// were lost before it, once the deletions of a further `RETENTION` have their final paths. Unreadable
-    /// files or directories extend that wait to `RETENTION_DURING_ERRORS`.
+    /// This takes at least two calls. The first call only chooses a cutoff time. A later call deletes the
+    /// names that were lost before the cutoff. That call waits until all files that were deleted up to
+    /// `RETENTION` after the first call have their final paths. While files or directories are unreadable, it
+    /// waits for `RETENTION_DURING_ERRORS` instead.
     pub(super) fn forget_old_names(&mut self, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         let Some((cutoff, chosen_at)) = self.state.next_names_cutoff else {
             self.choose_names_cutoff(cursors, ports);
@@ -66,7 +67,7 @@ impl Indexer {
             return Ok(());
         }
 
-        // A deletion that waits for a retry will need the names later.
+        // A deleted file that waits for a retry will still need the former names to find its path.
         let has_errors = self.state.last_unreadable_directory >= Some(chosen_at)
             || ports.index.queue_size(Queue::FailedChanges)?.changes > 0;
         if has_errors && age < RETENTION_DURING_ERRORS {
@@ -78,8 +79,9 @@ impl Indexer {
         self.commit(ports, Transaction { forget_names_before: Some(cutoff), ..Transaction::default() })
     }
 
-    /// A cutoff in the future would leave later deletions without paths. It is therefore the earlier of two
-    /// times: that of the latest changelog record, and that of this host.
+    /// Chooses the time before which former names will be deleted. A time in the future would leave later
+    /// deletions without paths. The cutoff is therefore the time of the latest changelog record, or the time
+    /// of this host if that is earlier.
     fn choose_names_cutoff(&mut self, cursors: &Cursors, ports: Ports<'_>) {
         let now = RecordTime::from(Timestamp::from(ports.clock.now()));
         let latest = cursors.0.values().map(|cursor| cursor.after_latest_record).max();

@@ -1,7 +1,8 @@
 //! Determines the path that a name had when it was unlinked.
 //!
-//! The unlink record has the name and the directory. At that moment, each directory above had the first name
-//! that it has lost since. If it has lost none, it had its present name.
+//! The unlink record has the name and the directory. The directories above may have been renamed or removed
+//! since the unlink. For such a directory, the first rename or removal after the unlink shows the name that
+//! it had. Every other directory had its present name.
 //!
 //! The *first pass* of [`super::path_search`] looks the directories up in Lustre, and its second pass
 //! resolves the path again with the renames that were logged meanwhile. A *stripe* is the hidden part of a
@@ -63,8 +64,8 @@ impl Changelogs {
                 Self::All => true,
             };
 
-            // The changelog of an idle MDT has no record that could prove the absence of a gap. It fails the
-            // test only if the path depends on it, or if it is known to have lost records.
+            // The changelog of an idle MDT has no record that could prove the absence of a gap. Accept such a
+            // changelog, unless the path depends on that MDT, or the changelog is known to have lost records.
             let may_be_idle = match cursor.gapless_since {
                 Some(_) => cursor.last_gap.is_none(),
                 None => !cursor.user_lost,
@@ -74,24 +75,24 @@ impl Changelogs {
     }
 }
 
-/// What a directory on the way to the root was at the time of an unlink.
+/// The role or the name that an ancestor of an unlinked file had at the time of the unlink.
 enum Parent<'a> {
     Root,
     Named(&'a Link),
-    /// The parent adds no name to the path. It is a stripe of the directory with this FID, or it had this FID
-    /// at that time.
+    /// The parent adds no name to the path, and the search continues at this FID. Either the parent is a
+    /// stripe of the directory with this FID, or the parent itself had this FID at the time of the unlink.
     SameAs(Fid),
     /// Like `SameAs`, but the only evidence is the index.
     ProbablyStripeOf(Fid),
-    /// It belongs to Lustre or to coordinatool.
+    /// The parent belongs to Lustre or to coordinatool.
     Internal,
     Unknown,
 }
 
 pub(super) struct Resolver<'a> {
     pub names: &'a FormerNames,
-    /// The former names that were known in the first pass. Only for these is it certain that all earlier
-    /// changelog records of all MDTs have been read.
+    /// The former names that were known in the first pass. For each of these names, all earlier changelog
+    /// records of all MDTs have been read. That is not certain for the other entries of `names`.
     pub first_pass_names: &'a FormerNames,
     pub directories: &'a Directories,
     pub index: &'a dyn Index,
@@ -104,8 +105,9 @@ impl Resolver<'_> {
     /// This makes no call to Lustre. It returns `NeedsLookup` for the first directory that the caller has to
     /// look up, or to look up again, and `Unknown` after `MAX_DEPTH` steps.
     pub(super) fn resolve(&self, unlink: &FormerName) -> Result<Resolution> {
-        // A missing changelog record of a rename would make the path wrong. The MDT of the new parent logs a
-        // rename, so the path depends on the changelogs of all MDTs that it passes through.
+        // If the changelog record of a rename is missing, the path is wrong. A rename is logged by the MDT of
+        // the new parent. The path therefore depends on the changelog of every MDT that holds one of its
+        // directories.
         let mut mdts = BTreeSet::from([unlink.mdt]);
         let mut has_guessed_stripe = false;
 
@@ -121,8 +123,8 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
-            // A rename that was unknown in the first pass may have happened after that pass looked up the
-            // directories, so the lookups must be repeated.
+            // If the first pass did not know this rename, the rename may have happened after that pass looked
+            // up the directories. The lookups must then be repeated.
             let former = self.names.name_at(link.parent, unlink.until);
             if former != self.first_pass_names.name_at(link.parent, unlink.until) {
                 return Ok(Resolution::NeedsLookup(link.parent));
@@ -166,7 +168,7 @@ impl Resolver<'_> {
             (_, Some(former)) if former.lost.cause == NameLoss::Predecessor => {
                 Parent::SameAs(former.lost.link.parent)
             }
-            // The directory has been renamed or removed since.
+            // The directory was renamed or removed after the unlink.
             (_, Some(former)) => Parent::Named(&former.lost.link),
             (Location::Named(present), None) => Parent::Named(present),
             (Location::StripeOf(striped), None) => Parent::SameAs(*striped),
@@ -182,15 +184,17 @@ impl Resolver<'_> {
             // if the clock of its MDT is behind.
             Some(last) if last.lost.cause == NameLoss::DirectoryRemoved => Parent::Named(&last.lost.link),
             Some(_) => Parent::Unknown,
-            // A directory that is gone without any record may have been a stripe.
+            // A directory that has disappeared without any changelog record may have been a stripe of a
+            // striped directory.
             None => {
                 self.owner_of_deleted_stripe(child, link)?.map_or(Parent::Unknown, Parent::ProbablyStripeOf)
             }
         })
     }
 
-    /// The stripes of a directory are deleted without records. The index has the directory itself as the
-    /// parent of `child`, provided that it has indexed this very name.
+    /// Returns the striped directory to which the deleted stripe `link.parent` belonged. Lustre deletes
+    /// stripes without changelog records. But the index stores the striped directory as the parent of
+    /// `child`, provided that it has indexed `child` under the name in `link`.
     fn owner_of_deleted_stripe(&self, child: Fid, link: &Link) -> Result<Option<Fid>> {
         let indexed = match self.index.row(child)? {
             Some(row) => Link { parent: row.entry.parent, name: row.entry.name },

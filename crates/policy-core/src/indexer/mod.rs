@@ -58,8 +58,9 @@ pub struct Indexer {
 }
 
 impl Indexer {
-    /// Fails if the index belongs to another file system. No other worker may start before this has
-    /// succeeded: all indexed files would appear deleted, and their copies may be the only data left.
+    /// Fails if the index belongs to another file system. No other worker may start until this call has
+    /// succeeded. With the wrong file system, all indexed files would appear deleted, and their archive
+    /// copies may be the only data left.
     pub fn new(settings: Settings, ports: Ports<'_>) -> Result<Self> {
         let mut state: IndexerState = documents::load(ports.index, IndexerState::KEY)?;
         state.check_file_system(&settings.file_system)?;
@@ -84,9 +85,9 @@ impl Indexer {
     ///
     /// Each piece commits its own changes to the index. Returns `Step::Busy` if more work is waiting.
     pub fn step(&mut self, ports: Ports<'_>) -> Result<Step> {
-        // A cursor shows how far one changelog has been read. The cursors are read before the queue, so the
-        // queue holds every record that they cover. If one batch empties the queue, all these records have
-        // thus been applied.
+        // A cursor shows how far one changelog has been read. Load the cursors before reading the queue.
+        // Every record up to the cursors is then in the queue, or has been applied. If this step empties the
+        // queue, all these records have been applied.
         let cursors = Cursors::load(ports.index, &self.settings.mdts)?;
         let queued_until =
             cursors.0.values().map(|cursor| cursor.read_to_end_at).min().unwrap_or(self.state.uptime);

@@ -21,10 +21,12 @@ use crate::ports::{BatchId, Change, FormerName, NameLoss, Queue, Result, Transac
 use crate::time::Uptime;
 use crate::{Fid, undelete};
 
-/// A group takes a few seconds whatever its size, so this number limits the sustained rate of deletions.
+/// The number of files that take the two passes together. Such a group takes a few seconds whatever its size,
+/// so this number limits the sustained rate of deletions.
 const GROUP_FILES: usize = 65_536;
 
-/// Files between the two passes. They stay in the queue, so a new indexer starts with the first pass again.
+/// A group of files that has had its first pass, and waits for the second. The files stay in the queue, so a
+/// new indexer starts with the first pass again.
 #[derive(Debug)]
 pub(super) struct PathSearch {
     batches: Vec<BatchId>,
@@ -71,7 +73,7 @@ impl Indexer {
     }
 
     /// Takes the next files from the queue, without removing them, and runs the first pass for them. Returns
-    /// `None` if the queue is empty. All deletions that the index has are then final.
+    /// `None` if the queue is empty. In that case, all deleted files in the index have their final paths.
     fn start_group(&mut self, ports: Ports<'_>) -> Result<Option<PathSearch>> {
         let batches = ports.index.peek(Queue::PathSearches, GROUP_FILES)?;
         let mut fids: Vec<Fid> =
@@ -81,7 +83,8 @@ impl Indexer {
             return Ok(None);
         }
 
-        // After a full group, the queue can have further deletions, so `paths_final_until` must not advance.
+        // If the group has reached `GROUP_FILES`, the queue can hold further deletions, so
+        // `paths_final_until` must not advance.
         let covers_deletions_until = if fids.len() < GROUP_FILES {
             self.state.changes_applied_until
         } else {
@@ -118,9 +121,8 @@ impl Indexer {
 
         let mut directories = Directories::default();
         while !unresolved.is_empty() {
-            // Follow each path as far as the known directories allow, and collect the first unknown one of
-            // each.
-            // This is the first pass itself, so the resolver gets the same names twice.
+            // Follow each path as far as the known directories allow, and collect its first unknown
+            // directory. This is the first pass, so `names` and `first_pass_names` are the same.
             let resolver =
                 Resolver { names, first_pass_names: names, directories: &directories, index: ports.index };
             let mut needed = BTreeSet::new();
@@ -146,8 +148,8 @@ impl Indexer {
     }
 
     /// The second pass for a group: gives its records their final paths, removes its batches from the queue,
-    /// and commits. Files that need both passes again are queued anew. The changelogs must have been read
-    /// beyond the lookups of the first pass.
+    /// and commits. Files that need both passes again are queued anew. The readers must have read all
+    /// changelog records that were written before the lookups of the first pass ended.
     fn finish_group(&mut self, group: &PathSearch, cursors: &Cursors, ports: Ports<'_>) -> Result<()> {
         // Load the former names again. The readers have since added the renames that preceded the lookups.
         let mut names = FormerNames::default();
@@ -168,10 +170,10 @@ impl Indexer {
         for (fid, record) in group.fids.iter().zip(ports.index.deleted(&group.fids)?) {
             match self.finish_file(*fid, record, &pass, &mut transaction)? {
                 SearchResult::Finished => continue,
-                // This file has no final path yet, so the time does not advance.
+                // This file has no final path yet, so `paths_final_until` must not advance.
                 SearchResult::NeedsNewLookups => paths_final_until = self.state.paths_final_until,
-                // The time does advance here, because an unreadable directory must not keep every undelete
-                // waiting.
+                // `paths_final_until` advances despite this file, because an unreadable directory must not
+                // keep every undelete waiting.
                 SearchResult::UnreadableDirectory => {
                     self.state.last_unreadable_directory = Some(self.uptime(ports))
                 }
@@ -195,20 +197,23 @@ impl Indexer {
         pass: &SecondPass<'_>,
         transaction: &mut Transaction,
     ) -> Result<SearchResult> {
-        // The last name of a deleted file belongs to its record. All other lost names can be hard links.
+        // The last name that a deleted file has lost becomes the path in the file's own record. Each other
+        // lost name may have been a hard link.
         let lost_names = pass.resolver.names.of(fid);
         let (last_name, earlier_names) = match (&record, lost_names.split_last()) {
             (Some(_), Some((last, earlier))) => (Some(last), earlier),
             _ => (None, lost_names),
         };
 
-        // An unlink that the first pass did not have can be later than its lookups of the directories.
+        // If the first pass did not know the last unlink, that unlink may have happened after the directories
+        // were looked up.
         let first_pass_names = pass.resolver.first_pass_names.of(fid);
         if last_name.is_some() && last_name != first_pass_names.last() {
             return Ok(SearchResult::NeedsNewLookups);
         }
 
-        // A hard link with such a late unlink is left out, because that unlink has queued the file again.
+        // Leave out a hard link whose unlink the first pass did not know. That unlink has queued the file for
+        // another search.
         let mut hard_links = Vec::new();
         for unlink in
             earlier_names.iter().filter(|name| is_hard_link(name) && is_among(name, first_pass_names))
@@ -280,7 +285,8 @@ impl Indexer {
             // This unlink lacks the last-link flag, so any MDT could have logged the removal of a further
             // name.
             NameLoss::Unlinked => Changelogs::All,
-            // A crash of the MDT can undo a deletion, so the rest of its log must be complete.
+            // A crash of the MDT can undo a deletion, so the MDT's changelog must have no gap after the
+            // unlink.
             _ => Changelogs::Of(BTreeSet::from([unlink.mdt])),
         };
 
@@ -315,7 +321,8 @@ impl Indexer {
             return Ok(());
         }
 
-        // The records get the attributes of the file, which can be deleted, living or unknown to the index.
+        // The records of the hard links get the attributes of the file. The file may already be deleted, may
+        // still exist, or may be unknown to the index.
         let file = match record {
             Some(record) => record.clone(),
             None => match pass.ports.index.row(fid)? {
@@ -325,7 +332,7 @@ impl Indexer {
         };
 
         for (unlink, path) in hard_links {
-            // Records are stored by FID, so each name gets an artificial one.
+            // Records are stored by FID, so each hard link gets an artificial FID.
             let mut link_record = Deleted {
                 fid: other_name_key(fid, unlink.until),
                 uptime: self.uptime(pass.ports),
@@ -339,12 +346,13 @@ impl Indexer {
     }
 }
 
-/// Undelete gives each file its name with a link and an unlink. That is no hard link that a user could miss.
+/// Returns whether `name` was a hard link that a user has deleted. The hidden names of undelete do not count:
+/// undelete links each file to its real name, and then unlinks the hidden name.
 fn is_hard_link(name: &FormerName) -> bool {
     name.lost.cause == NameLoss::Unlinked && !undelete::is_hidden_name(&name.lost.link.name)
 }
 
-/// `names` is sorted by the order of the records.
+/// `names` must be in the order of their changelog records.
 fn is_among(name: &FormerName, names: &[FormerName]) -> bool {
     names.binary_search_by_key(&name.until.order(), |known| known.until.order()).is_ok()
 }

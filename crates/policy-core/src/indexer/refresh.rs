@@ -52,8 +52,9 @@ impl Indexer {
             }
         }
 
-        // A changelog record can stand for a change that no row shows, such as a directory's new layout. A
-        // deletion also changes the times of the directory.
+        // Queue every reported file for the catalogs, even if its row is unchanged. Some changes, such as a
+        // directory's new layout, do not appear in a row. Also queue the parents of deleted files, because a
+        // deletion changes the times of the directory.
         if self.state.completed_scan.is_some() {
             let parents = vanished.iter().filter_map(|file| Some(file.row.as_ref()?.entry.parent));
             let changed: Vec<_> = fids.iter().copied().chain(parents).collect();

@@ -44,7 +44,8 @@ impl NewRows {
     }
 
     fn note_changes(&mut self, entry: &Entry, previous: Option<&Entry>) {
-        // A row has only one name, so it does not show whether the others have changed.
+        // A row stores only one name. A file with several names therefore always counts as changed, because
+        // one of its other names may have changed.
         if previous.is_none_or(|old| differs_in_catalog(old, entry)) || entry.attributes.has_several_names() {
             self.changed.push(entry.fid);
         }

@@ -22,7 +22,8 @@ impl Indexer {
             return Ok(());
         }
 
-        // This is a counter, which each request increments. A scan stores the value at its start.
+        // Each request for a scan increments this counter. A scan stores the value that the counter had when
+        // the scan started.
         let requests = documents::load::<Controls>(ports.index, Controls::KEY)?.scan_requests;
         let is_due = self.state.completed_scan.as_ref().is_none_or(|last| {
             let age = self.state.uptime.since(last.ended_uptime);
@@ -40,8 +41,8 @@ impl Indexer {
         let started = ports.clock.now().into();
         self.state.running_scan = Some(Scan { number, started, gaps, requests, ..Scan::default() });
 
-        // `refresh` queues each directory for listing whose row is from an earlier scan, so this starts the
-        // walk.
+        // Refreshing the root starts the walk: if the row of a directory is from an earlier scan, `refresh`
+        // queues the directory to be listed.
         let transaction = self.refresh(&[Change::ReadAgain(ports.file_system.root())], ports)?;
         self.commit(ports, transaction)
     }
@@ -119,7 +120,8 @@ impl Indexer {
             }
         }
 
-        // An unseen file can be deleted, or it was being moved during the scan. Only the MDT can tell.
+        // If the scan has not seen a file, the file was either deleted or moved during the scan. Only a
+        // lookup on the MDT can show which.
         let transaction = self.refresh(&unseen, ports)?;
         scan.checked_up_to = Some(checked_up_to);
 

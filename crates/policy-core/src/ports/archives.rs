@@ -9,8 +9,9 @@ pub trait Archives {
     /// Checks in parallel that each file has a current copy of the right size, in each of its destinations.
     fn check(&self, files: &[&Details]) -> Vec<Result<CopyCheck>>;
 
-    /// Searches one archive, or all if it is unspecified. `file` is the last state of the deleted file. Its
-    /// reference decides if a copy does not fit its own record, or if the copies differ.
+    /// Searches for the copy of a deleted file in `archive`, or in all archives if that is unspecified.
+    /// `file` is the last state of the file. If the search fails because a copy does not fit its own record
+    /// or because the copies differ, the file's reference xattr selects the copy.
     fn find(&self, fid: Fid, archive: ArchiveId, file: &Attributes) -> Result<Option<StoredCopy>>;
 
     /// Moves a copy to another FID. Repeating an interrupted or completed call succeeds.

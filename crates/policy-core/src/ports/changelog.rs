@@ -92,7 +92,7 @@ pub struct FormerName {
 /// A reason to read a file again. The order of changes does not matter, and repeating one is harmless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Any other event. Queues also use it for a file without an event.
+    /// Any other changelog event. The queues also use this variant for a file that has had no event.
     ReadAgain(Fid),
     Restored(Fid),
     /// The file has changed since it was archived.

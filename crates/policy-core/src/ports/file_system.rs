@@ -20,14 +20,14 @@ pub trait FileSystem {
         sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
     ) -> Result<Vec<Result<()>>>;
 
-    /// Reads entries from the MDTs. As in [`Self::list`], the size can be the MDT's estimate, unless that is
-    /// zero.
+    /// Reads entries from the MDTs. The size of a file can be the MDT's estimate, as it can in
+    /// [`Self::list`]. An estimate of zero is not used.
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>>;
 
     /// Reads everything that a rule can test, including the extended attributes `xattrs`.
     fn inspect(&self, fids: &[Fid], xattrs: &[String]) -> Vec<Result<Lookup<Details>>>;
 
-    /// Finds the present places of directories that changelog records name.
+    /// Looks up the present location of each directory. The FIDs come from changelog records.
     fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>>;
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>>;
@@ -137,8 +137,8 @@ pub trait Rebuilder {
     /// Creates a directory, a symbolic link or an empty file.
     fn create(&self, path: &[u8], attributes: &Attributes) -> Result<Creation>;
 
-    /// Creates an empty file without a layout that only root can open, or returns the one that an
-    /// interrupted call has left.
+    /// Creates a placeholder: an empty file that has no layout, and that only root can open. If an
+    /// interrupted call has left a placeholder at `path`, returns that file instead.
     fn create_placeholder(&self, path: &[u8]) -> Result<Fid>;
 
     /// Deletes `path` if it is the name of this placeholder, and no import has begun.

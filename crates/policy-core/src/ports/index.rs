@@ -104,7 +104,7 @@ pub struct Transaction {
     pub expire_deleted: Vec<Fid>,
     /// Keeps an existing entry of the same FID and position.
     pub add_former_names: Vec<FormerName>,
-    /// Deletes the former names that were lost before this time.
+    /// Deletes the former names whose unlink or rename happened before this time.
     pub forget_names_before: Option<RecordTime>,
     pub pop: Vec<BatchId>,
     pub push: Vec<(Queue, Vec<Change>)>,
@@ -114,11 +114,11 @@ pub struct Transaction {
     pub put_deferrals: Vec<(String, Deferral)>,
     /// Deletes all notices of these rules.
     pub clear_notices: Vec<String>,
-    /// Deletes the notice of each file if it is one of this rule.
+    /// Each element is a rule and a file. Deletes the file's notice if it belongs to that rule.
     pub drop_notices: Vec<(String, Fid)>,
     /// Inserts or replaces notices.
     pub put_notices: Vec<Notice>,
-    /// Keys and JSON texts.
+    /// Stores these documents. Each element is a key and a JSON text.
     pub put_documents: Vec<(String, String)>,
 }
 

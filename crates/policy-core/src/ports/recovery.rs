@@ -18,8 +18,9 @@ pub trait OldCopies {
     /// Prepares the archive for a new file that is about to become a released file with this copy.
     fn attach(&self, copy: &OldCopy, placeholder: Fid) -> Result<()>;
 
-    /// Returns whether a file from an earlier run has what [`Self::attach`] would give it. A file from a
-    /// rehearsal does not, because it has no copy of its own.
+    /// Returns whether a file from an earlier run has what [`Self::attach`] would give it. The result is
+    /// false for a file from a rehearsal of the recovery, because such a file shares the copy of the original
+    /// file.
     fn is_attached(&self, _copy: &OldCopy, _file: Fid) -> Result<bool> {
         Ok(true)
     }
@@ -58,8 +59,8 @@ pub trait TargetDirectory {
     /// Completes the file that an interrupted [`Self::create`] has left. Returns whether there was one.
     fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool>;
 
-    /// Announces that many files follow. The directory may then be prepared in a way that makes
-    /// [`Self::create_released`] faster until the directory is closed.
+    /// Announces that many files will be created in this directory. The directory may then be prepared in a
+    /// way that makes [`Self::create_released`] faster until the directory is closed.
     fn expect_many_files(&self) {}
 
     /// Creates a placeholder, passes its FID to `attach`, and turns it into a released file. An interrupted
@@ -79,7 +80,8 @@ pub trait TargetDirectory {
     /// Gives a file a further name. Succeeds if the file already has this name.
     fn link(&self, fid: Fid, name: &[u8]) -> Result<Creation>;
 
-    /// Makes the directory unfinished if it holds nothing of a user. Returns whether it did.
+    /// Marks the directory as unfinished if it is empty, apart from entries of Lustre and of coordinatool.
+    /// Returns whether the directory was marked.
     fn make_unfinished_if_empty(&self) -> Result<bool>;
 
     /// Returns whether the directory has the owner, group, mode and ACL that [`Self::finish`] would give it.
@@ -111,7 +113,7 @@ pub trait DamagedFiles {
     /// The size can be the MDT's estimate, or zero if it has none. Returns `None` if the file is deleted.
     fn inspect_on_mdt(&self, fid: Fid) -> Result<Option<Details>>;
 
-    /// Moves the name `hidden` to `path`, which is in the same directory. Does nothing and returns `false`
-    /// unless `hidden` is a name of `new`, and `path` one of `damaged`.
+    /// Renames `hidden` to `path`, which is in the same directory. Does nothing and returns `false` unless
+    /// `hidden` refers to the file `new`, and `path` refers to the file `damaged`.
     fn replace(&self, damaged: Fid, path: &[u8], new: Fid, hidden: &[u8]) -> Result<bool>;
 }

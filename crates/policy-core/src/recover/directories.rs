@@ -13,20 +13,21 @@ use crate::ports::{DefaultLayouts, DirectoryInfo, Error, Result, Target, TargetD
 /// The directories that have been handled, keyed by their paths in the lost file system.
 pub(super) type Places = FxHashMap<Vec<u8>, Place>;
 
-/// The state of the directory in the target that stands for one of the lost file system.
+/// The state of a directory in the target. Each such directory corresponds to a directory of the lost file
+/// system.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
     /// This run has created it. It is unfinished, and holds only the files that this run has created.
     New(DirectoryInfo),
-    /// It is unfinished, and can hold the files of an interrupted run.
+    /// The directory existed before and is unfinished. It can hold the files of an interrupted run.
     Resumed(DirectoryInfo),
     /// It existed before and is finished, so it keeps its attributes.
     Existing(DirectoryInfo),
-    /// A dry run would have created it.
+    /// This is a dry run. A real run would have created the directory.
     Planned,
     /// The directory's name is taken or its parent is missing, so no entry below it is recovered.
     Unusable,
-    /// Reading it or one of its ancestors has failed, so its entries are unknown.
+    /// The directory or one of its ancestors could not be read, so its entries are unknown.
     Unknown,
 }
 
@@ -39,8 +40,9 @@ impl Place {
     }
 }
 
-/// Opens the directory at `path` in the target. Fails if it is no longer the one that was accepted: the owner
-/// of its parent could otherwise swap in a directory of their own, and receive another user's files.
+/// Opens the directory at `path` in the target. Fails if that is no longer the directory `accepted`. Without
+/// this check, the owner of the parent could swap in a directory of their own, and receive another user's
+/// files.
 pub(super) fn open<'a>(
     target: &'a dyn Target,
     path: &[u8],
@@ -75,7 +77,8 @@ pub(super) fn provide(
     };
 
     // An interrupted run can have left placeholders, which may be marked as released and have the size 0.
-    // They are deleted and not completed, because their files may have no entry or no copy in this run.
+    // Delete the placeholders instead of completing them, because this run may have no catalog entry or no
+    // copy for their files.
     if let Place::Resumed(info) | Place::Existing(info) = place
         && !options.dry_run
         && let Err(error) = open(target, &options.in_target(path), info)
@@ -94,8 +97,8 @@ pub(super) fn provide(
     }
 }
 
-/// Reports whether an existing directory has other access rights than the lost one. It keeps its attributes,
-/// although the recovered files below it may have relied on stricter ones.
+/// Reports whether an existing directory has other access rights than the lost directory. The existing
+/// directory keeps its attributes, although the recovered files below it may have relied on stricter rights.
 fn compare_existing(
     target: &dyn Target,
     options: &Options,
@@ -188,7 +191,8 @@ fn find_or_create(
     }
 }
 
-/// A directory gets its owner just before its mode, so an unfinished one can have either owner.
+/// Returns whether a recovery has created the directory and not finished it. `finish` sets the owner just
+/// before the mode, so an unfinished directory can belong to root or to its final owner.
 fn is_unfinished(info: DirectoryInfo, entry: &CatalogEntry) -> bool {
     info.has_unfinished_mode && [ROOT_UID, entry.attributes.uid].contains(&info.owner)
 }

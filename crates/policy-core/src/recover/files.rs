@@ -21,8 +21,8 @@ pub(super) struct FileToCreate {
     entry: CatalogEntry,
     /// The paths within the subtree that is recovered. There is at least one.
     selected_paths: Vec<Vec<u8>>,
-    /// The paths outside that subtree. The recovery of another subtree may already have created the file
-    /// under one of them.
+    /// The paths outside the subtree that is recovered. The recovery of another subtree may already have
+    /// created the file under one of these paths.
     other_paths: Vec<Vec<u8>>,
 }
 
@@ -65,7 +65,7 @@ struct Plan {
     shortcomings: BTreeSet<Shortcoming>,
 }
 
-/// The paths of one file, sorted by whether they exist in the target.
+/// The paths of one file, grouped by whether they exist in the target.
 #[derive(Default)]
 struct Names<'a> {
     free: Vec<&'a [u8]>,
@@ -118,7 +118,8 @@ impl Creator<'_> {
                 // A file of this name could be taken for an interrupted undelete.
                 _ if is_hidden_name(name) => names.obstacle = Some(Obstacle::ReservedName),
                 None | Some(Place::Unusable) => names.obstacle = Some(Obstacle::NoDirectory),
-                // The file may exist there. Creating it under another name would split a hard link.
+                // The file may already exist in this unreadable directory. Creating it under another name
+                // would turn its hard links into separate files.
                 Some(Place::Unknown) => return Ok(Names::default()),
                 Some(Place::New(_) | Place::Planned) => names.free.push(path),
                 Some(Place::Resumed(_) | Place::Existing(_)) => match self.directory_of(path)?.entry(name)? {
@@ -159,7 +160,8 @@ impl Creator<'_> {
             _ => return Ok(Err(Obstacle::Device)),
         };
 
-        // A file that was emptied after its last archive needs no copy.
+        // An empty file needs no copy, and must not get the data of an earlier version. So use a copy for it
+        // only if the copy is known to be of the same or a newer version.
         let chosen = chosen.filter(|(_, age)| file.size > 0 || matches!(age, Age::Same | Age::Newer));
         let (attributes, copy) = match chosen {
             None if file.file_type == FileType::File && file.size > 0 => return Ok(Err(Obstacle::NoCopy)),
@@ -172,7 +174,8 @@ impl Creator<'_> {
                     Age::Unknown => shortcomings.extend([Shortcoming::UnverifiedCopy]),
                 }
 
-                // A released file of the size 0 would look like a placeholder.
+                // A released file of the size 0 would look like a placeholder, so create an empty file
+                // without a copy.
                 let attributes = version::attributes_with_copy(file, &copy, age);
                 if attributes.size == 0 {
                     (version::attributes_without_copy(&attributes), None)
@@ -185,7 +188,8 @@ impl Creator<'_> {
         Ok(Ok(Plan { entry, copy, shortcomings }))
     }
 
-    /// Creates the file under its first free name unless an earlier run has created it, and links the others.
+    /// Creates the file under its first free name, unless an earlier run has created it. Then adds the other
+    /// free names as hard links.
     fn create_with_names(&mut self, mut plan: Plan, names: Names<'_>) -> Result<Outcome> {
         let Names { free, taken, unselected, obstacle } = names;
         let mut lacks_names = obstacle.is_some();
@@ -227,8 +231,8 @@ impl Creator<'_> {
         })
     }
 
-    /// Gives the file `fid` these names, or creates it if it has none. Returns how many of them were still
-    /// free.
+    /// Links the file `fid` under each of `paths`. If `fid` is `None`, creates the file under the first free
+    /// path. Returns how many of the paths were still free.
     fn add_names(&mut self, paths: &[&[u8]], mut fid: Option<Fid>, plan: &Plan) -> Result<usize> {
         let mut added = 0;
         for path in paths {
@@ -296,9 +300,9 @@ impl Creator<'_> {
     }
 }
 
-/// Returns whether a recovery has created `existing` with the attributes `wanted`. Only root can set an
-/// origin. Files without one have no data, and count as the same if their type, mtime, link target, owner
-/// and mode are equal.
+/// Returns whether a recovery has created `existing` with the attributes `wanted`. A recovered file with data
+/// is recognized by its origin xattr, which only root can set. Files without data have no such xattr. They
+/// count as the same if their type, mtime, link target, owner and mode are equal.
 fn is_same_file(existing: &Attributes, wanted: &Attributes) -> bool {
     if let Some(origin) = wanted.origin() {
         return existing.origin() == Some(origin);

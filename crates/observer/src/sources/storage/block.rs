@@ -107,7 +107,8 @@ fn device(directory: &Path, name: &str) -> Component {
     }
     device.depends_on = entries(&directory.join("slaves"));
 
-    // The UUID of a multipath device has the WWID of its paths. SCSI and NVMe have it in different files.
+    // The UUID of a multipath device contains the WWID of its paths. SCSI and NVMe disks have their WWID in
+    // different sysfs files.
     let wwid = text(directory, "device/wwid").or_else(|| text(directory, "wwid"));
     device.wwid =
         plain_wwid(if kind == "multipath" { mapped_id } else { wwid.as_deref().unwrap_or_default() });
