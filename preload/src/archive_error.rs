@@ -1,8 +1,8 @@
-//! Keeps the failure of a needless ARCHIVE from damaging its file.
+//! Protects a file that is already archived when another ARCHIVE of it fails.
 //!
-//! Since LU-19829, the MDT marks an archived file dirty when an ARCHIVE of it fails, unless the error is
-//! EALREADY (`hsm_cdt_request_completed`). Another request may have archived the file in the meantime. If the
-//! file is also released, Lustre then refuses to restore it.
+//! This can happen if another request has archived the file in the meantime. Since LU-19829, the MDT marks an
+//! archived file dirty when an ARCHIVE of it fails, unless the error is EALREADY
+//! (`hsm_cdt_request_completed`). If the dirty file is also released, Lustre refuses to restore it.
 
 use std::ffi::c_int;
 use std::os::fd::AsRawFd;
@@ -17,8 +17,9 @@ pub(crate) fn for_mdt(attempt: &Attempt, errval: c_int) -> c_int {
     if errval != 0 && may_end_archive(attempt) && has_current_copy(attempt) { libc::EALREADY } else { errval }
 }
 
-/// Returns whether this attempt's completion may end an ARCHIVE. The MDT applies the completion of a cancel
-/// to the cancelled request, and that request's action is known only if it has begun.
+/// Returns whether the MDT could apply this attempt's completion to an ARCHIVE request. The MDT applies the
+/// completion of a cancel to the cancelled request. The action of that request is known only if the request
+/// has begun. Otherwise it could be an ARCHIVE.
 fn may_end_archive(attempt: &Attempt) -> bool {
     if attempt.action != abi::HSMA_CANCEL {
         return attempt.action == abi::HSMA_ARCHIVE;

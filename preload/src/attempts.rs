@@ -101,8 +101,8 @@ fn nodes(bucket: &'static AtomicPtr<Node>) -> impl Iterator<Item = &'static Node
     })
 }
 
-/// Stores an attempt. An existing entry for this address is replaced, because its handle must have been freed
-/// without our end wrapper.
+/// Stores an attempt. An existing entry for this address is replaced. Such an entry is stale: its handle must
+/// have been freed without a call to this library's `llapi_hsm_action_end`.
 pub(crate) fn insert(hcp: usize, attempt: &Attempt) {
     take(hcp);
 

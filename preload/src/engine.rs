@@ -21,7 +21,7 @@ use crate::{attempts, clock, log};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum NameLookup {
     Allowed,
-    /// A lookup that is due waits for the next call that allows it.
+    /// No lookup runs now. If one is due, it runs in the next call that passes `Allowed`.
     Deferred,
 }
 
@@ -68,7 +68,8 @@ impl Engine {
         }
     }
 
-    /// Returns whether no server name can be resolved until the configuration is changed.
+    /// Returns whether the lookup of every server name has failed permanently, so that the configuration must
+    /// be changed.
     pub(crate) fn unresolvable(&self) -> bool {
         self.servers.unresolvable()
     }

@@ -211,8 +211,8 @@ impl Handle {
         ActiveCall(self)
     }
 
-    /// Tries to connect to the daemon. The only error is a host name that does not exist, because that is a
-    /// configuration error.
+    /// Tries to connect to the daemon. Fails only if the daemon's host name does not exist, which is a
+    /// mistake in the configuration. An unreachable daemon is not an error.
     fn first_connection(&'static self) -> Result<(), c_int> {
         let deadline = clock::now() + REGISTER_TIMEOUT;
         loop {
@@ -355,13 +355,16 @@ impl Handle {
         Some(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     }
 
-    /// Writes a record to the record pipe, from which the process that owns the connection to the daemon
-    /// reads it. That may be the calling process.
+    /// Writes a record to the record pipe. The process that owns the connection to the daemon reads that
+    /// pipe. The owner may be the calling process.
     ///
     /// Blocks while the pipe is full, for up to `MAX_RECORD_WAITS` waits (about a minute). The record is
-    /// dropped, with only a log message, after that time, if the write fails, if the pipe is full and the
-    /// owner has exited or unregistered, or if the copytool has closed the pipe and this process cannot
-    /// reopen it.
+    /// dropped, with only a log message, in these cases:
+    ///
+    /// - The pipe is still full after that time.
+    /// - The write fails.
+    /// - The pipe is full, and the owner has exited or unregistered.
+    /// - The copytool has closed the pipe, and this process cannot reopen it.
     pub(crate) fn send_record(&'static self, record: &Record) {
         let bytes = record.encode();
         let mut waits = 0;

@@ -571,13 +571,13 @@ enum Withhold {
     /// A cancel was acknowledged while its REMOVE is running. The MDT would keep the file marked as archived
     /// although its copy is being deleted, so only the REMOVE's own result may be reported.
     RemoveIsRunning,
-    /// A restore found no usable copy. The error would fail blocked readers, and another mover may find the
-    /// copy.
+    /// A restore found no usable copy. Reporting the error would fail the reads that wait for the restore,
+    /// although another mover may find the copy.
     NoCopy,
 }
 
-/// Decides whether a completion is kept from the MDT. It also blocks a cancelled request from beginning, and
-/// can wait for the lease.
+/// Decides whether to withhold a completion from the MDT. This function also blocks a cancelled request from
+/// beginning, and can wait for the lease.
 ///
 /// `None` means that the completion is reported to the MDT as usual. `errval` is the action's result: 0 or an
 /// errno of either sign.
@@ -604,7 +604,8 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
         return Some(Withhold::Stopped);
     }
 
-    // The error would fail the blocked readers, although another mover may find the copy.
+    // Reporting the error would fail the reads that wait for this restore, although another mover may find
+    // the copy.
     if action == abi::HSMA_RESTORE && is_missing_copy(attempt, errno) {
         return Some(Withhold::NoCopy);
     }
@@ -616,8 +617,8 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
 fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
     let Attempt { key, handle, .. } = *attempt;
     [libc::ENOENT, libc::EBADMSG].contains(&errno)
-        // The C daemon grants no leases, which is how it is recognized. It would never complete the request
-        // at the MDT.
+        // The C daemon would never complete the request at the MDT, so do not withhold the error with that
+        // daemon. It is recognized by the fact that it grants no leases.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)

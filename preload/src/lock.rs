@@ -5,8 +5,9 @@ use std::time::Duration;
 
 use crate::clock;
 
-/// Stores the pid of the holder. A child that was forked while another thread held the lock sees its parent's
-/// pid. It has its own copy of the memory, so it takes the lock over.
+/// A lock that stores the pid of its holder. If a process forks while another thread holds the lock, the
+/// child finds its parent's pid in the lock. The child has its own copy of the memory, so it takes the lock
+/// over.
 #[derive(Debug, Default)]
 pub(crate) struct PidLock(AtomicI32);
 

@@ -7,9 +7,9 @@ use lustreapi_sys::abi::{
     hsm_action_item, hsm_action_list, hsm_copyaction_private, hsm_copytool_private, hsm_extent,
 };
 
-/// The target of a copytool handle.
+/// The struct that a copytool handle points to.
 pub(crate) type Ct = hsm_copytool_private;
-/// The target of an action handle.
+/// The struct that an action handle points to.
 pub(crate) type Hcp = hsm_copyaction_private;
 
 /// `llapi_hsm_copytool_unregister`.

@@ -36,7 +36,8 @@ pub(crate) struct Record {
     pub dfid: Fid,
     /// 0 or a positive errno.
     pub status: i32,
-    /// The copytool succeeded, but the real end failed with `status`.
+    /// The MDT did not accept the completion. Either the copytool succeeded but the real end failed, or the
+    /// MDT has forgotten a restore that seemed to find no copy. See `is_unheard`.
     pub unheard: bool,
     /// Whether the attempt acknowledges a cancel request.
     pub cancel: bool,
@@ -105,7 +106,7 @@ impl Record {
 
         let flags = take_u32(&mut rest)?;
         let cancel = flags & CANCEL_FLAG != 0;
-        // The MDT has rejected the completion.
+        // `unheard` means that the MDT did not accept the completion.
         let unheard = flags & UNHEARD_FLAG != 0;
         Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, cancel, pid })
     }
