@@ -86,8 +86,8 @@ pub(crate) fn owner_label(site: &Site, kind: OwnerKind, id: u32) -> String {
     }
 }
 
-/// Returns the named rows of the grouping `by`, or `None` if there is no such grouping. An owner's name is
-/// its id, because the names of all owners are not cached.
+/// Returns the named rows of the grouping `by`, or `None` if there is no such grouping. The row of an owner
+/// is named by the owner's id, because the name cache does not hold every owner.
 pub(crate) fn profile_rows(profiles: &Profiles, by: &str) -> Option<Vec<(String, Totals)>> {
     Some(match by {
         "state" => {

@@ -9,7 +9,7 @@ use crate::url::Url;
 /// The name is short because the form sends it for every free disk, and the length of a URL is limited.
 pub(crate) const PARAMETER: &str = "d";
 
-/// An element of `disks` in the manager's API, which validates it.
+/// One element of `disks` in a request to the manager's API. The manager validates the fields.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize)]
 pub(crate) struct DiskChoice {
     pub role: String,

@@ -18,13 +18,14 @@ use crate::auth::{Role, User};
 use crate::collect::Connection;
 use crate::site::daemon::HsmFile;
 
-/// Paths are private. The same role can resolve a path in the search box.
+/// The role that may see paths, which are private. The search box requires the same role to resolve a path.
 const REQUIRED_ROLE: Role = Role::Operator;
-/// The daemon ends its lookups earlier. This limits the wait for a daemon that hangs.
+/// Limits the wait for a daemon that hangs. A working daemon ends its lookups before this time.
 const LOOKUP_TIMEOUT: Duration = Duration::from_secs(8);
 /// A file is looked up again after this time, also if its lookup has failed.
 const REFRESH_PERIOD: Duration = Duration::from_secs(30);
-/// Until this age, a page shows the previous result while the next lookup runs.
+/// A cache entry is dropped this long after its latest lookup began. Until then, a page shows the previous
+/// result while the next lookup runs.
 const ENTRY_LIFETIME: Duration = Duration::from_secs(60);
 
 /// An element of the response of `POST /api/v1/hsm/paths`.
@@ -110,7 +111,8 @@ impl FileNameCache {
             });
         }
 
-        // The lookups that other pages have started count too. After the timeout, their files are pending.
+        // Also wait for lookups of these files that other pages have started. A file whose lookup has not
+        // ended after `max_wait` is reported as pending.
         let mut changes = self.0.subscribe();
         let all_ended = changes
             .wait_for(|entries| !files.iter().filter_map(|file| entries.get(file)).any(Entry::is_pending));

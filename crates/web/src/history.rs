@@ -139,7 +139,8 @@ impl History {
     pub(crate) fn forget(&self, kind: ObjectKind, name: &str) -> io::Result<()> {
         let path = self.path(kind, name);
         if path.exists() {
-            // The retention counts from now, and not from the target's last reading.
+            // Update the modification time, so that the retention period starts now and not at the target's
+            // last reading.
             File::open(&path).and_then(|file| file.set_modified(SystemTime::now())).map_err(at(&path))?;
             fs::rename(&path, path.with_extension(FORGOTTEN_EXTENSION)).map_err(at(&path))?;
         }
@@ -241,7 +242,8 @@ impl Rings {
 
         let mut sums = vec![vec![Accumulator::default(); grid.points]; columns.len()];
         for (index, record) in words.chunks_exact(self.words).enumerate() {
-            // A record with another slot number is from an earlier round of the ring, or was never written.
+            // Skip a record with an unexpected slot number. It is left from an earlier pass through the ring,
+            // or its place in the file was never written.
             if u64::from(u32::from_le_bytes(record[0])) != first_slot + index as u64 {
                 continue;
             }

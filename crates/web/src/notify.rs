@@ -25,8 +25,9 @@ const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// A new incident is announced after this time. Every observer is polled once more by then, so symptoms on
 /// different servers have usually been joined under their cause.
 const ANNOUNCEMENT_DELAY_SECONDS: u64 = SLOT_SECONDS;
-/// An incident is reported as resolved after this time. It can continue after a gap of one reading, as
-/// between the start of a target and the first report of its recovery.
+/// An incident is reported as resolved only when it has been closed for this time. The delay is needed
+/// because an incident can continue after a gap of one reading, such as the gap between the start of a target
+/// and the first report of its recovery.
 const RESOLUTION_DELAY_SECONDS: u64 = 2 * SLOT_SECONDS;
 
 /// Reads the receivers from the file that `notify` in web.conf names.
@@ -88,7 +89,8 @@ async fn notify_forever(
     }
 }
 
-/// How urgent an incident is, with the most urgent first. Only a rise is worth another notification.
+/// How urgent an incident is. The most urgent variant is declared first. An incident is announced again only
+/// if its urgency rises.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 enum Urgency {
     DoubleMount,
@@ -111,23 +113,24 @@ fn has_critical_fault(incident: &Incident) -> bool {
         || incident.alerts.iter().any(|alert| alert.severity == Severity::Critical)
 }
 
-/// The notification about one incident. Its content does not follow the changing numbers, commands and cause
-/// of the incident, so that the message about its end matches the one that announced it.
+/// The notification about one incident. Its content stays the same when the numbers, commands or cause of the
+/// incident change. The message about the end of the incident therefore matches the message that announced
+/// it.
 struct Announcement {
     alert: DetailedAlert,
     extras: AlertExtras,
-    /// The lowest urgency since the announcement. If an incident that had eased gets worse again, that is
-    /// news.
+    /// The lowest urgency that the incident has had since it was announced. An incident that eases and then
+    /// gets worse again is therefore announced again.
     urgency: Urgency,
-    /// The incident was announced as critical, and has had a critical alert ever since. Unlike for `urgency`,
-    /// muted and planned alerts count, because their faults have not ended.
+    /// The incident was announced as critical, and has had a critical alert ever since. Muted and planned
+    /// alerts count here, because their faults have not ended. They do not count for `urgency`.
     is_critical: bool,
     /// The incidents that this announcement stands for now. It remains one announcement even if they merge or
     /// split.
     incidents: BTreeSet<IncidentId>,
     /// The [`Alert::incident_key`] of each alert in these incidents.
     alert_keys: BTreeSet<String>,
-    /// Since when none of its incidents has been open.
+    /// The time since which none of `incidents` has been open. `None` while one is open.
     ended_at: Option<u64>,
 }
 
@@ -136,7 +139,7 @@ struct Announcement {
 struct Announcer {
     web_url: Option<String>,
     announcements: Vec<Announcement>,
-    /// For each incident that is about to be announced, the time at which that was first found.
+    /// For each incident that waits to be announced, the time at which it began to wait.
     waiting_since: BTreeMap<IncidentId, u64>,
 }
 
@@ -171,9 +174,9 @@ impl Announcer {
         self.announcements.push(announcement);
     }
 
-    /// Links each announcement to the incidents that have its alerts now, and drops it if there have been
-    /// none for a while. An announcement stays if its incident was silenced, because dropping it would report
-    /// the incident as resolved.
+    /// Links each announcement to the open incidents that now contain its alerts. Drops an announcement that
+    /// has had no open incident for `RESOLUTION_DELAY_SECONDS`. An announcement stays if its incident was
+    /// silenced, because dropping it would report the incident as resolved.
     fn follow_incidents(&mut self, open: &[Incident], now: u64) {
         let by_id: BTreeMap<_, _> = open.iter().map(|incident| (incident.record.id, incident)).collect();
         let mut ids_by_alert = HashMap::new();
@@ -219,13 +222,14 @@ impl Announcer {
 }
 
 impl Announcement {
-    /// Describes the incident as it is at `now`, in the form of an HA manager's alert, which the receivers
-    /// take. The id includes `now`, so that a later announcement of the same incident is a new alert for
-    /// them.
+    /// Describes the incident as it is at `now`. The description has the form of an HA manager's alert,
+    /// because the receivers accept that form. The id includes `now`, so that the receivers treat a later
+    /// announcement of the same incident as a new alert.
     fn new(incident: &Incident, web_url: Option<&str>, now: u64) -> Self {
         let Incident { record, alerts } = incident;
 
-        // If the cause is planned work, the receiver needs to know what else has happened.
+        // Describe the first alert that planned work does not explain. If the cause is planned work, that
+        // alert is what the receiver needs to know.
         let main_alert = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
         let mut alert = DetailedAlert::from(status::Alert {
             severity: match alerts.severity() {

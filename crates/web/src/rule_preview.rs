@@ -8,8 +8,8 @@ use coordinatool_policy_core::status::RuleStatus;
 use crate::time::format_time;
 use crate::units::bytes;
 
-/// Describes the rule. The result changes with its definition, so that a user approves only the version that
-/// was shown.
+/// Describes the rule. The result includes the rule's definition, so that a user approves only the version of
+/// the rule that was shown.
 pub(crate) fn effects(rule: &RuleStatus) -> Vec<String> {
     vec![
         format!("The rule will {}.", rule.description),
@@ -20,8 +20,8 @@ pub(crate) fn effects(rule: &RuleStatus) -> Vec<String> {
     ]
 }
 
-/// Leaves out the exclusions that exclude nothing. Approvals are stored with the definition, so its format
-/// never changes.
+/// Formats a rule's definition for display, without the exclusions that exclude nothing. The definition
+/// itself must keep its format, because approvals are stored with it.
 fn without_empty_clauses(definition: &str) -> String {
     let clauses = definition.lines().filter(|line| *line != "exclude false");
     clauses.map(|line| line.strip_suffix(" unless false").unwrap_or(line)).collect::<Vec<_>>().join("; ")

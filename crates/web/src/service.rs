@@ -53,8 +53,8 @@ fn set_up_process() -> io::Result<()> {
     Ok(setrlimit(Resource::Nofile, Rlimit { current: files.maximum, ..files })?)
 }
 
-/// Excludes other web UIs until the result is dropped. The lock is on `history`, because changes of accounts
-/// lock the state directory itself.
+/// Locks out other web UI processes until the returned file is dropped. The lock is on the subdirectory
+/// `history`, because changes of accounts lock the state directory itself.
 fn lock_state_directory(directory: &Path) -> io::Result<File> {
     let lock = File::open(directory.join("history")).map_err(at(directory))?;
     flock(&lock, FlockOperation::NonBlockingLockExclusive)

@@ -60,8 +60,8 @@ pub(crate) fn range_problem(url: &Url, now: u64) -> Option<String> {
     Some(problem.to_owned())
 }
 
-/// Returns the valid range parameters of a URL, for links to other pages. Typed times become Unix times, so
-/// that `03:15` keeps its meaning after midnight.
+/// Returns the valid range parameters of a URL, for links to other pages. Times that the user has entered are
+/// converted to Unix times, so that `03:15` keeps its meaning after midnight.
 pub(crate) fn chosen_range(url: &Url, now: u64) -> Url {
     let mut chosen = Url::default();
     if range_problem(url, now).is_some() {

@@ -4,7 +4,8 @@ use coordinatool_policy_core::replies::UndeleteResult;
 
 use crate::rule_preview::files_and_bytes;
 
-/// The values of the action, which are seconds, and their labels.
+/// The choices for how long ago the files were deleted. Each is the value for the action (seconds, or
+/// `ANY_TIME`) and a label.
 pub(crate) const PERIODS: &[(&str, &str)] = &[
     ("86400", "Deleted in the last day"),
     ("3600", "In the last hour"),

@@ -96,7 +96,8 @@ pub struct Widget {
     by: Grouping,
     /// Restricts the widget to this file system, server or target. Empty means no restriction.
     pub(crate) only: String,
-    /// The group that the chart shows even if its values are not among the highest. It may be empty.
+    /// The name of a group that the chart shows even if its values are not among the highest. An empty string
+    /// means no such group.
     pub(crate) include: String,
 }
 
@@ -122,7 +123,7 @@ impl Group {
     }
 }
 
-/// A URL parameter of a widget has a value that does not exist.
+/// A URL parameter of a widget has an unknown value.
 #[derive(Debug, PartialEq, Eq, thiserror::Error)]
 #[error("Unknown value {value:?} for the URL parameter {parameter}.")]
 pub struct UnknownValue {
@@ -262,8 +263,8 @@ impl Widget {
             }
         }
 
-        // A sum that lacks some of its targets would look like a drop in load, so the chart marks it. HSM
-        // metrics get no mark, because its text is about targets.
+        // A sum that lacks some of its targets would look like a drop in load, so the chart marks such
+        // points. HSM metrics get no mark, because the note that explains the mark speaks of targets.
         let mut partial_points = Vec::new();
         if aggregation == Aggregation::Sum && self.metrics.kind != ObjectKind::Hsm {
             for (point, accumulator) in by_metric[0].iter().enumerate() {

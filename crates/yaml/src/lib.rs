@@ -14,8 +14,8 @@ pub const MAX_TEXT_BYTES: usize = 16 << 20;
 pub const MAX_DEPTH: usize = 32;
 /// Maximum number of values after aliases are expanded.
 pub const MAX_NODES: usize = 2_000_000;
-/// Each part of this length in a long text counts as one more value towards [`MAX_NODES`], because each
-/// alias copies the text.
+/// A long text counts as several values towards [`MAX_NODES`], because each alias copies the text. This is
+/// the number of bytes per additional value.
 const TEXT_BYTES_PER_NODE: usize = 256;
 /// Parsing stops after this many errors.
 const MAX_FAULTS: usize = 100;

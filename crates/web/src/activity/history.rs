@@ -34,7 +34,8 @@ const QUARTERS: Ring =
     Ring { seconds: HOUR / 4, positions: RETENTION_SECONDS / (HOUR / 4), first_position: MINUTES.positions };
 /// How often the average of the current quarter of an hour is computed from its minutes.
 const AVERAGING_SECONDS: u64 = 5 * MINUTE;
-/// A longer time range is read in quarters of an hour, except at its two ends.
+/// A time range that is longer than this is read in quarters of an hour. Its two ends are still read in
+/// minutes.
 const MAX_SECONDS_IN_MINUTES: u64 = 3 * HOUR;
 
 /// The object that a ranking describes.
@@ -102,8 +103,8 @@ impl ActivityHistory {
         slots.write_minute(time - time % MINUTE, ranking).map_err(at(&path))
     }
 
-    /// Returns the periods that overlap `range`, oldest first. An unreadable file has none; it raises an
-    /// alert at the next write.
+    /// Returns the periods that overlap `range`, oldest first. Returns no periods if the file is unreadable.
+    /// The next write to such a file raises an alert.
     ///
     /// A period is a minute, or a quarter of an hour if it is older than a day or lies inside a long range.
     /// Periods without data, and those older than `RETENTION_SECONDS`, are left out.
@@ -124,10 +125,12 @@ impl ActivityHistory {
         let mut periods = Vec::new();
         for start in QUARTERS.starts(retained) {
             let end = start + QUARTERS.seconds;
-            // The ring of minutes covers only the last day, and the current minute replaces its oldest one.
+            // The ring of minutes covers only the last day, and the current minute overwrites the oldest
+            // minute.
             let has_minutes = start + DAY > now + MINUTE;
-            // A long range would have too many minutes, so it uses the average of each quarter inside it. The
-            // margin leaves out the latest quarter, whose average may lack its last minutes.
+            // A long range has too many minutes, so read the average of each quarter of an hour inside the
+            // range. The average of the latest quarter may lack its last minutes. Adding `AVERAGING_SECONDS`
+            // makes this function read the minutes of that quarter instead.
             let is_inside_range = range.start <= start && end + AVERAGING_SECONDS <= range.end;
 
             if !has_minutes || (is_long_range && is_inside_range) {
@@ -142,7 +145,8 @@ impl ActivityHistory {
 }
 
 impl Ring {
-    /// Returns the start times of the positions that overlap `range`.
+    /// Returns the start time of each of the ring's periods (minutes or quarters of an hour) that overlaps
+    /// `range`.
     fn starts(self, range: Range<u64>) -> impl Iterator<Item = u64> {
         (range.start - range.start % self.seconds..range.end).step_by(self.seconds as usize)
     }
@@ -157,7 +161,8 @@ fn magic(file: &File) -> io::Result<[u8; MAGIC.len()]> {
 /// The slots of one kind of actor in an open file.
 struct Slots {
     file: File,
-    /// The bytes of the slot within a position.
+    /// Where this slot lies within each entry of a ring. An entry is `position_bytes` long, and has one slot
+    /// per kind of actor.
     bytes: Range<u16>,
     position_bytes: u16,
 }
@@ -189,7 +194,8 @@ impl Slots {
         Self::new(file, place, kind)
     }
 
-    /// Writes the minute at `start`, and updates the average of its quarter if that is due.
+    /// Writes the ranking of the minute at `start`. Once per `AVERAGING_SECONDS`, also updates the average of
+    /// the quarter of an hour that contains this minute.
     fn write_minute(&self, start: u64, ranking: Ranking) -> io::Result<()> {
         self.write(MINUTES, &Record { start, minutes: 1, ranking })?;
         if (start + MINUTE).is_multiple_of(AVERAGING_SECONDS) {

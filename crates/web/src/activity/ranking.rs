@@ -102,7 +102,8 @@ impl Selection<'_> {
 /// The weighted sum of one actor's rows in several rankings.
 struct RowSum<'a> {
     row: Row,
-    /// The details of each row, with its weight. Their sum needs the actor's total, so it is computed last.
+    /// The details of each row, with the row's weight. They are added up last, because that needs the actor's
+    /// total load.
     details: Vec<(&'a Details, f32)>,
 }
 

@@ -25,7 +25,7 @@ pub struct Record {
 }
 
 impl Record {
-    /// Encodes the record with those of its first rows that fit into `max_bytes`.
+    /// Encodes the record in at most `max_bytes`. Rows are included in order, until one does not fit.
     pub fn encode(&self, max_bytes: u16) -> Vec<u8> {
         let mut body = self.start.to_le_bytes().to_vec();
         body.push(self.minutes);

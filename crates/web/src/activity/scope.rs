@@ -132,7 +132,8 @@ impl PastRankings {
         (0..grid.points).map(average).collect()
     }
 
-    /// Returns the rankings that overlap `range`. The weights of each place add up to 1.
+    /// Returns the rankings that overlap `range`, each with a weight. For each file system or target, the
+    /// weights add up to 1.
     fn weighted(&self, range: &Range<u64>) -> impl Iterator<Item = (&Ranking, f32)> {
         self.by_place.iter().flat_map(move |periods| {
             let first = periods.partition_point(|period| period.time.end <= range.start);

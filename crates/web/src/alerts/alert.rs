@@ -1,4 +1,5 @@
-//! An alert of the web UI: the alert that all services have in common, and its place in the site.
+//! An alert of the web UI. It extends the alert type that all services use with the servers, targets and file
+//! systems that the alert involves.
 
 use std::borrow::Cow;
 use std::collections::BTreeSet;
@@ -20,7 +21,7 @@ const MILLISECONDS_PER_SECOND: u64 = 1000;
 /// The common alert, with the kinds and the suggested actions of the web UI.
 pub(crate) type CommonAlert = common::Alert<Fault, SuggestedAction>;
 
-/// It dereferences to the common alert.
+/// An alert of the web UI. It dereferences to its field `common`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Alert {
     pub common: CommonAlert,
@@ -154,8 +155,8 @@ impl<'a> AlertSubject<'a> {
 }
 
 impl Alert {
-    /// Returns when the fault began, as a Unix time. If a rule leaves this at 0, the
-    /// [`AlertLedger`](super::AlertLedger) sets it to the time of detection.
+    /// Returns when the fault began, as a Unix time. If the rule that raises the alert sets no start time,
+    /// the [`AlertLedger`](super::AlertLedger) sets it to the time of detection. Until then, the result is 0.
     pub(crate) fn since(&self) -> u64 {
         u64::try_from(self.started_ms).unwrap_or(0) / MILLISECONDS_PER_SECOND
     }

@@ -92,7 +92,8 @@ fn advice_for_full(target: &Target, resource: Resource) -> (String, String) {
     )
 }
 
-/// The alert for a full OST replaces this one.
+/// Returns an alert for an OST that is much fuller than its peers. Returns `None` once the usage reaches
+/// `WARNING_USAGE`, because the OST then has the alert for a full target.
 fn unbalanced(site: &Site, target: &Target) -> Option<Alert> {
     if target.kind != ObjectKind::Ost || target.state != MountState::Mounted {
         return None;
@@ -114,7 +115,8 @@ fn unbalanced(site: &Site, target: &Target) -> Option<Alert> {
     Some(alert)
 }
 
-/// Returns one alert per file system and quota type, so that a site where this is routine can mute it.
+/// Returns one alert per file system and quota type. A site where exceeded quotas are normal can then mute
+/// that alert.
 pub(super) fn exceeded_quotas(site: &Site) -> impl Iterator<Item = Alert> {
     site.exceeded_quotas.iter().filter_map(|exceeded| quota_alert(site, exceeded))
 }
@@ -135,8 +137,8 @@ fn quota_alert(site: &Site, exceeded: &ExceededQuotas) -> Option<Alert> {
     });
     let text = format!("quota exceeded: {}", abbreviated_list(descriptions));
 
-    // `lfs quota` selects the type with `-u`, `-g` or `-p`. It ignores the name in `--pool=NAME`
-    // (`lfs_quota`, lustre/utils/lfs.c).
+    // `lfs quota` selects the quota type with `-u`, `-g` or `-p`. Write `--pool NAME` with a space, because
+    // `lfs quota` ignores the name in `--pool=NAME` (`lfs_quota`, lustre/utils/lfs.c).
     let (id, resource) = owners.first()?;
     let pool_option = match resource {
         QuotaResource::SpaceInPool(pool) => format!(" --pool {pool}"),

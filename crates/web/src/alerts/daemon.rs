@@ -51,7 +51,7 @@ fn convert(site: &Site, about: &AlertSubject<'_>, status: &ApiStatus, reported: 
                           Archiving then resumes automatically, or at once with:";
             alert.with_since(pause.map_or(0, |pause| seconds(pause.since))).with_advice(advice)
         }
-        // With the MDTs as its targets, the alert joins the incident of an MDT that is down.
+        // List the MDTs as the alert's targets. If an MDT is down, the alert then joins that MDT's incident.
         Fault::HsmDelayed => {
             let targets = site.targets.values().filter(|target| target.file_system == status.fsname);
             alert.with_targets(targets.filter(|target| target.kind == ObjectKind::Mdt).map(|mdt| mdt.name()))

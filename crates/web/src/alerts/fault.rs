@@ -20,7 +20,7 @@ pub(crate) enum Fault {
     /// The kernel has logged I/O errors for a device that a target uses.
     IoErrors,
     Network,
-    /// Data is damaged between a client and a server. Both log that.
+    /// Data is damaged between a client and a server. Both hosts log a checksum error.
     BadChecksums,
     /// Lustre has switched a target to read-only, or reports it as unhealthy.
     TargetFailed,
@@ -38,7 +38,7 @@ pub(crate) enum Fault {
     /// Requests wait for a service thread.
     ServerOverloaded,
     HungThreads,
-    /// A read of the observer does not return.
+    /// The observer hangs or fails while it reads one of its data sources.
     ReadBlocked,
     TargetUnknown,
     PolicyEngineDown,
@@ -97,11 +97,13 @@ impl Fault {
         serde_json::json!(self).as_str().unwrap_or_default().to_owned()
     }
 
-    /// Returns the faults that can cause this one, most likely first. A fault that lists itself is grouped
-    /// with others of its type that have no known cause, so that 200 full OSTs are one incident.
+    /// Returns the faults that can cause this fault, most likely first.
     ///
-    /// Each comes with the type of object that both alerts must have in common. For example, `(Storage,
-    /// Target)` is a storage alert that involves one of the same targets.
+    /// Each cause is paired with the type of object that both alerts must have in common. For example,
+    /// `(Storage, Target)` is a storage alert that involves one of the same targets.
+    ///
+    /// A fault can be listed as its own cause. Alerts of that fault are then grouped together if they have no
+    /// other known cause, so that 200 full OSTs are one incident.
     pub(crate) fn causes(self) -> &'static [(Self, Shared)] {
         use Fault::*;
         use Shared::{FileSystem, Server, Target};
@@ -123,7 +125,7 @@ impl Fault {
             TargetFailed => &[(Storage, Target), (IoErrors, Target), (TargetFailed, Server)],
             ServerUnhealthy => &[(Kernel, Server), (TargetFailed, Server)],
 
-            // The availability and the speed of targets.
+            // Faults that make targets unavailable or slow.
             TargetDown => &[
                 (DoubleMount, Target),
                 (ServerDown, Target),
@@ -181,7 +183,7 @@ impl Fault {
                 (TargetUnknown, FileSystem),
             ],
 
-            // Space, the allocation of objects, and clients.
+            // Faults that concern free space, the allocation of objects, or clients.
             ChangelogBacklog => &[(PolicyEngineDown, FileSystem)],
             TargetFull => &[(ChangelogBacklog, Target), (TargetFull, FileSystem)],
             TargetImbalance => &[(TargetImbalance, FileSystem)],
@@ -203,7 +205,7 @@ impl Fault {
                 (Evictions, FileSystem),
             ],
 
-            // A probe needs everything between the client and the target's disks.
+            // Any fault between the client and the target's disks can make a probe fail or slow it down.
             ProbeFailed | ProbeSlow => &[
                 (ServerDown, Target),
                 (ObserverSilent, Target),
@@ -228,7 +230,7 @@ impl Fault {
                 (ProbeSlow, Server),
             ],
 
-            // HSM, which needs its movers and the MDTs.
+            // Faults of HSM. HSM depends on its movers and on the MDTs.
             ArchiveUnavailable | ArchivePaused => &[(ArchiveUnavailable, FileSystem)],
             MoverUnavailable => &[(MoverUnavailable, FileSystem)],
             NoMover => {
@@ -236,7 +238,8 @@ impl Fault {
             }
             HsmDelayed => &[(ServerDown, Target), (TargetDown, Target), (Recovery, Target)],
 
-            // The policy engine, which needs the whole file system, and HSM to archive files.
+            // Faults of the policy engine. The engine depends on the whole file system. To archive files, it
+            // also depends on HSM.
             PolicyStalled => &[
                 (ServerDown, FileSystem),
                 (TargetDown, FileSystem),

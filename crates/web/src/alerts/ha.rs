@@ -44,23 +44,24 @@ fn not_responding(site: &Site, at: &str, manager: &Manager, why: &str) -> Alert 
 
 /// Converts the alerts in the status of the manager at the address `at`.
 pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) -> Vec<Alert> {
-    // The alerts of an older manager have only their kind and their object as an id.
+    // An older manager's alert has an id that consists only of its kind and its object, so two alerts can
+    // have the same id.
     let mut all_reported = status.alerts.clone();
     DetailedAlert::make_ids_unique(&mut all_reported);
 
     let mut found = Vec::new();
     let mut counts: BTreeMap<(&str, AlertKind), usize> = BTreeMap::new();
     for reported in &all_reported {
-        // Alerts of one kind and object are numbered, so that muting one fence device does not hide a second
-        // one.
+        // Number the alerts that have the same kind and object. Otherwise, muting the alert for one fence
+        // device would also hide the alert for a second device.
         let number = counts.entry((reported.object.as_str(), reported.kind)).or_default();
         *number += 1;
 
         let mut alert = with_stored_keys(&status.cluster, reported, *number)
             .with_since(start_time(reported))
             .with_action(suggested_action(at, status, reported));
-        // The id is built from the manager's id and not from `number`, because `number` changes when another
-        // alert clears.
+        // Build the id from the id that the manager gave the alert. `number` is not suitable, because it
+        // changes when another alert clears.
         let id = AlertId::new(&alert.kind.name(), &alert.subject);
         alert.common.id = id.with_detail(&status.cluster).with_detail(reported.id.as_str());
         alert.is_deliberate = reported.kind == AlertKind::HsmHeld;
@@ -77,13 +78,15 @@ fn start_time(reported: &DetailedAlert) -> u64 {
     if reported.kind == AlertKind::NoFailoverHost { 0 } else { seconds(reported.since) }
 }
 
-/// Creates the alert under the keys that `alerts.json` and `incidents.json` have for it.
+/// Converts an alert of a manager, and gives it the keys that identify it in `alerts.json` and
+/// `incidents.json`.
 fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> Alert {
     let about = AlertSubject::ha(&reported.object);
     let kind = fault(reported.kind);
     let severity = reported.common.severity;
 
-    // A newer manager can send a kind that is unknown here, but its alerts have ids.
+    // A newer manager can send a kind of alert that this version does not know. Such a manager also sends an
+    // id with each alert, so build the key from that id.
     let has_own_id = !reported.id.as_str().starts_with(AlertKind::Unknown.as_str());
     if reported.kind == AlertKind::Unknown && has_own_id {
         return about.alert(kind, severity, &format!("{cluster} {}", reported.id.as_str()), &reported.text);
@@ -136,7 +139,8 @@ fn with_involved_objects(mut alert: Alert, site: &Site, status: &DetailedStatus)
         groups.find(|group| group.resources.iter().any(|resource| resource.id.as_str() == subject))
     {
         let targets: Vec<_> = site.targets.values().filter(|target| mounts(group, target)).collect();
-        // An outage lists a group without a known target under the group's name.
+        // Also list the group's name as a target. The alert for a server outage uses that name for a group
+        // whose targets are unknown.
         let names = targets.iter().map(|target| target.name()).chain([group.id.as_str()]);
         alert.with_targets(names).with_file_systems(targets.iter().map(|target| &*target.file_system))
     } else if let Some((_, server)) = site.server(&subject) {

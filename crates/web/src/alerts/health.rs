@@ -19,9 +19,11 @@ use crate::site::target::{MountState, Target};
 use crate::time::span;
 use crate::units::Unit;
 
-/// A slow target with this many times the requests of its peers is probably overloaded and not faulty.
+/// A slow target is probably overloaded and not faulty if its request rate is at least that of its peers
+/// multiplied by this factor.
 const OVERLOAD_FACTOR: f64 = 3.0;
-/// Disks that take less than this many times their usual latency are not the cause of a slow target.
+/// The disks are not the cause of a slow target if their latency is below their usual latency multiplied by
+/// this factor.
 const USUAL_DISK_FACTOR: f64 = 2.0;
 /// The number of uncleared changelog records that raises an alert, for an active and for an idle consumer.
 const ACTIVE_BACKLOG_RECORDS: u64 = 10_000_000;
@@ -57,7 +59,8 @@ fn impaired_targets(site: &Site) -> impl Iterator<Item = Alert> {
     })
 }
 
-/// Returns an alert where at least half of a file system's OSTs or MDTs are slow, on more than one server.
+/// Returns an alert for each file system in which at least half of the OSTs, or half of the MDTs, are slow.
+/// The slow targets must be on more than one server.
 fn slow_file_systems(site: &Site) -> Vec<Alert> {
     let mut slow_targets = BTreeMap::<(&str, &str), Vec<(&Target, u64)>>::new();
     for (name, health) in &site.health.targets {
@@ -195,7 +198,8 @@ fn slow_target<'a>(
         text += &format!("; it usually takes {}", latency(usual));
     }
 
-    // Lustre times a read until the client has the data, and a request also waits for locks and for the CPU.
+    // A target can be slow although its disks are not. Lustre's time for a read includes the transfer to the
+    // client, and a request also waits for locks and for the CPU.
     if measure != Measure::Disk && are_disks_as_usual(health) {
         let next_step = match slow_servers.other_than_that_of(target) {
             Some(other) => format!(
@@ -212,7 +216,7 @@ fn slow_target<'a>(
         return alert.with_advice(advice).with_command("journalctl -k");
     }
 
-    // The load tells an overloaded target from a faulty one, but only if its peers are busy too.
+    // The load shows whether a target is overloaded or faulty, but only if the target's peers are busy too.
     let load_factor = if comparison.peers.is_some() { load_relative_to_peers(target, health) } else { None };
     let next_step = match load_factor {
         _ if comparison.has_load_fallen => {
@@ -233,15 +237,16 @@ fn slow_target<'a>(
     target_alert(target, Fault::TargetSlow, Warning, "slow", text).with_advice(advice).with_command(command)
 }
 
-/// The servers with a target that is slow, or slower than usual. A file system is searched at most once,
-/// because a fault of the network can make thousands of its targets slow.
+/// The servers with a target that is slow, or slower than usual. The set is computed at most once per file
+/// system, because a network fault can make thousands of targets slow.
 struct SlowServers<'a> {
     site: &'a Site,
     by_file_system: BTreeMap<&'a str, BTreeSet<&'a str>>,
 }
 
 impl<'a> SlowServers<'a> {
-    /// Returns another such server of the target's file system.
+    /// Returns a server that has a slow target of the same file system as `target`, and is not the server of
+    /// `target`.
     fn other_than_that_of(&mut self, target: &'a Target) -> Option<&'a str> {
         let site = self.site;
         let servers = self.by_file_system.entry(&target.file_system).or_insert_with(|| {
@@ -295,10 +300,10 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
     let (kind, severity) =
         if state.is_critical() { (Fault::TargetFailed, Critical) } else { (Fault::TargetAvoided, Warning) };
 
-    // Each advice continues with ", run on SERVER:".
+    // The text ", run on SERVER:" is appended to the advice below.
     let advice = match state {
-        // ZFS suspends a pool after disk errors. Lustre reports it as read-only because of a setting
-        // (`osd_objset_statfs`, lustre/osd-zfs/osd_handler.c).
+        // After disk errors, ZFS suspends a pool. So if Lustre reports a ZFS target as read-only, the cause
+        // is a setting (`osd_objset_statfs`, lustre/osd-zfs/osd_handler.c).
         ReportedState::DiskReadOnly | ReportedState::Unhealthy if target.is_on_zfs() => {
             "Check the property readonly of the dataset and of its pool. To look for other errors"
         }
@@ -319,7 +324,8 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
     Some(alert)
 }
 
-/// Returns the command that undoes a setting. For a state that is not a setting, it shows the kernel log.
+/// Returns the command that undoes the setting behind `state`. If `state` is not a setting, returns the
+/// command that shows the kernel log.
 fn command_for_state(target: &Target, state: ReportedState) -> String {
     let name = target.name();
     let service = if target.kind == ObjectKind::Ost { "obdfilter" } else { "mdt" };
@@ -356,7 +362,8 @@ fn changelog_backlogs(target: &Target) -> impl Iterator<Item = Alert> {
     })
 }
 
-/// Returns one alert per file system, because all its targets evict the same clients.
+/// Returns the alerts for targets that evict many clients. There is only one alert per file system, because
+/// all targets of a file system evict the same clients.
 fn eviction_storms(site: &Site) -> impl Iterator<Item = Alert> {
     let mut by_file_system = BTreeMap::<&str, Vec<(&Target, &Burst)>>::new();
     for (name, health) in &site.health.targets {

@@ -21,7 +21,8 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
         for fault in server.kernel.faults.iter().filter(|fault| is_relevant(site, name, server, fault)) {
             by_kind.entry(fault.kind).or_default().push(fault);
         }
-        // The lines that accompany a known fault, such as its stack trace, can have the same priority.
+        // The lines that accompany a known fault, such as its stack trace, can count as `Emergency` because
+        // of their log priority. They must not raise a second alert.
         let with_traces = [Kind::Lbug, Kind::ZfsPanic, Kind::KernelBug, Kind::HardwareError, Kind::Lockup];
         if with_traces.iter().any(|kind| by_kind.contains_key(kind)) {
             by_kind.remove(&Kind::Emergency);
@@ -55,10 +56,10 @@ pub(super) fn was_during_failover(site: &Site, file_systems: &BTreeSet<&str>, lo
     targets.any(|target| logged_at < end_of_failover(site, target, logged_at))
 }
 
-/// Returns the end of the target's last failover, as far as it matters for a message from `logged_at`.
+/// Returns the time until which the target counts as failing over, for comparison with a kernel message that
+/// was logged at `logged_at`.
 fn end_of_failover(site: &Site, target: &Target, logged_at: u64) -> u64 {
-    // A target without current readings counts as mounted for a message that was logged before its last
-    // reading.
+    // If the target has no current reading, assume that it was mounted up to its last reading.
     let was_mounted = match target.state {
         MountState::Mounted => true,
         MountState::Unknown => logged_at <= target.read_at,
@@ -82,8 +83,8 @@ fn targets_of<'a>(site: &'a Site, server: &str, fault: &'a KernelFault) -> BTree
     }
 }
 
-/// Returns the one alert for all `faults` of one kind on the server `name`. It lists their devices and
-/// targets, and begins at the time of the oldest message.
+/// Returns a single alert for all `faults` of one kind on the server `name`. The alert lists the devices and
+/// targets of the faults, and begins at the time of the oldest message.
 fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[&KernelFault]) -> Alert {
     let Description { fault: alert_kind, severity, rule, problem, advice } = describe(kind);
     let mut text = problem.to_owned();
@@ -138,7 +139,7 @@ fn describe(kind: Kind) -> Description {
                           a bug report, then reboot the host. Unmounting the host's targets may hang.";
 
     let (fault, severity, rule, problem, advice) = match kind {
-        // The kernel and the host as a whole.
+        // Faults of the kernel or of the whole host.
         Kind::Lbug => (Fault::Kernel, Critical, "lbug", "Lustre hit an internal error (LBUG)", REBOOT),
         Kind::ZfsPanic => (Fault::Kernel, Critical, "zfs panic", "ZFS hit an internal error", REBOOT),
         Kind::KernelBug => (Fault::Kernel, Critical, "oops", "the kernel hit an internal error", REBOOT),
@@ -171,7 +172,7 @@ fn describe(kind: Kind) -> Description {
             "The stack traces show whether they wait for a disk, a lock or another server.",
         ),
 
-        // The network and the storage.
+        // Faults of the network or of the storage.
         Kind::NetworkAdapter => (
             Fault::Network,
             Warning,
@@ -203,7 +204,7 @@ fn describe(kind: Kind) -> Description {
              and check it with e2fsck.",
         ),
 
-        // Lustre's own logs on disk, such as the changelog.
+        // Faults of the logs that Lustre keeps on disk, such as the changelog.
         Kind::CatalogFull => (
             Fault::Kernel,
             Critical,
@@ -220,7 +221,7 @@ fn describe(kind: Kind) -> Description {
             "Check the MDT's free space, and the consumers in mdd.*.changelog_users.",
         ),
 
-        // An eviction, as the server and as the client logs it.
+        // Evictions. The server and the client each log their own message for an eviction.
         Kind::LockEviction => (
             Fault::Evictions,
             Warning,

@@ -55,8 +55,8 @@ pub(crate) fn abbreviated_list(all: impl ExactSizeIterator<Item = String>) -> St
 pub(crate) struct AlertLedger {
     raised: BTreeMap<String, Event>,
     silenced: BTreeMap<String, Silence>,
-    /// Acknowledged alerts that have not been found again since the restart, each with the time until which
-    /// it is kept.
+    /// The keys of the acknowledged alerts that no rule has raised again since the web UI restarted. Each
+    /// value is the time until which the alert is kept.
     #[serde(skip)]
     kept_after_restart: BTreeMap<String, u64>,
 }
@@ -141,7 +141,8 @@ impl AlertLedger {
     }
 }
 
-/// Returns the event for a new alert. It has the time at which the fault began, if the rule has found that.
+/// Returns the event for a new alert. The event's time is the start of the fault, or `now` if the start is
+/// unknown.
 fn raising_event(alert: &Alert, now: u64) -> Event {
     let at = if alert.since() == 0 { now } else { alert.since() };
     Event::new(at, alert.subsystem, &alert.subject, severity_name(alert.severity), alert.text.clone())

@@ -159,8 +159,8 @@ fn with_next_step(alert: Alert, outage: &Outage<'_>) -> Alert {
 
 /// Returns the targets that are, or may be, on a server whose observer does not respond.
 fn targets_without_data<'a>(site: &'a Site, name: &str, server: &Server) -> Vec<&'a str> {
-    // If the observer has not responded since the web UI started, its server may have any target that no
-    // other server has reported.
+    // If the observer has not responded since the web UI started, any target that no other server has
+    // reported could be on this server.
     let has_never_reported = server.targets_read_at == 0;
     let targets = site
         .targets
@@ -174,8 +174,9 @@ fn does_a_probe_fail(site: &Site, target: &str) -> bool {
     clients.filter_map(|client| client.probe.result_of(target)).any(|result| result.failure.is_some())
 }
 
-/// Returns the one alert that stands for all targets of a server whose observer does not respond. It is
-/// critical only if the server had targets and no cluster manager can tell whether they are still running.
+/// Returns the alert for a server whose observer does not respond. This single alert covers all targets of
+/// the server. It is critical only if the server had targets and no cluster manager can tell whether they are
+/// still running.
 pub(crate) fn observer_silent(site: &Site, name: &str, server: &Server, why: &str) -> Alert {
     let unknown_targets = targets_without_data(site, name, server);
     let in_manager = site.managed_host(name);

@@ -17,10 +17,11 @@ pub(crate) fn find(site: &Site) -> impl Iterator<Item = Alert> {
 /// Returns the alerts for the policy engines of one file system: those that the engines report, and those for
 /// a missing active engine or an unreachable standby.
 fn of_group(engines: &[&Engine]) -> Vec<Alert> {
-    // This is the active engine, or else the one that was active last.
+    // `main` is the active engine. If none is active, it is the engine that was active last.
     let Some(main) = engines.iter().max_by_key(|engine| engine.rank()) else { return Vec::new() };
-    // These alerts count as part of HSM, because an older web UI could not load a stored alert with a
-    // subsystem of their own. An engine that has never responded is named by its address in web.conf.
+    // These alerts use the subsystem HSM. They have no subsystem of their own, because an older web UI could
+    // not load a stored alert with an unknown subsystem. An engine that has never responded is named by its
+    // address in web.conf.
     let about = AlertSubject::new(Subsystem::Hsm, main.fsname().unwrap_or(&main.group), "/data");
 
     let mut found = Vec::new();
@@ -57,7 +58,8 @@ fn standby_lost(about: &AlertSubject<'_>, address: &str, why: &str) -> Alert {
         .with_command(UNIT_STATUS)
 }
 
-/// Returns `None` until all engines have been polled.
+/// Returns the alert for a file system without an active policy engine. Returns `None` until all engines have
+/// been polled.
 fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     let mut causes = Vec::new();
     for Engine { address, connection, status, .. } in engines {
@@ -81,8 +83,9 @@ fn none_active(about: &AlertSubject<'_>, engines: &[&Engine]) -> Option<Alert> {
     Some(alert.with_advice(advice).with_command(UNIT_STATUS))
 }
 
-/// Converts an alert that a policy engine reports. Only a standby is named, in the text and in the alert's
-/// key, so that an acknowledgement for the active engine outlasts a takeover.
+/// Converts an alert that a policy engine reports. For a standby, the alert's text and key include the
+/// engine's address. For the active engine they do not, so that an acknowledgement stays valid after a
+/// takeover.
 fn convert(about: &AlertSubject<'_>, alert: &PolicyAlert, standby_address: Option<&str>) -> Alert {
     let PolicyAlert { kind, severity, subject, text, started_ms, .. } = alert;
     let prefix = standby_address.map(|address| format!("on {address}, ")).unwrap_or_default();

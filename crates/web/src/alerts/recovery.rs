@@ -7,7 +7,8 @@ use crate::site::report::Recovery;
 use crate::site::target::Target;
 use crate::time::span;
 
-/// The states without a timeout are also a short part of every normal recovery.
+/// How long a recovery may stay in a state that has no timeout. A short stay is normal, because every
+/// recovery passes through these states.
 const MAX_WAIT_SECONDS: u64 = 180;
 /// The default of `recovery_time_hard` (`OBD_RECOVERY_TIME_HARD`, lustre/include/obd_support.h).
 const MAX_RECOVERY_SECONDS: u64 = 900;
@@ -24,7 +25,8 @@ pub(super) fn in_recovery(target: &Target) -> Option<Alert> {
         severity = Critical;
     }
 
-    // With the awaited MDTs among its targets, the alert joins the incident of an MDT that is down.
+    // List the awaited MDTs as targets of the alert. If one of them is down, the alert then joins that MDT's
+    // incident.
     let awaited = awaited_mdts(target, recovery);
     let alert = AlertSubject::target(target.name())
         .alert(Fault::Recovery, severity, "recovery", text)

@@ -13,7 +13,7 @@ use crate::site::{Server, Site};
 /// The recurring errors of one host that concern one file system.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 pub(crate) struct RecurringErrors {
-    /// The server or client that logs them.
+    /// The server or client that logs the errors.
     pub host: String,
     /// The targets that the messages name.
     pub targets: BTreeSet<String>,
@@ -21,8 +21,8 @@ pub(crate) struct RecurringErrors {
     pub since: u64,
 }
 
-/// Returns the hosts that keep logging errors about a file system. The host that began first comes first,
-/// since it is the most likely to have the cause.
+/// Returns the hosts that keep logging errors about a file system, sorted by the time of their first error.
+/// The cause is most likely on the first host.
 pub(crate) fn find(site: &Site, file_system: &str) -> Vec<RecurringErrors> {
     let hosts = site.servers.iter().filter(|(_, host)| !host.kernel.recurring.is_empty());
     let mut found: Vec<_> = hosts.filter_map(|(name, host)| of_host(site, name, host, file_system)).collect();
@@ -42,7 +42,8 @@ fn of_host(site: &Site, name: &str, host: &Server, file_system: &str) -> Option<
         None => uses_file_system,
     });
 
-    // Every failover fills the logs with errors.
+    // Every failover fills the logs with errors, so ignore the errors if the latest one was logged during a
+    // failover.
     let read_at = host.read_at("kernel");
     let quiet_seconds = messages.clone().map(|message| message.quiet_seconds).min()?;
     if was_during_failover(site, &BTreeSet::from([file_system]), read_at.saturating_sub(quiet_seconds)) {

@@ -38,7 +38,8 @@ fn internal_problem(subject: &str, text: &str) -> Alert {
         .with_command("journalctl -u coordinatool-web")
 }
 
-/// Fills in the target and the server that an alert's subject implies, so that the rules need not.
+/// Adds the target and the server that an alert's subject implies, so that each rule does not have to add
+/// them.
 fn add_involved_objects(site: &Site, alert: &mut Alert) {
     // The subject of an HSM alert is a file system, even if a server has the same name.
     if site.targets.contains_key(&alert.subject) {

@@ -25,7 +25,7 @@ type Incident = (Fault, String, Severity);
 struct Simulation {
     site: Site,
     now: u64,
-    /// The counters of all hosts, in the layout of the facts.
+    /// The current counters of all hosts, nested in the same way as the result of `healthy_facts`.
     totals: Value,
     /// When the current phase of the test began.
     phase_start: u64,
@@ -63,7 +63,8 @@ fn healthy_facts() -> Value {
     facts
 }
 
-/// Replaces the increases in `facts` with the counters in `totals`, after adding them to these.
+/// Adds each increase in `facts` (a key that ends with `+`) to its counter in `totals`. Returns a copy of
+/// `facts` that has the counters in place of the increases.
 fn accumulate(facts: &Value, totals: &mut Value) -> Value {
     fn add(increase: &Value, total: &Value) -> Value {
         match increase.as_array() {

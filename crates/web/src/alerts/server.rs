@@ -48,7 +48,8 @@ fn failed_health_check(about: &AlertSubject<'_>, server: &Server) -> Option<Aler
     Some(alert)
 }
 
-/// Returns the alerts for the observer's sources that have no new reading, and then for incomplete ones.
+/// Returns the alerts for the observer's sources that have no new reading, followed by the alerts for sources
+/// whose readings are incomplete.
 fn source_problems(site: &Site, about: &AlertSubject<'_>, server: &Server) -> Vec<Alert> {
     let mut stuck = Vec::new();
     let mut incomplete = Vec::new();

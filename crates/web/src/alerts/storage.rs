@@ -56,8 +56,8 @@ fn grouped_faults(site: &Site) -> BTreeMap<FaultGroup<'_>, Vec<Node<'_>>> {
     groups
 }
 
-/// Returns the one alert for the faulty components `nodes`, or `None` if there are none. `targets` are those
-/// that depend on them.
+/// Returns a single alert for all faulty components in `nodes`, or `None` if `nodes` is empty. `targets` are
+/// the targets that depend on these components.
 fn group_alert(
     site: &Site,
     group: &FaultGroup<'_>,

@@ -27,7 +27,7 @@ pub(super) const RECONNECT_SECONDS: u64 = 40;
 struct Reports<'a, Evidence> {
     hosts: Vec<&'a str>,
     since: u64,
-    /// From the first of the hosts.
+    /// The evidence that the first host in `hosts` has reported.
     evidence: Evidence,
 }
 
@@ -61,7 +61,8 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     found
 }
 
-/// Returns whether a symptom has lasted long enough, while the target should have been serving clients.
+/// Returns whether a symptom deserves an alert. It must have lasted for `MIN_SYMPTOM_SECONDS`, and the target
+/// must have been expected to serve clients when the symptom was last seen.
 fn deserves_alert(site: &Site, target: &str, symptom: Period) -> bool {
     let has_lasted = symptom.to.saturating_sub(symptom.from) >= MIN_SYMPTOM_SECONDS;
     has_lasted && site.targets.get(target).is_none_or(|target| should_serve_at(site, target, symptom.to))
@@ -72,7 +73,8 @@ fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
         MountState::Mounted => {
             target.serving_since().is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS))
         }
-        // A target that has moved to a server without an observer has no alert for being unmounted.
+        // A target that has moved to a server without an observer looks unmounted here. No "not mounted"
+        // alert is raised for it, so its symptoms must count.
         MountState::Unmounted => running_unobserved_since(site, target)
             .is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS)),
         // If the target's state is unknown, the symptom is the only evidence of whether the target works.
@@ -102,7 +104,7 @@ fn this_target(site: &Site, target: &str) -> String {
     server_of(site, target).map_or("this target".to_owned(), |server| format!("this target on {server}"))
 }
 
-/// The target need not be known from an observer on its server.
+/// Creates an alert about a target. This also works for a target that no server's observer has reported.
 fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text: String) -> Alert {
     AlertSubject::target(target)
         .alert(kind, severity, rule, text)
@@ -110,8 +112,11 @@ fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text:
         .with_file_systems(split_name(target).map(|(_, file_system)| file_system))
 }
 
-/// Returns an alert for each target that clients or MDTs cannot connect to, for each target and client on
-/// which it is deactivated, and for each host that has lost the targets of several servers.
+/// Returns one alert for each of these:
+///
+/// - a target that clients or MDTs cannot connect to
+/// - a pair of a client and a target that is deactivated on that client
+/// - a host that has lost its connections to the targets of several servers
 fn lost_connections(site: &Site) -> Vec<Alert> {
     let mut found = Vec::new();
     let mut symptoms = Symptoms::new();
@@ -174,8 +179,8 @@ fn deactivated_on_client(target: &str, client: &str) -> Alert {
         .with_command(format!("lctl set_param '*.{target}-*.active=1'"))
 }
 
-/// Returns an alert for a host that has lost the targets of several servers. The fault is then more likely
-/// near that host than on each of the servers.
+/// Returns an alert for a host that has lost its connections to the targets of several servers. The fault is
+/// then more likely at that host or its network than on each of the servers.
 fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert> {
     let servers: BTreeSet<_> = lost_targets.iter().filter_map(|target| server_of(site, target)).collect();
     if servers.len() < 2 {
@@ -193,7 +198,8 @@ fn isolated_host(site: &Site, host: &str, lost_targets: &[&str]) -> Option<Alert
     Some(alert)
 }
 
-/// The failed or the slow probes, by what they are evidence against.
+/// The failed probes or the slow probes, split by where the fault probably is: in one target, or in the file
+/// system.
 struct ProbeSymptoms<'a, Evidence> {
     of_targets: Symptoms<'a, Evidence>,
     of_file_systems: Symptoms<'a, Evidence>,
@@ -209,8 +215,8 @@ struct BadStep<'a> {
 }
 
 impl<'a, Evidence> ProbeSymptoms<'a, Evidence> {
-    /// Keeps the steps that deserve an alert. Opening a file needs only MDTs, so a problem with opening the
-    /// file on an OST counts against the file system instead.
+    /// Keeps the steps that deserve an alert. Opening a file involves only MDTs. So if the probe of an OST
+    /// has trouble opening its file, the symptom is recorded for the file system and not for the OST.
     fn new(site: &Site, bad_steps: impl IntoIterator<Item = (BadStep<'a>, Evidence)>) -> Self {
         let mut of_targets = Symptoms::new();
         let mut of_file_systems = Symptoms::new();
@@ -221,8 +227,8 @@ impl<'a, Evidence> ProbeSymptoms<'a, Evidence> {
             }
 
             match (step, kind) {
-                // This usually means that the probe is not set up correctly. `Site::checks` reports the state
-                // of the probe as unknown.
+                // A failure to create the probe's file usually means that the probe is not set up correctly.
+                // `Site::checks` then reports the state of the probe as unknown.
                 (ProbeStep::Create, _) => {}
                 // The path of a probe's file can lead through any MDT.
                 (ProbeStep::Open, _) if !mdts_should_serve_at(site, file_system, period.to) => {}
@@ -233,7 +239,8 @@ impl<'a, Evidence> ProbeSymptoms<'a, Evidence> {
             }
         }
 
-        // An MDT with the same symptom in its own probe explains the problem with opening files.
+        // If the probe of an MDT has the same symptom, that MDT explains the trouble with opening files. The
+        // file system then needs no alert of its own.
         for (kind, file_system) in of_targets.0.keys().filter_map(|target| split_name(target)) {
             if kind == ObjectKind::Mdt {
                 of_file_systems.0.remove(file_system);
@@ -245,7 +252,7 @@ impl<'a, Evidence> ProbeSymptoms<'a, Evidence> {
 
 /// Returns one alert for each target or file system whose probe fails, however many clients report that.
 fn failed_probes(site: &Site) -> Vec<Alert> {
-    // Failures that alternate with successes.
+    // Collect the probes whose failures alternate with successes.
     let mut failures = Vec::new();
     for ((client, target), check) in &site.health.probes {
         if let Some((period, failure)) = check.recurring_failure() {
@@ -253,7 +260,7 @@ fn failed_probes(site: &Site) -> Vec<Alert> {
         }
     }
 
-    // Failures that have lasted up to the latest reading.
+    // Add the probes that are still failing in the latest reading.
     for (client, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("probe")) {
         for result in &host.probe.targets {
             let Some(failure) = &result.failure else { continue };

@@ -13,7 +13,7 @@ use crate::site::target::{MountState, Target};
 use crate::site::{ConnectionState, MgsLocation, Site};
 use crate::time::seconds;
 
-/// The time that an MGS gets to start on another server.
+/// How long an MGS may take to start on another server before an alert is raised.
 const MGS_MOVE_SECONDS: u64 = 45;
 
 pub(crate) fn double_mounts(site: &Site) -> impl Iterator<Item = Alert> {
@@ -59,14 +59,15 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
     found
 }
 
-/// Returns an alert if the last server of a file system's MGS no longer has it, while targets are running.
+/// Returns an alert if a file system's MGS is no longer mounted on its last known server, although targets of
+/// the file system are mounted.
 fn missing_mgs(site: &Site, file_system: &str, last: &MgsLocation) -> Option<Alert> {
     let server = site.servers.get(&last.server).filter(|server| server.is_fresh("targets"))?;
     if server.targets_read_at.saturating_sub(last.seen_at) < MGS_MOVE_SECONDS {
         return None;
     }
-    // A new MGS lists a file system only once it has loaded its configuration (`mgs_find_or_make_fsdb`,
-    // lustre/mgs/mgs_llog.c).
+    // An MGS that has just started lists a file system only after it has loaded that file system's
+    // configuration (`mgs_find_or_make_fsdb`, lustre/mgs/mgs_llog.c).
     let is_starting = site.servers.values().any(|server| server.has_mgs && server.mgs_of.is_empty());
     let mut targets = site.targets.values().filter(|target| target.file_system == file_system);
     if is_starting || !targets.any(|target| target.state == MountState::Mounted) {
@@ -131,8 +132,9 @@ pub(super) fn awaits_start(site: &Site, target: &Target) -> bool {
         && site.group_of(target).is_some_and(|group| group.phase != Phase::Running)
 }
 
-/// Returns since when a target has been running that no observer reports as mounted, if a manager has
-/// evidence of that.
+/// For a target that no observer reports as mounted, returns since when the target has been running according
+/// to its HA manager. Returns `None` unless the manager reports it as running and has newer information than
+/// the observers.
 pub(super) fn running_unobserved_since(site: &Site, target: &Target) -> Option<u64> {
     if !manager_reports_running(site, target) {
         return None;
@@ -156,8 +158,8 @@ fn manager_reports_running(site: &Site, target: &Target) -> bool {
         return true;
     }
 
-    // The manager's information is also newer if it has restarted the target on the same server after the
-    // observer's last reading.
+    // The target is on the server where it was last observed. The manager's information is newer only if the
+    // manager has restarted the target there after the observer's last reading.
     let Some(started) = mounting_resource(group, target).and_then(|resource| resource.on.get(host)) else {
         return false;
     };

@@ -50,7 +50,8 @@ impl Change {
                 new.role = role;
                 Some(new)
             }
-            // `new` is a whole account. It would undo any change that was made after `old` was read.
+            // `new` replaces the whole account, which would undo any change made after `old` was read. So the
+            // account must still be equal to `old`.
             (Self::SetSecret { old, new }, Some(current)) if old == *current => Some(new),
             (Self::SetSecret { .. }, Some(_)) => return Err(Rejection::Outdated),
             (Self::Remove, Some(_)) => None,

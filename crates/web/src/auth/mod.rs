@@ -29,7 +29,7 @@ pub(crate) enum Role {
 }
 
 impl Role {
-    /// Returns the name in the `users` file, which earlier releases must still be able to read.
+    /// Returns the role's name in the `users` file. Earlier releases must still be able to read that name.
     fn stored_name(self) -> &'static str {
         match self {
             Self::Viewer => "reader",

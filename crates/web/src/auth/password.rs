@@ -1,4 +1,5 @@
-//! Hashes and verifies passwords with argon2, and returns its working memory to the system afterwards.
+//! Hashes and verifies passwords with argon2. After each hash, argon2's working memory is returned to the
+//! operating system.
 
 use argon2::password_hash::phc::{Output, PasswordHash, Salt};
 use argon2::password_hash::{self, Error};

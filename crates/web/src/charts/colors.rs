@@ -5,8 +5,9 @@ use std::hash::{DefaultHasher, Hash, Hasher};
 use super::MAX_SERIES;
 use crate::metrics::ObjectKind;
 
-/// Returns a different color for each name. Colors follow names and not ranks, so they stay when ranks
-/// change. A name loses its usual color only if another name in the chart has the same one.
+/// Returns a different color for each name. A color depends on the name and not on its rank, so a series
+/// keeps its color when the ranking changes. A name loses its usual color only if another name in the chart
+/// has the same usual color.
 pub(crate) fn by_name(names: &[&str]) -> Vec<usize> {
     let mut colors: Vec<usize> = names.iter().map(|name| usual_color(name)).collect();
     let mut unused: Vec<usize> = (0..MAX_SERIES).filter(|color| !colors.contains(color)).collect();

@@ -44,7 +44,7 @@ pub(crate) struct HeatMap<'a> {
     pub levels: &'a [Level],
     /// The page that each row links to.
     pub row_page: &'a Url,
-    /// The URL parameter of that page that receives the row's name.
+    /// The URL parameter of `row_page` that receives the row's name.
     pub row_parameter: &'a str,
 }
 

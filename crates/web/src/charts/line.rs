@@ -26,7 +26,8 @@ pub(crate) fn chart(all: &[Series<'_>], unit: Unit, grid: &Grid, style: Style) -
         stack(&mut heights);
     }
 
-    // Rounding gives 100 % for every share, but stacked shares can exceed that.
+    // For shares, `round_up` always returns 100 %. Stacked shares can exceed that, so the axis must reach at
+    // least `max`.
     let max = Aggregation::Max.of(heights.iter().flatten().copied());
     let axis_max = unit.round_up(max).max(max);
 
@@ -78,8 +79,8 @@ fn legend(all: &[Series<'_>], unit: Unit) -> Markup {
     }
 }
 
-/// Returns the CSS classes of a series. It keeps its color even if an earlier series has the same one, and
-/// then gets a different dash pattern.
+/// Returns the CSS classes of a series. If an earlier series has the same color, this series keeps the color
+/// and gets a different dash pattern.
 fn css_classes(all: &[Series<'_>], number: usize) -> String {
     let color = all[number].color;
     let repeats = all[..number].iter().filter(|earlier| earlier.color == color).count();

@@ -54,7 +54,7 @@ fn can_show_in(record: &IncidentRecord, metrics: &MetricSet) -> bool {
         kind @ (ObjectKind::Mdt | ObjectKind::Ost) => {
             let is_about_space = match cause.fault {
                 Fault::TargetFull | Fault::TargetImbalance | Fault::ChangelogBacklog => true,
-                // The charts of targets do not show single owners.
+                // A quota concerns one user, group or project, which the charts of targets do not show.
                 Fault::QuotaExceeded => return false,
                 _ => false,
             };

@@ -68,8 +68,8 @@ pub(crate) fn draw(widget: &Widget, groups: &[Group], grid: &Grid, page: &Url) -
     html! { (partial::marker(widget.chart, groups, grid)) (chart) }
 }
 
-/// Returns the series with the highest values first, unless all fit into a chart whose order does not matter.
-/// The group that the widget must include precedes all others.
+/// Returns the series of a widget. For a bar chart, or if there are more than `MAX_SERIES`, they are sorted:
+/// the series of the group `widget.include` come first, followed by the others with the highest values first.
 fn ranked_series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     let mut all = series(widget, groups);
     if all.len() > MAX_SERIES || widget.chart == Chart::Bars {
@@ -134,8 +134,9 @@ fn series<'a>(widget: &Widget, groups: &'a [Group]) -> Vec<Series<'a>> {
     for group in groups {
         for (index, (metric, values)) in metrics.iter().zip(&group.values).enumerate() {
             let name = series_name(group, metric, groups.len(), metrics.len());
-            // There is one color for each of `MAX_SERIES`. It follows from the position of the group in the
-            // site, or of the metric in its kind, so that it is the same in every chart.
+            // There are `MAX_SERIES` colors. The color depends on the position of the group in the site, or
+            // on the position of the metric in its list. A series therefore has the same color in every
+            // chart.
             let position = match group.position_in_site {
                 Some(position) if is_colored_by_group => position,
                 _ => widget.metrics.columns.start + index,

@@ -14,8 +14,8 @@ use crate::site::ConnectionState;
 use crate::site::daemon::Daemon;
 use crate::time::seconds;
 
-/// Delay between polls. The status of a busy daemon changes constantly, so long polling alone would never
-/// wait.
+/// Delay between polls. The status of a busy daemon changes constantly, so each long poll returns at once.
+/// Without this delay, there would be no pause between polls.
 const POLL_DELAY: Duration = Duration::from_millis(700);
 /// For this long after a failure, the daemons of a failover group are polled quickly and no alert is raised.
 const TAKEOVER_GRACE: Duration = Duration::from_secs(6);
@@ -79,7 +79,8 @@ impl Outage {
         self.errors.insert(address.clone(), format!("{address}: {error}"));
     }
 
-    /// Returns true until the grace time is over and every daemon has failed. `next` is polled next.
+    /// Returns true until the grace time is over and every daemon has failed. `next` is the address of the
+    /// daemon that will be polled next.
     fn may_be_takeover(&self, next: &HostPort) -> bool {
         self.started.elapsed() < TAKEOVER_GRACE || !self.errors.contains_key(next)
     }
@@ -133,7 +134,8 @@ fn events_of_movers(before: &ApiStatus, status: &ApiStatus) -> Vec<Event> {
     events
 }
 
-/// Returns the state of each mover, by id. The states of a usable mover all count as `ready`.
+/// Returns the state of each mover, by id. Any state other than `away`, `quarantined` and `drained` is
+/// returned as `ready`.
 fn mover_states(status: &ApiStatus) -> BTreeMap<&str, &str> {
     let movers = status.movers.iter().filter(|mover| mover.is_mover);
     movers

@@ -8,11 +8,13 @@ use crate::history::SLOT_SECONDS;
 use crate::site::{Health, quotas};
 use crate::time::now;
 
-/// Assess this long after the observers were polled, so that targets are compared with current peers.
+/// The delay between the poll of the observers and the assessment. It lets the observers respond, so that
+/// each target is compared with current readings of its peers.
 const DELAY_SECONDS: u64 = 2;
 /// A second assessment in each slot covers the observers that responded late.
 const PERIOD_SECONDS: u64 = SLOT_SECONDS / 2;
-/// Each observer reads the quota usage once a minute.
+/// How often the quotas are checked. The usage itself changes less often: each observer reads it once a
+/// minute.
 const QUOTA_PERIOD: Duration = Duration::from_secs(15);
 
 pub(crate) async fn assess_forever(state: Arc<SharedState>) {

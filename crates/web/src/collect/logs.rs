@@ -67,7 +67,7 @@ pub(crate) fn start_writer(state: Arc<SharedState>) -> io::Result<Sender<Update>
         while receiver.blocking_recv_many(&mut updates, MAX_QUEUED_UPDATES) > 0 {
             let error = state.logs.add(&updates).err();
             updates.clear();
-            // After an error, each attempt rewrites the whole file.
+            // Pause for longer after an error, because each further attempt rewrites the whole file.
             let pause = if error.is_some() { RETRY_DELAY } else { PAUSE };
             state.set_internal_problem("logs", error.map(|error| format!("cannot save the logs: {error}")));
             std::thread::sleep(pause);

@@ -24,7 +24,7 @@ pub(crate) async fn poll_forever(at: String, mut connection: Connection, observe
             Err(error) => Manager { connection: ConnectionState::Lost(error.to_string()), ..known.clone() },
         };
 
-        // Each change refreshes all open pages.
+        // Publish the manager's state only if it has changed, because publishing refreshes all open pages.
         if has_changed(&known, &next) {
             observe_hosts(&next, &observers);
             observers.state.change(|site| site.managers.insert(at.clone(), next.clone()));

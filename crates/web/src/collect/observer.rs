@@ -16,8 +16,8 @@ use crate::logs::Update;
 use crate::site::{ConnectionState, Server};
 use crate::time::now;
 
-/// Limits how many responses are parsed at once. All observers respond at the same time, and each parsing
-/// thread would keep its own free memory.
+/// Limits how many responses are parsed at once. All observers respond at the same time. Without a limit,
+/// many threads would parse, and the allocator would keep freed memory for each thread.
 static PARSING: Semaphore = Semaphore::const_new(2);
 
 #[derive(Debug, Clone)]

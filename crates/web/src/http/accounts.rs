@@ -70,7 +70,8 @@ async fn show_error(request: UserRequest, error: FormError) -> HandlerResult {
 /// Handles `POST /accounts` and `POST /account?name=`. The form field `do` selects the change.
 pub(crate) async fn manage(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
-    // Otherwise a leaked token could create accounts that outlast its replacement.
+    // A token must not change accounts. An attacker could use a leaked token to create accounts, which would
+    // still work after the token was replaced.
     if request.user.is_script() {
         return Err(ErrorPage::forbidden(
             "Tokens cannot change accounts. Log in, or run `coordinatool-web user`.",

@@ -70,14 +70,15 @@ struct IncidentStatus<'a> {
     severity: Severity,
     /// A Unix time.
     began: u64,
-    /// Planned work explains the incident, and is still within its time.
+    /// Planned work explains the incident, and that work has not taken longer than expected.
     planned: bool,
     /// The `key` of each alert, with the cause first.
     alerts: Vec<&'a str>,
     timeline: &'a [Step],
 }
 
-/// A file system without an alert is healthy only as far as its checks go.
+/// The state of a file system. The absence of alerts shows good health only for what `checks` reports as
+/// checked.
 #[derive(Serialize, JsonSchema)]
 struct FileSystemStatus<'a> {
     name: &'a str,
@@ -181,8 +182,8 @@ pub(crate) async fn document(_: UserRequest) -> Json<Value> {
     Json(openapi_document())
 }
 
-/// Adapts the document that all services have in common: the web UI takes a token, and its errors are not
-/// JSON.
+/// Returns the OpenAPI document of the web UI. It differs from the documents of the other services in two
+/// ways: the web UI requires a token, and its errors are not JSON.
 fn openapi_document() -> Value {
     let Json(mut document) = document::document("coordinatool web UI", OPERATIONS);
     document["info"]["description"] =

@@ -179,8 +179,8 @@ impl AffectedDaemons {
         self.status(at).await
     }
 
-    /// Ends the holds when the action's command `id` has started the file systems, or has failed to stop
-    /// them.
+    /// Ends the holds after the manager's command `id` has ended, in two cases: a start of file systems has
+    /// succeeded, or a stop has failed.
     pub(crate) fn end_holds_after(self, action: &Action, id: u64) {
         let starts = action.starts_file_systems();
         let stops = action.stops_file_systems();

@@ -160,8 +160,8 @@ fn edit_dashboard(request: &UserRequest) -> HandlerResult {
     record_and_redirect(request, event, &next_page)
 }
 
-/// Handles `POST /forget?name=`. Forgets a permanently removed target, or all targets of a file system that
-/// are not known to be mounted.
+/// Handles `POST /forget?name=`, which forgets targets that were removed permanently. `name` is a target or a
+/// file system. Targets that are known to be mounted are kept.
 pub(crate) async fn forget(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
     request.respond_blocking(forget_targets).await
@@ -173,14 +173,15 @@ fn forget_targets(request: &UserRequest, view: &View<'_>) -> HandlerResult {
     let name = request.url.get("name");
     let named =
         view.site.targets.values().filter(|target| target.name() == name || target.file_system == name);
-    // The next poll would add a mounted target again.
+    // Skip the mounted targets, because the next poll would add them again.
     let missing: Vec<_> = named.filter(|target| target.state != MountState::Mounted).collect();
     if missing.is_empty() {
         return Err(ErrorPage::not_found());
     }
 
-    // Publish the removal first, which `record_and_redirect` does. The recorder writes the history of each
-    // target in the published site, and would create the files again.
+    // Remove the targets from the site, and let `record_and_redirect` publish that, before their history is
+    // removed. The recorder writes the history of each target in the published site, so it would otherwise
+    // create the files again.
     request.app.state.change(|site| {
         for target in &missing {
             site.targets.remove(target.name());

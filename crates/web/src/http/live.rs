@@ -72,7 +72,7 @@ pub(crate) async fn page(
 }
 
 async fn with_file_names(request: UserRequest, files_in: FilesFn) -> Result<UserRequest, ErrorPage> {
-    // Finding the visible rows can require sorting thousands of rows.
+    // Use the blocking thread pool, because finding the visible rows can require sorting thousands of rows.
     let permits = request.app.rendering_permits.clone();
     let (files, mut request) =
         run_blocking(permits, move || Ok((request.with_view(files_in), request))).await?;
@@ -99,7 +99,8 @@ async fn wait_for_update(request: &mut UserRequest, queries: &[Query], shown_rev
     let wait_seconds = header(&request.headers, WAIT_HEADER).parse().unwrap_or(0).min(MAX_WAIT_SECONDS);
     let deadline = Instant::now() + Duration::from_secs(wait_seconds);
 
-    // The deadline ends the waiting. The timeout also covers a query to a manager that hangs.
+    // `wait_for_change` stops waiting for changes at `deadline`. The outer timeout also ends a query to a
+    // manager that hangs.
     let change = wait_for_change(request, queries, shown_revision, deadline);
     timeout(UPDATE_TIMEOUT, change).await.unwrap_or(false)
 }

@@ -246,8 +246,8 @@ fn page_with_files(files: live::FilesFn, render: live::RenderFn) -> MethodRouter
     get(move |request| live::page(request, |_| Vec::new(), Some(files), render))
 }
 
-/// Drafts require a higher role, because each new name is a separate query that opens all devices on all
-/// servers.
+/// Drafts require a higher role than other pages. Each new file system name in the URL causes a separate
+/// query, which opens all devices on all servers.
 async fn draft_page(request: guard::UserRequest) -> HandlerResult {
     request.require(draft::REQUIRED_ROLE)?;
     live::page(request, draft::queries, None, draft::page).await
@@ -258,7 +258,8 @@ async fn new_file_system_form(request: guard::UserRequest) -> HandlerResult {
     live::form_with_queries(request, volumes::queries, new_file_system::page).await
 }
 
-/// Middleware that passes the chosen time range on to the page that follows a form.
+/// Middleware that adds the chosen time range to a redirect, so that the range is still selected after a form
+/// is submitted.
 async fn keep_range_in_redirect(request: Request, next: Next) -> Response {
     let range = time::chosen_range(&guard::url(request.uri()), time::now());
     let mut response = next.run(request).await;

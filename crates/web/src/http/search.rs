@@ -49,7 +49,7 @@ fn query(request: &UserRequest) -> &str {
 
 /// Resolves an absolute path in a separate process, so that a hung Lustre mount cannot block the web UI.
 async fn fid_of_path(request: &UserRequest, path: &str) -> Result<FidText, LookupError> {
-    // The result reveals whether a file exists.
+    // Viewers may not resolve paths, because the result reveals whether a file exists.
     if request.user.role < Role::Operator {
         return Err(LookupError::Forbidden(Role::Operator));
     }

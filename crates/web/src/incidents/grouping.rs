@@ -28,7 +28,8 @@ impl AlertGroup {
         self.iter().all(Alert::is_muted)
     }
 
-    /// Returns whether planned work explains all alerts that are not muted, and there is such an alert.
+    /// Returns whether at least one alert is not muted, and planned work explains all alerts that are not
+    /// muted.
     pub(crate) fn is_planned(&self) -> bool {
         !self.is_muted() && self.iter().all(|alert| alert.is_muted() || alert.is_planned())
     }
@@ -46,14 +47,16 @@ impl AlertGroup {
 /// Groups each alert under its cause, and returns the most urgent group first. The time is linear in the
 /// number of alerts, apart from sorting.
 pub(crate) fn group(mut alerts: Vec<Alert>) -> Vec<AlertGroup> {
-    // `Fault` declares causes before their effects, so each alert comes after all that can explain it.
+    // `Fault` declares causes before their effects, so each alert is sorted after all alerts that can explain
+    // it.
     alerts.sort_by_key(|alert| (alert.kind, alert.is_muted(), alert.severity, alert.since()));
     let mut grouping = Grouping::default();
     for alert in &alerts {
         grouping.add(alert);
     }
 
-    // Muted and planned alerts and groups come last. The worst severity and the highest impact sort first.
+    // Sort the effects within each group, and then the groups. In both lists, muted and planned entries come
+    // last. The worst severity and the highest impact come first.
     let mut groups = grouping.groups;
     for group in &mut groups {
         group

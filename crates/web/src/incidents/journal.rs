@@ -12,7 +12,7 @@ use crate::events::Subsystem;
 use crate::url::Url;
 
 const MAX_PAST_INCIDENTS: usize = 500;
-/// A longer timeline keeps its beginning and its end.
+/// Maximum number of steps in a timeline. If there are more, steps from the middle are omitted.
 pub(super) const MAX_STEPS: usize = 60;
 /// Maximum number of targets that a record names.
 const MAX_TARGETS: usize = 64;
@@ -62,7 +62,8 @@ impl From<&Alert> for Cause {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub(crate) struct IncidentRecord {
     pub id: IncidentId,
-    /// The deepest cause that was found. It stays when only its effects are left.
+    /// The most fundamental cause that has been found, by the order of [`Fault`]. It is kept after its alert
+    /// has cleared, while its effects continue.
     pub cause: Cause,
     /// The highest severity so far.
     pub severity: Severity,
@@ -105,7 +106,7 @@ impl IncidentRecord {
     /// Updates the record with the alerts that the incident currently has.
     fn add_alerts(&mut self, group: &AlertGroup) {
         self.ended = None;
-        // The highest severity and the deepest cause sort first.
+        // Smaller values win here: the worst severity sorts first, and a cause sorts before its effects.
         self.severity = self.severity.min(group.severity());
         self.began = self.began.min(group.cause.since());
         if group.cause.kind <= self.cause.fault {
@@ -124,7 +125,7 @@ impl IncidentRecord {
         }
     }
 
-    /// An alert repeats all its steps at each update.
+    /// Adds the steps that are not in the timeline yet. An alert reports all its steps again at each update.
     fn add_new_steps(&mut self, steps: &[Step]) {
         for step in steps {
             let is_new = self.timeline.iter().all(|known| known.text != step.text);
@@ -211,8 +212,9 @@ impl IncidentJournal {
         Incidents { open: open.collect(), records: self.records.values().cloned().collect() }
     }
 
-    /// Returns whether a timeline or its end differs from that in `earlier`. The texts of alerts are not
-    /// compared: their numbers change with every reading, which is no reason to write the file.
+    /// Returns whether the number of incidents, or the timeline or end time of any incident, differs from
+    /// `earlier`. The texts of alerts are not compared. The numbers in them change with every reading, which
+    /// is no reason to write the file.
     pub(crate) fn has_new_steps(&self, earlier: &Incidents) -> bool {
         self.records.len() != earlier.records.len()
             || self.records.values().zip(&earlier.records).any(|(record, earlier)| {
@@ -221,7 +223,8 @@ impl IncidentJournal {
             })
     }
 
-    /// Returns an id for each group: that of an incident with which it shares an alert, or else a new one.
+    /// Returns an incident id for each group. A group gets the id of an incident with which it shares an
+    /// alert, or else a new id.
     fn identify(&mut self, groups: &[AlertGroup], now: u64) -> Vec<IncidentId> {
         let mut known = HashMap::new();
         let mut outages_by_target = HashMap::new();
@@ -235,7 +238,8 @@ impl IncidentJournal {
             }
             known.extend(record.open_alerts.keys().map(|identity| (identity, record.id)));
         }
-        // If an incident splits, the part with the deeper cause keeps the id.
+        // If an incident splits, the group with the more fundamental cause keeps the id. `Fault` declares
+        // that cause first.
         let mut order: Vec<usize> = (0..groups.len()).collect();
         order.sort_by_key(|index| groups[*index].cause.kind);
         let mut ids = vec![IncidentId::default(); groups.len()];

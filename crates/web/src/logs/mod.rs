@@ -58,8 +58,8 @@ pub(crate) struct Update {
     pub problems: Vec<String>,
 }
 
-/// The logs are not part of the site's snapshot, so a log storm neither evaluates alert rules nor refreshes
-/// other pages.
+/// The log lines of all servers. They are not part of the site's snapshot, so a log storm neither makes the
+/// alert rules run nor refreshes other pages.
 #[derive(Debug)]
 pub(crate) struct Logs {
     store: RwLock<Store>,

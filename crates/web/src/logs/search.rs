@@ -11,19 +11,20 @@ use super::{Line, MICROS_PER_SECOND, Severity};
 const MAX_ROWS: usize = 100;
 /// Bounds the work for one page when nearly all lines are repeats.
 const MAX_LINES: usize = 10_000;
-/// The longest pause between repeats of one row. Lustre suppresses repeats of a message for up to ten
-/// minutes (`CDEBUG_DEFAULT_MAX_DELAY`).
+/// Two repeats of a message share a row if at most this time lies between them. Lustre suppresses repeats of
+/// a message for up to ten minutes (`CDEBUG_DEFAULT_MAX_DELAY`).
 const MAX_REPEAT_GAP_US: u64 = 15 * 60 * MICROS_PER_SECOND;
-/// Longer words with digits are taken to be addresses or request ids instead of host or device names.
+/// The longest word with digits that counts as a host or device name. A longer word is taken to be an address
+/// or a request id.
 const MAX_NAME_BYTES: usize = 15;
 
-/// An empty string matches every line.
+/// Selects log lines. A text field that is empty matches every line.
 #[derive(Debug, Default)]
 pub(crate) struct Filter<'a> {
     pub server: &'a str,
     pub target: &'a str,
-    /// The server of `target`. Its kernel warnings match unless they name another target, because the
-    /// messages about disks, LNet and slow threads name none.
+    /// The server of `target`. A kernel warning of this server also matches if it names no target at all,
+    /// because the messages about disks, LNet and slow threads never name a target.
     pub target_server: &'a str,
     pub min_severity: Severity,
     /// Words in lower case, which must all occur in the text or the source.
@@ -100,7 +101,8 @@ pub(crate) fn search<'a>(store: &'a Store, filter: &Filter<'_>) -> Found<'a> {
         }
         previous_us = line.time_us;
 
-        // Count the line in the row of a later repeat, or else give it a row of its own.
+        // The lines are read newest first. If this line repeats the message of an existing row, count it in
+        // that row. Otherwise start a new row.
         let key = (server, &line.source, line.severity, pattern(&line.text));
         let index = row_of_pattern.entry(key).or_insert(rows.len());
         if filter.collapse_repeats

@@ -49,7 +49,7 @@ pub(crate) fn page(
 
     let content = html! {
         div.row {
-            // No other verb applies to a file system that does not exist yet.
+            // `create` is the only action on a file system that does not exist yet.
             @if !creates_file_system { (other_verbs(view, user, action)) }
             p.note { "in " (action.system_name) }
         }

@@ -181,7 +181,8 @@ fn current_loads<'a>(scope: &ActivityScope<'a>, actor: &Actor) -> Vec<TargetLoad
     loads.collect()
 }
 
-/// `row` is the actor's average in the history of the file systems, which lists its busiest targets.
+/// Returns the actor's average load on each of its busiest targets. `row` lists those targets. It is the
+/// actor's average from the history of the file systems.
 fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<TargetLoad<'a>> {
     let mut loads = Vec::new();
     for (target, listed_rates) in &details(row).targets {
@@ -192,8 +193,8 @@ fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<Target
         );
         let Ranking { total, rows } = past.average().unwrap_or_default();
 
-        // The actor's rates are in the history of the target and in that of the file system. Each history
-        // omits the minutes in which its list was too short to include them, so use the higher rates.
+        // Two histories have the actor's rates: the target's and the file system's. Each stores only the
+        // busiest actors of a minute, so either can lack this actor in some minutes. Use the higher rates.
         let of_actor = match rows.first() {
             Some(own) if own.rates.operations > listed_rates.operations => own.rates,
             _ => *listed_rates,

@@ -121,8 +121,8 @@ pub(crate) fn headline(alert: &Alert) -> Markup {
     }
 }
 
-/// Renders the text of an alert. Those about Lustre quote job ids and kernel messages, which are shown as
-/// they are.
+/// Renders the text of an alert. An alert about Lustre can contain job ids and kernel messages, so its text
+/// is shown without any formatting.
 pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
     if subsystem == Subsystem::Lustre {
         html! { (text) }
@@ -133,7 +133,8 @@ pub(crate) fn alert_text(subsystem: Subsystem, text: &str) -> Markup {
 
 /// Renders the recommended action, and who has acknowledged or muted the alert.
 pub(crate) fn advice(alert: &Alert, role: Role) -> Markup {
-    // The advice is for a fault. During planned work it could be harmful, such as to power a server on.
+    // The advice assumes a fault. During planned work it could be harmful: for example, it may say to power a
+    // server on.
     let has_advice = !alert.is_planned();
     html! {
         @if has_advice { (recommended_action(alert, role)) }

@@ -45,7 +45,8 @@ pub(crate) fn page(view: &View<'_>) -> Option<Page> {
     Some(Page::new("Dashboard", content))
 }
 
-/// A site without HSM daemons does not show HSM widgets, of which the default dashboard has one.
+/// Returns whether a widget is hidden. HSM widgets are hidden if the site has no HSM daemon, because the
+/// default dashboard contains such a widget.
 fn is_hidden(view: &View<'_>, widget: &Url) -> bool {
     view.site.daemons.is_empty()
         && Widget::from_url(widget).is_ok_and(|widget| widget.metrics.kind == ObjectKind::Hsm)
@@ -138,7 +139,8 @@ fn errors_summary(view: &View<'_>, all: &[RecurringErrors]) -> Markup {
     }
 }
 
-/// Renders the worst of the `slowdowns`, which must be the first.
+/// Renders the worst slowdown, and the number of the others. The caller must put the worst one first in
+/// `slowdowns`.
 fn slowdowns_summary(slowdowns: &[Slowdown]) -> Markup {
     let Some((worst, others)) = slowdowns.split_first() else { return html! {} };
 
@@ -182,9 +184,9 @@ fn checks_summary(checks: &[Check]) -> Markup {
     }
 }
 
-/// Renders the severity and the number of a file system's open incidents. It is called healthy only if it has
-/// none, no target is stopped or slower than usual, no error recurs, and every check that is set up has
-/// current data.
+/// Renders the severity and the number of a file system's open incidents. The file system is shown as healthy
+/// only if it has no open incident, no target is stopped or slower than usual, no error recurs, and every
+/// check that is set up has current data.
 fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings) -> Markup {
     let open: Vec<_> = view.incidents.open.iter().filter(|incident| incident.alerts.affects(name)).collect();
     let Some(worst) = open.first() else {

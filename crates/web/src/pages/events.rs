@@ -18,7 +18,7 @@ pub(crate) fn filtered(view: &View<'_>) -> Vec<Arc<Event>> {
     let has_range = time::is_fixed(view.url) || !view.url.get("span").is_empty();
     let mut range = if has_range { time::range(view.url, time::now()) } else { 0..u64::MAX };
     if view.url.get("to").is_empty() {
-        // The clock of a manager can be ahead of this host's.
+        // Leave the range open at its end, because the clock of a manager can be ahead of this host's clock.
         range.end = u64::MAX;
     }
     let mut events = events::all(view.events, view.site);
@@ -43,7 +43,7 @@ fn span_choice(view: &View<'_>) -> Markup {
     let mut spans = vec![("", "Any time"), ("1h", "Last hour"), ("1d", "Last day"), ("7d", "Last week")];
     let is_fixed = time::is_fixed(view.url);
     let chosen = if is_fixed { "fixed" } else { view.url.get("span") };
-    // The span may have been chosen on another page.
+    // The span may have been chosen on another page. Add it to the choices if it is not among them.
     let title = format!("Last {chosen}");
     if !is_fixed && spans.iter().all(|(span, _)| *span != chosen) {
         spans.push((chosen, &title));

@@ -130,7 +130,7 @@ impl Phase {
     }
 }
 
-/// The phases of a failover that took any time.
+/// The phases of a failover. Phases that took no time are left out.
 struct Timeline {
     bars: Vec<Bar>,
     /// The total duration, which is never 0.

@@ -49,7 +49,7 @@ enum Placement {
     RunningOnFailoverHost,
     NotRunning,
     Allowed,
-    /// It has no level, so the cell is transparent.
+    /// This variant has no entry in `PLACEMENT_LEVELS`, so its cell is transparent.
     NotAllowed,
 }
 

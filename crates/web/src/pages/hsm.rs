@@ -222,7 +222,8 @@ impl<'a> Hsm<'a> {
             return html! { (badge("critical", "paused")) (errno(error)) };
         }
 
-        // Command-line clients are listed as peers too. A mover without archive ids serves all of them.
+        // `movers` also lists command-line clients, so skip those. A mover without archive ids serves all
+        // archives.
         let connected = self.status.movers.iter().filter(|mover| mover.is_mover && mover.connected);
         let eligible: Vec<_> = connected
             .filter(|mover| mover.archive_ids.is_empty() || mover.archive_ids.contains(&queue.archive_id))

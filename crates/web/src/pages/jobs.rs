@@ -66,7 +66,7 @@ fn chart_by_job(view: &View<'_>, past: &PastRankings, measure: &Measure) -> Mark
     let others = past.series(&grid, |ranking| {
         let total = (measure.of)(ranking.total);
         let rest = total - jobs.iter().map(|job| rate(ranking, job)).sum::<f32>();
-        // A rest below 1/10,000 of the total is a rounding error.
+        // Treat a remainder below 1/10,000 of the total as a rounding error.
         if rest > total / 10_000.0 { rest } else { 0.0 }
     });
     series.push(("other jobs".to_owned(), others));

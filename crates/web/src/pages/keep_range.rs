@@ -23,7 +23,8 @@ pub(crate) fn in_page(page: Markup, range: &Url) -> Markup {
         match tag.name() {
             "a" if tag.attribute("data-range").is_none() => source = in_attribute(tag, "href", range),
             "form" if tag.attribute("method") == Some("post") => source = in_attribute(tag, "action", range),
-            // Browsers replace the query of a GET form's URL with its fields.
+            // When a browser submits a GET form, it replaces the query in the form's URL with the form's
+            // fields. The range must therefore be in hidden fields.
             "form" if !has_range_field(tags.clone()) => fields = hidden_fields(range),
             _ => {}
         }

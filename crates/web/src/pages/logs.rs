@@ -16,9 +16,10 @@ use crate::logs::{Line, MICROS_PER_SECOND, Severity, explain};
 use crate::time::{self, format_time};
 use crate::url::Url;
 
-/// The daemons' logs can contain file names, commands and failed logins.
+/// The role that may read the daemons' logs. These logs can contain file names, commands and failed logins.
 const DAEMON_LOGS_ROLE: Role = Role::Operator;
-/// The time before and after a line that the link on its time shows.
+/// The timestamp of each line is a link. The link shows the logs from this long before the line to this long
+/// after it.
 const CONTEXT_SECONDS: u64 = 60;
 /// The number of servers that are named for one problem.
 const MAX_NAMED_SERVERS: usize = 8;
@@ -62,7 +63,8 @@ fn heading(time_us: &Range<u64>) -> Markup {
     }
 }
 
-/// Renders the button that pauses or resumes the page. Pausing ends the time range after the `newest` row.
+/// Renders the button that pauses or resumes the page. To pause, the button sets the end of the time range to
+/// just after the `newest` row.
 fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Markup {
     html! {
         @if filter.time_us.end < u64::MAX {
@@ -76,7 +78,7 @@ fn live_switch(url: &Url, filter: &Filter<'_>, newest: Option<&Row<'_>>) -> Mark
     }
 }
 
-/// Explains the parts of the filter that the user has not chosen.
+/// Renders notes on the parts of the filter that apply automatically, without a choice by the user.
 fn filter_notes(filter: &Filter<'_>) -> Markup {
     html! {
         @if !filter.target.is_empty() && !filter.target_server.is_empty() {
@@ -141,7 +143,8 @@ fn time_range_us(url: &Url, now: u64) -> Range<u64> {
     start..end.min(url.number("before").unwrap_or(u64::MAX))
 }
 
-/// Renders the filters. A new search or time span drops `before`, the position of a paused or older page.
+/// Renders the filters. A new search or time span drops the URL parameter `before`, which sets the end of the
+/// time range while the page is paused or shows older lines.
 fn controls(view: &View<'_>) -> Markup {
     const FIELDS: [(&str, &str); 3] = [("server", "Server"), ("target", "Target"), ("text", "Text")];
     const SEVERITIES: [(&str, &str); 3] =
@@ -160,7 +163,8 @@ fn controls(view: &View<'_>) -> Markup {
         button { "Filter" }
     };
 
-    // While the URL has a start or an end, no span is marked as chosen. "custom" matches none of them.
+    // While the URL has a start or an end, no span is marked as chosen. The value "custom" achieves that,
+    // because it is not in `SPANS`.
     let without_ends = url.without(&["from", "to", "before"]);
     let span = if without_ends == *url { url.get("span") } else { "custom" };
 
@@ -226,7 +230,8 @@ fn severity_badge(severity: Severity) -> Markup {
     }
 }
 
-/// Explains a known kernel message, with the host name of its peer, and the error number of any line.
+/// Returns up to two explanations of a line. The first is the meaning of a known kernel message, with the
+/// peer's host name added to its NID. The second is the meaning of an error number, which any line can have.
 fn explanations(view: &View<'_>, line: &Line) -> Vec<String> {
     let mut explanations = Vec::new();
     if line.is_from_kernel()
@@ -241,7 +246,7 @@ fn explanations(view: &View<'_>, line: &Line) -> Vec<String> {
     explanations
 }
 
-/// Renders a link to the single lines that a row stands for.
+/// Renders a link that shows each repeat of the row's message as a separate line.
 fn repeats_link(url: &Url, row: &Row<'_>) -> Markup {
     let url = url
         .with("server", row.server)

@@ -65,7 +65,7 @@ fn table(view: &View<'_>, summary: &Summary, kind: &str, title: &str) -> Markup 
         Reverse((state > QuotaState::WithinLimits, account.space.used))
     });
 
-    // Only the MDTs count files. Without any, a count of 0 would be wrong.
+    // Only the MDTs count files. If the summary includes no MDT, the number of files is unknown and not 0.
     let has_mdt = summary.targets.iter().any(|name| matches!(split_name(name), Some((ObjectKind::Mdt, _))));
 
     view.table(&format!("{kind}s"), title, &COLUMNS).render(

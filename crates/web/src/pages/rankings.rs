@@ -66,7 +66,7 @@ pub(crate) fn chart(
     unit: Unit,
     grid: &Grid,
 ) -> Markup {
-    // The chart has the same marks as the widget that shows the total of its series.
+    // Mark the same incidents as on the widget that shows the total of these series.
     let figure = if unit == Unit::BytesPerSecond { "bandwidth" } else { "operations" };
     let total = Url::default().with("figure", figure).with_parameters_from(&["only"], view.url);
     html! {
@@ -80,7 +80,7 @@ pub(crate) fn chart(
     }
 }
 
-/// Returns the id of the table of an actor kind, which is also the last word of its title.
+/// Returns the id of the table for a kind of actor, such as `jobs`. The table's title ends with this id.
 fn table_id(kind: ActorKind) -> String {
     format!("{}s", kind.title().to_lowercase())
 }
@@ -112,7 +112,8 @@ fn busiest(rankings: &[(ActorKind, Option<Ranking>)], measure: &Measure) -> Vec<
 }
 
 impl View<'_> {
-    /// Returns the period that the URL selects. A range with fixed ends implies its average.
+    /// Returns the period that the URL selects. If the URL has a fixed time range, the result is always
+    /// `Average`.
     pub(super) fn chosen_rate_period(&self, default: RatePeriod) -> RatePeriod {
         match self.url.get("rates") {
             _ if time::is_fixed(self.url) => RatePeriod::Average,

@@ -30,7 +30,7 @@ pub(crate) fn page(
     hits: &[Hit],
     fid_lookup: Option<&Result<FidText, LookupError>>,
 ) -> Page {
-    // Without its brackets, a FID matches however a message has printed it.
+    // Search for the FID without its brackets, because messages print FIDs both with and without them.
     let search_text = match fid_lookup {
         Some(Ok(fid)) => fid.to_string().trim_matches(['[', ']']).to_owned(),
         _ => query.to_owned(),

@@ -1,5 +1,5 @@
-//! Tables with search, sorting and pagination. Only the visible rows are rendered, unless the user has chosen
-//! a sort column.
+//! Tables with search, sorting and pagination. Cells are computed only for the visible rows, except when the
+//! user has chosen a sort column: sorting needs the cells of all matching rows.
 
 use maud::{Markup, html};
 
@@ -54,7 +54,8 @@ impl Table<'_> {
         Self { page_size: SHORT_TABLE_ROWS, ..self }
     }
 
-    /// Returns the sort column of the URL, which gives its title, after a `-` for descending order.
+    /// Returns the sort column and direction that the URL selects. The parameter's value is the column's
+    /// title, with a leading `-` for descending order.
     fn sort_column(&self) -> Option<(usize, Direction)> {
         let chosen = self.view.url.get(&self.sort_parameter());
         let (title, direction) = match chosen.strip_prefix('-') {

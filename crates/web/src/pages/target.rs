@@ -125,8 +125,8 @@ pub(crate) fn volumes(view: &View<'_>, targets: &[&Target]) -> Markup {
     table.render(targets.iter().copied(), text, |target| volume_cells(view, target))
 }
 
-/// Returns the cells of a target's device, from the storage data of its current or last server. If that has
-/// no size for the device or pool, the target's own size is shown.
+/// Returns the cells of a target's device, from the storage data of the target's current or last server. If
+/// that data has no size for the device or pool, the target's own size is shown.
 fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
     // The path names a block device for ldiskfs, and a dataset of a pool for ZFS.
     let path = target.facts.device.as_deref().unwrap_or("–");

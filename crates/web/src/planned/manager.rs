@@ -14,7 +14,8 @@ use crate::site::outage::GroupLocations;
 use crate::site::target::{MountState, Target, split_name};
 use crate::time::{HOUR, seconds};
 
-/// Commands are considered for longer than they may take, so that an alert can name the one that overran.
+/// Commands older than this are ignored. The limit is longer than a command is expected to take, so that an
+/// alert can name a command that took too long.
 const MAX_COMMAND_AGE_SECONDS: u64 = HOUR;
 
 pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
@@ -85,7 +86,8 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Returns the downtime of all servers from a shutdown of the site until they have had time to start.
+    /// Returns the downtime that a shutdown of the site causes for all servers. It lasts until the servers
+    /// have had time to start again.
     fn site_shutdown(&self) -> Option<Downtime<'a>> {
         let mut events = self.events.iter();
         let command =
@@ -164,15 +166,17 @@ impl<'a> Cluster<'a> {
         })
     }
 
-    /// Returns the groups that a fault takes down, if the event reports one: that of a resource that has
-    /// failed, or those on a host that was lost.
+    /// Returns the groups that go down because of the fault that `event` reports. For a failed resource, that
+    /// is the resource's group. For a lost or fenced host, these are the groups on that host. For any other
+    /// event, the list is empty.
     fn groups_that_fail_by(&self, event: &DetailedEvent) -> Vec<&'a GroupStatus> {
         match event.kind() {
             EventKind::Failed => self.groups(|group| has_resource(group, &event.object)),
             EventKind::Lost | EventKind::Fencing => {
                 let locations = GroupLocations::at(self.events, event.at);
                 self.groups(|group| {
-                    // A group that runs nowhere may be starting on that host.
+                    // A group that runs nowhere may have been starting on the lost host, so it counts if it
+                    // can run there.
                     locations.host_of(group).map_or_else(
                         || hosts(group).any(|host| host == event.object),
                         |host| host.as_str() == event.object,
@@ -210,7 +214,8 @@ impl<'a> Cluster<'a> {
                 hosts(group).any(|host| host == object)
                     && (is_on_host(group) || has_later_event_on_host(group, Stop) || group.location.is_none())
             }),
-            // The groups that have yet to return, and those that have returned.
+            // The groups that have yet to return to their home host, and those that have returned since the
+            // command.
             Failback => self.groups(|group| {
                 group.home.as_str() == object && (!is_on_host(group) || has_later_event_on_host(group, Start))
             }),
@@ -223,8 +228,8 @@ impl<'a> Cluster<'a> {
         Some(self.group_and_target_names(groups))
     }
 
-    /// Returns whether a target was mounted after `began`, and has served clients for a while. If it has gone
-    /// down since, that has another cause.
+    /// Returns whether a target was mounted after `began`, and has served clients for a while. If the target
+    /// has gone down again since then, the planned work is not the cause.
     fn is_back(&self, target: &Target, began: u64) -> bool {
         let serving_since = target.since.max(recovery_end(target).unwrap_or(0));
         let served_until = if target.state == MountState::Mounted { self.now } else { target.read_at };
@@ -233,7 +238,8 @@ impl<'a> Cluster<'a> {
             && served_until >= serving_since.saturating_add(CATCH_UP_SECONDS)
     }
 
-    /// Returns the downtime of a host that was shut down or powered off deliberately, until it has booted.
+    /// Returns the downtime of a host that was shut down or powered off deliberately. The downtime lasts
+    /// until the host has booted.
     fn powered_off_host(
         &self,
         command: &DetailedEvent,
@@ -275,7 +281,8 @@ impl<'a> Cluster<'a> {
         names
     }
 
-    /// Includes the groups that are named after a target, in case no observer has reported that target.
+    /// Returns the names of a file system's targets. The result also includes each resource group whose name
+    /// is a target name of that file system, in case no observer has reported the target.
     fn targets_of_file_system(&self, file_system: &str) -> BTreeSet<&'a str> {
         let groups = self.status.groups.iter().map(|group| group.id.as_str());
         let names = self.site.targets.keys().map(String::as_str).chain(groups);

@@ -27,9 +27,11 @@ const MAX_INTERRUPTION_SECONDS: u64 = 900;
 /// Like `MAX_INTERRUPTION_SECONDS`, for work that clients do not notice, such as the repair of a server whose
 /// targets run elsewhere.
 const MAX_OUT_OF_SERVICE_SECONDS: u64 = DAY;
-/// After a recovery or a boot, clients catch up and the observers' readings are renewed within this time.
+/// The time that the site needs to return to normal after a recovery or a boot. Within it, clients catch up
+/// and the observers deliver new readings.
 const CATCH_UP_SECONDS: u64 = 120;
-/// An alert is dated from the last good reading, which can precede the work by this time.
+/// An alert may start up to this long before the work that caused it, because its start time is the time of
+/// the last good reading.
 const MAX_BACKDATING_SECONDS: u64 = 60;
 
 /// The planned work that explains an alert.
@@ -44,7 +46,8 @@ pub(crate) struct Planned {
 }
 
 impl Alert {
-    /// Returns whether the alert is an expected result of work that is still within its time.
+    /// Returns whether the alert is an expected result of planned work that has not taken longer than
+    /// expected.
     pub(crate) fn is_planned(&self) -> bool {
         self.planned.as_ref().is_some_and(|planned| !planned.has_overrun)
     }
@@ -54,13 +57,13 @@ impl Alert {
 #[derive(Debug, Default)]
 struct Downtime<'a> {
     description: String,
-    /// The servers that may be down, by their names in [`Site::servers`].
+    /// The servers that are expected to be down, by their names in [`Site::servers`].
     servers: BTreeSet<&'a str>,
-    /// The targets and resource groups that may be unavailable.
+    /// The targets and resource groups that are expected to be unavailable.
     targets: BTreeSet<&'a str>,
     /// `None` if the start is unknown.
     began: Option<u64>,
-    /// `None` if the work has no stated end. Each of its alerts may then last for a fixed time.
+    /// `None` if the work has no stated end. Each alert then counts as planned until its `default_deadline`.
     ends: Option<u64>,
 }
 
@@ -75,11 +78,11 @@ pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: 
     downtimes.extend(manager::downtimes(site, now));
     downtimes.extend(pacemaker::downtimes(site, now));
 
-    // A double mount destroys data, so it is never planned.
+    // A double mount destroys data, so its alert is never marked as planned.
     for alert in alerts.iter_mut().filter(|alert| alert.kind != Fault::DoubleMount) {
         // Each explanation is a description of the work, and the time by which the alert should clear.
-        // Scheduled work covers any alert of its objects. A downtime explains only the effects of their being
-        // out of service.
+        // Scheduled work explains any alert about the objects that it names. A downtime explains only the
+        // alerts that are expected while its servers or targets are out of service.
         let mut explanations = Vec::new();
         for work in schedule.begun(now).filter(|work| work.covers(alert)) {
             explanations.push((work.description(), work.until));
@@ -103,7 +106,7 @@ pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: 
 /// Returns the time until which an alert is tolerated if its work has no stated end.
 fn default_deadline(alert: &Alert, site: &Site) -> u64 {
     let delays_clients = match Reach::of(alert) {
-        // A server that is down lists its targets until they run elsewhere.
+        // The alert for a server that is down lists the server's targets until they run elsewhere.
         Reach::Server | Reach::AllServers | Reach::Redundancy => alert
             .targets
             .iter()
@@ -143,13 +146,14 @@ impl Reach {
         use Fault::*;
         match alert.kind {
             ServerDown | HostState | ObserverSilent => Self::Server,
-            // For example, the fence device of a server that is being repaired.
+            // An example is the alert for the fence device of a server that is being repaired.
             Other if alert.targets.is_empty() => Self::Server,
-            // The LNet interface of one server, or a router that many servers have lost.
+            // The alert is about the LNet interface of one server, or about a router that many servers cannot
+            // reach.
             Network if alert.targets.is_empty() => Self::AllServers,
             NoFailoverHost => Self::Redundancy,
-            // The alert for a probe that has trouble opening files lists the MDTs, and the probe can need any
-            // of them. It needs no OST for that.
+            // If a probe has trouble opening files, its alert lists the MDTs. Opening a file can involve any
+            // of the MDTs, but no OST.
             ProbeFailed | ProbeSlow if !alert.targets.contains(&alert.subject) => Self::AnyTarget,
             TargetDown | TargetUnknown | TargetUnreachable | Recovery | TargetStalled | TargetSlow
             | TargetAvoided | ProbeFailed | ProbeSlow | Network => Self::Targets,
@@ -205,7 +209,8 @@ fn is_down_or_recovering(target: &Target, now: u64) -> bool {
         || recovery_end(target).is_some_and(|end| now < end.saturating_add(CATCH_UP_SECONDS))
 }
 
-/// Unlike [`Target::recovered_at`], this is `None` if the observer does not report the time.
+/// Returns when the target's recovery ended. Unlike [`Target::recovered_at`], it returns `None` if the
+/// observer does not report the time.
 fn recovery_end(target: &Target) -> Option<u64> {
     let recovery = target.facts.recovery.as_ref()?;
     recovery.started_at?.checked_add(recovery.duration?)

@@ -31,8 +31,8 @@ pub(super) fn downtimes(site: &Site, now: u64) -> Vec<Downtime<'_>> {
         let out_of_service = server_names(site, out_of_service.map(|node| node.name.as_str()));
         let nodes = server_names(site, cluster.hosts.iter().map(|node| node.name.as_str()));
 
-        // A target's state is unknown if its server's observer has no current data. That is expected only of
-        // a server that is out of service.
+        // A target's state is unknown if its server's observer has no current data. Such a target counts as
+        // moving only if its server is out of service, because only then is missing data expected.
         let moving = interrupted.iter().copied().filter(|target| {
             let possible_servers = if target.state == MountState::Unknown { &out_of_service } else { &nodes };
             possible_servers.contains(target.server.as_str())

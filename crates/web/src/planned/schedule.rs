@@ -30,7 +30,8 @@ pub(crate) struct ScheduledWork {
     pub id: u64,
     /// The names of file systems, servers and targets. An empty list stands for the whole site.
     pub objects: BTreeSet<String>,
-    /// The targets that those servers had when the work was scheduled. They may fail over to other servers.
+    /// The targets that the servers in `objects` had when the work was scheduled. These targets may fail over
+    /// to other servers.
     pub hosted_targets: BTreeSet<String>,
     /// The start, as a Unix time.
     pub from: u64,
@@ -75,8 +76,8 @@ pub(crate) enum ScheduleError {
 impl WorkForm<'_> {
     const WHOLE_SITE: &'static str = "*";
 
-    /// Rejects unknown names. After a typing error, the alerts of the intended object would still send
-    /// notifications.
+    /// Returns the objects that the user has entered. An unknown name is an error. If a misspelled name were
+    /// accepted, the alerts of the intended object would still send notifications.
     fn objects(&self, site: &Site) -> Result<BTreeSet<String>, ScheduleError> {
         let mut objects = BTreeSet::new();
         if self.objects.trim() == Self::WHOLE_SITE {
@@ -198,7 +199,8 @@ impl Schedule {
 }
 
 impl ScheduledWork {
-    /// Returns whether an alert of any kind concerns only the objects of this work.
+    /// Returns whether the alert concerns only the objects of this work. The kind of the alert does not
+    /// matter.
     pub(super) fn covers(&self, alert: &Alert) -> bool {
         let has_all = |names: &BTreeSet<String>| !names.is_empty() && names.is_subset(&self.objects);
         let is_about_target_on_own_server = alert.targets.contains(&alert.subject)

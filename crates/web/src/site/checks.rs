@@ -43,9 +43,9 @@ impl CheckKind {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, JsonSchema)]
 #[serde(tag = "state", rename_all = "snake_case")]
 pub(crate) enum CheckState {
-    /// The data is current. Any fault in it is an alert.
+    /// The data is current. Any fault that the data shows raises an alert.
     Checked,
-    /// The check is optional, and does not cover the whole file system.
+    /// This optional check is not set up, or is set up for only a part of the file system.
     NotSetUp { reason: String },
     /// Data that should be there is missing or outdated.
     Unknown { reason: String },
@@ -69,7 +69,7 @@ impl Site {
         let servers: Vec<NamedServer<'_>> =
             names.into_iter().filter_map(|name| Some((name.as_str(), &**self.servers.get(name)?))).collect();
 
-        // A file system can be known only from its HSM daemon or policy engine.
+        // A file system has no targets here if only its HSM daemon or policy engine reports it.
         if targets.is_empty() {
             let reason = "no observer reports a target of this file system".to_owned();
             return vec![Check { kind: CheckKind::Targets, state: CheckState::NotSetUp { reason } }];
@@ -89,8 +89,8 @@ impl Site {
 
     fn gap_in_targets(&self, targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
         gap_in_source(servers, "targets").or_else(|| gap_in_source(servers, "host")).or_else(|| {
-            // A target that a manager has started has no alert for being unmounted. Its recovery and space
-            // are unknown until the observer on its new server reports it.
+            // If a manager has started a target, no "not mounted" alert is raised for it. But the target's
+            // recovery and space are unknown until the observer on its new server reports the target.
             let mut unreported = targets.iter().filter(|target| target.state != MountState::Mounted);
             let target = unreported.find(|target| !self.is_stopped_deliberately(target))?;
             Some(format!("no observer reports {}", target.name()))

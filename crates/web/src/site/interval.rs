@@ -113,8 +113,9 @@ impl<'a> Increase<'a> {
     }
 }
 
-/// Returns whether the sum of an operation is a duration. Lustre 2.12 only counts calls. The observer then
-/// reports the sum 0, and older observers repeat the count.
+/// Returns whether `sum`, which the observer reports with the `calls` of an operation, is a duration. Lustre
+/// 2.12 counts calls but does not time them. The observer then reports 0 as the sum, and an older observer
+/// reports the number of calls as the sum.
 fn is_duration(calls: u64, sum: u64) -> bool {
     calls == 0 || (sum != 0 && sum != calls)
 }
@@ -124,13 +125,14 @@ pub(crate) fn is_transfer(name: &str) -> bool {
     name.ends_with("_bytes")
 }
 
-/// Avoids double counting: Lustre counts transfers again by size, and renames again by type (`mdt_stats`,
-/// lustre/mdt/mdt_lproc.c).
+/// Returns whether a counter belongs in the total of operations. Some counters would count the same calls
+/// twice: Lustre has extra counters for the bytes of reads and writes, and for each type of rename
+/// (`mdt_stats`, lustre/mdt/mdt_lproc.c).
 pub(crate) fn is_operation(name: &str) -> bool {
     !is_transfer(name) && (name == "rename" || !name.contains("rename"))
 }
 
-/// The input of the health checks from the `targets` source.
+/// What a target did between two readings of the observer's `targets` source. The health checks use this.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct TargetInterval {
     pub period: Period,
@@ -167,7 +169,7 @@ impl TargetInterval {
     }
 }
 
-/// The input of the health checks from the `disks` source.
+/// What a disk did between two readings of the observer's `disks` source. The health checks use this.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct DiskInterval {
     pub period: Period,
@@ -215,7 +217,7 @@ pub(crate) struct Disks {
 }
 
 impl Disks {
-    /// Returns the state after a reading that follows no recent one.
+    /// Returns the state after the first reading, or after the first reading that follows a gap or a reboot.
     pub(crate) fn first(latest: report::Disks, read_at: u64) -> Self {
         Self { latest, read_at, ..Self::default() }
     }
@@ -255,8 +257,8 @@ impl Disks {
         let mut worst =
             DiskInterval { period, timing: Timing::default(), is_stuck: false, is_commit_stuck: false };
         for device in devices {
-            // ZFS queues many writes at once, so their wait depends on the load. The busy time per request
-            // does not.
+            // Use the busy time per request, which does not depend on the load. The wait time does depend on
+            // it, because ZFS queues many writes at once.
             if let Some((before, now)) = self.latest.devices.get(*device).zip(latest.devices.get(*device))
                 && let Some(interval) = DiskInterval::between(before, now, period, |disk| disk.busy_ms)
             {

@@ -41,7 +41,8 @@ enum EventRole {
 }
 
 impl<'a> Failover<'a> {
-    /// Selects the steps by going back from the last of `events` to the cause.
+    /// Collects the steps of the failover. It reads `events` backwards, until it finds the event that caused
+    /// the failover.
     fn with_steps_from(mut self, events: &'a [DetailedEvent]) -> Self {
         for event in events.iter().rev() {
             match self.role_of(event) {
@@ -60,7 +61,8 @@ impl<'a> Failover<'a> {
     fn role_of(&self, event: &DetailedEvent) -> EventRole {
         let is_about_group = event.object == self.group;
         let is_about_old_host = event.object == self.from.as_str();
-        // The manager acts only because of an earlier event, but an operator needs no such reason.
+        // An action of the manager is always a reaction to an earlier event, so it is a step. An action of an
+        // operator is the cause.
         let action = if event.is_by_manager() { EventRole::Step } else { EventRole::Cause };
 
         match event.kind() {
@@ -100,7 +102,7 @@ impl Manager {
             }
         }
 
-        // The steps are found only for the failovers that the caller takes.
+        // The iterator is lazy, so the steps are computed only for the failovers that the caller reads.
         moves.into_iter().rev().map(|(failover, events)| failover.with_steps_from(events))
     }
 
@@ -133,8 +135,9 @@ impl Manager {
 /// Returns whether a group that ran on `host` was stopped by an operator's command. `events` are the events
 /// since the group started there.
 fn was_stopped_deliberately(events: &[DetailedEvent], group: &str, host: &HostId) -> bool {
-    // If a larger command, such as the stop of a file system, stops a group, the event names the manager as
-    // its author. `is_commanded` is whether such a command is the latest reason to stop the group.
+    // A command such as the stop of a file system also stops groups. The `Stop` event of each group then
+    // names the manager as its author, and not the operator. `is_commanded` is true if such a command is the
+    // latest reason to stop the group.
     let mut is_commanded = false;
     for event in events {
         match event.kind() {

@@ -104,7 +104,8 @@ impl Site {
         events
     }
 
-    /// Updates the targets that were last on the server `name`, and of which it has no current reading.
+    /// Updates the state of each target that was last on the server `name`, but is not in a current reading
+    /// of that server.
     fn mark_unreported_targets(&mut self, name: &str, server: &Server) {
         let is_fresh = server.is_fresh("targets");
         for target in self.targets.values_mut().filter(|target| target.server == name) {

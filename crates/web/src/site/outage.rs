@@ -210,11 +210,11 @@ fn is_down(host: &HostStatus) -> bool {
 pub(crate) struct GroupLocations<'a>(HashMap<&'a str, Option<&'a HostId>>);
 
 impl<'a> GroupLocations<'a> {
-    /// `at` is in nanoseconds.
+    /// Returns where the groups were at the time `at`, which is in nanoseconds.
     pub(crate) fn at(events: &'a [DetailedEvent], at: i64) -> Self {
         let mut locations = HashMap::new();
         for event in events.iter().take_while(|event| event.at <= at) {
-            // An event without a host is only an operator's request.
+            // An event without a host records an operator's request, and not a change of location.
             let Some(host) = &event.host else { continue };
             match event.kind() {
                 EventKind::Running => locations.insert(event.object.as_str(), Some(host)),
@@ -227,7 +227,8 @@ impl<'a> GroupLocations<'a> {
 
     /// Returns `None` for a group that was stopped.
     pub(crate) fn host_of<'g>(&'g self, group: &'g GroupStatus) -> Option<&'g HostId> {
-        // The manager keeps a limited number of events. A group without any has not moved for a long time.
+        // The manager keeps a limited number of events. A group that has no events has not moved for a long
+        // time, so assume that it is on its home host.
         self.0.get(group.id.as_str()).copied().unwrap_or(Some(&group.home))
     }
 }

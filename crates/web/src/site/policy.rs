@@ -11,8 +11,8 @@ use super::{ConnectionState, Site};
 #[derive(Debug, Clone, Default)]
 pub(crate) struct Engine {
     pub address: String,
-    /// Identifies the engines of one file system, which web.conf joins with `+`: the address of the first of
-    /// them.
+    /// Identifies the group of engines that serve one file system. web.conf joins their addresses with `+`,
+    /// and this is the first address.
     pub group: String,
     pub connection: ConnectionState,
     /// The last response. It is kept while the engine does not respond.
@@ -29,7 +29,8 @@ impl Engine {
         Some(&self.status.as_ref()?.engine.fsname)
     }
 
-    /// Is highest for the active engine, or else for the one that was active last.
+    /// Returns a sort key. The active engine has the highest key. If none is active, the engine that was
+    /// active last has it.
     pub(crate) fn rank(&self) -> impl Ord + use<> {
         let last_active =
             self.status.as_ref().filter(|status| status.index.is_some()).map(|status| status.time);

@@ -38,10 +38,12 @@ struct Table {
     is_usage_unavailable: bool,
     /// The KiB and files that the quota master has granted: the usage, and the targets' reserves.
     granted: Vec<(QuotaId, [u64; 2])>,
-    /// `None` if this server has no OST or no MDT to tell, or if its observer is too old.
+    /// Whether the limits are enforced: for space by this server's OSTs, and for files by its MDTs. `None` if
+    /// no such target reports the setting, or if the observer is too old.
     is_space_enforced: Option<bool>,
     are_files_enforced: Option<bool>,
-    /// The soft limit, the hard limit and the `time` field.
+    /// For each id, the soft limit, the hard limit and Lustre's `time` field, which holds the end of the
+    /// grace period and some flags.
     space_limits: Option<Vec<(QuotaId, [u64; 3])>>,
     file_limits: Option<Vec<(QuotaId, [u64; 3])>>,
     /// The OST pools that have a limit. Only the quota master reports them.
@@ -106,13 +108,13 @@ impl Quota {
         Self { used, soft: if_set(soft), hard: if_set(hard), grace_ends_at }
     }
 
-    /// Returns the used fraction of the lower limit.
+    /// Returns the usage as a fraction of the soft limit, or of the hard limit if there is no soft limit.
     pub(crate) fn share(self) -> Option<f64> {
         Some(self.used as f64 / self.soft.or(self.hard)? as f64)
     }
 
-    /// Returns whether Lustre rejects writes. Writes fail from the hard limit minus `unusable`, which is
-    /// capped at a fifth of that limit.
+    /// Returns whether Lustre rejects writes. It does so when the grace period has expired, or when the usage
+    /// reaches the hard limit minus `unusable`. At most a fifth of the hard limit counts as unusable.
     fn is_exhausted(self, unusable: u64, now: u64) -> bool {
         self.state(now) >= QuotaState::GraceExpired
             || self.hard.is_some_and(|hard| self.used >= hard - unusable.min(hard / 5))
@@ -141,7 +143,7 @@ pub(crate) struct Account {
 /// The space quota of one id in an OST pool.
 #[derive(Debug)]
 pub(crate) struct PoolAccount {
-    /// The name without that of the file system.
+    /// The pool's name, without the prefix `FSNAME.`.
     pub pool: String,
     pub id: QuotaId,
     /// `used` is the space granted to the pool's OSTs, which includes their reserves. Lustre compares the
@@ -157,7 +159,7 @@ pub(crate) struct Summary {
     pub pool_accounts: Vec<PoolAccount>,
     /// The targets that the usage includes.
     pub targets: Vec<String>,
-    /// Whether an observer has omitted the smallest ids.
+    /// Whether an observer has omitted the ids with the lowest usage.
     pub is_truncated: bool,
     /// The usage is unavailable, and the accounts have the granted quota instead.
     pub is_estimated: bool,
@@ -228,7 +230,8 @@ pub(crate) struct ExceededQuotas {
 
 /// Sums up the usage of every id in the site, which can take a second.
 pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
-    // After a failover, two servers can report the limits.
+    // After a failover, two servers can report the same limits. Check each file system and quota type only
+    // once.
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
     for (master, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
@@ -259,7 +262,7 @@ impl Table {
 /// space. The limits of OST pools come last.
 fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(QuotaId, QuotaResource)> {
     /// Each OST holds back at least 1 MiB of an owner's quota (`qpi_least_qunit`, lustre/quota/qmt_pool.c),
-    /// so writes can fail before the usage has reached the limit.
+    /// so writes can fail before the usage has reached the limit. This estimate is twice that minimum.
     const UNUSABLE_KILOBYTES_PER_TARGET: u64 = 2048;
 
     // Limits count as enforced unless all targets that report the setting have it switched off.

@@ -200,7 +200,7 @@ pub(crate) struct Recovery {
 pub(crate) struct Network {
     pub interfaces: Vec<Interface>,
     pub routes: Vec<Route>,
-    /// The host's connections to targets that cannot carry requests.
+    /// The host's connections that cannot carry requests. Each leads to one target.
     pub disconnected: Vec<Connection>,
     /// The segments sent, and those sent again. Only a host whose LNet uses TCP reports them.
     pub tcp_segments: Option<[u64; 2]>,
@@ -344,7 +344,7 @@ pub(crate) struct Interface {
     pub status: String,
     pub drop_count: Option<u64>,
     pub error_count: Option<u64>,
-    /// From 0 to 1000, which means fully healthy.
+    /// From 0 to 1000. A value of 1000 means fully healthy.
     pub health: Option<u64>,
 }
 

@@ -59,18 +59,19 @@ pub struct Server {
     pub(crate) pacemaker: Arc<Pacemaker>,
     pub(crate) kernel: Arc<Kernel>,
     pub(crate) probe: Arc<Probe>,
-    /// The file systems that this client has probed. One that it has unmounted stays, so that the missing
-    /// probe is noticed.
+    /// The file systems that this client has probed. A file system stays in the set after the client unmounts
+    /// it, so that the missing probe is noticed.
     pub(crate) probed_file_systems: BTreeSet<String>,
 }
 
-/// A connection from this host to a target that cannot carry requests.
+/// A connection that cannot carry requests from this host to a target.
 #[derive(Debug)]
 pub(crate) struct LostConnection {
-    /// The time of the first consecutive reading in which it was lost.
+    /// The time of the first reading that showed the connection as lost. All later readings have shown the
+    /// same.
     pub since: u64,
     pub owner: ConnectionOwner,
-    /// An administrator has switched it off.
+    /// An administrator has deactivated the connection.
     pub is_deactivated: bool,
 }
 
@@ -181,7 +182,7 @@ impl Server {
             next.sources.insert(source_name, source);
         }
 
-        // A plugin or the probe may have been removed.
+        // A plugin or the probe may have been removed from the observer. Drop their old data.
         next.components.retain(|source, _| next.sources.contains_key(source));
         if !next.sources.contains_key("probe") {
             next.probe = Arc::default();
@@ -190,8 +191,8 @@ impl Server {
         Ok(next)
     }
 
-    /// Parses and stores `json`, a new reading of `source` on the host `server`. Ignores a source that only
-    /// newer observers have.
+    /// Parses and stores `json`, a new reading of `source` on the host `server`. Ignores an unknown source,
+    /// which a newer observer can report.
     fn store_reading(
         &mut self,
         server: &str,
@@ -290,7 +291,8 @@ impl Server {
         self.pools = reported.pools;
     }
 
-    /// Returns the file system of each target that the server last reported, and those that it probes.
+    /// Returns the file system of each target that the server last reported, followed by the file systems
+    /// that the server probes.
     pub(crate) fn file_systems(&self) -> impl Iterator<Item = &str> {
         let of_targets = self.targets.values().map(|target| &target.file_system);
         of_targets.chain(&self.probed_file_systems).map(String::as_str)

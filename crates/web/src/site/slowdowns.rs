@@ -1,6 +1,6 @@
-//! Finds the targets that are much slower than usual, but not slow enough for an alert. A heavy job can do
-//! that to a target without any fault. Nobody has to be woken, but other users notice it, so the file system
-//! is not called healthy.
+//! Finds the targets that are much slower than usual, but not slow enough for an alert. A heavy job can slow
+//! a target down in this way although nothing is broken. No notification is needed. But other users notice
+//! the slowdown, so the file system is not shown as healthy.
 
 use schemars::JsonSchema;
 use serde::Serialize;

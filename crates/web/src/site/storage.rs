@@ -81,7 +81,8 @@ impl Components {
     }
 }
 
-/// Returns the indexes of the components in `state` that depend on none in an equally bad or worse state.
+/// Returns the indexes of the components in `state` that are root causes. A root cause does not depend on any
+/// component whose state is equally bad or worse.
 fn root_causes(all: &[Component], above: &[Vec<usize>], state: ComponentState) -> Vec<usize> {
     let at_least_as_bad = (0..all.len()).filter(|index| all[*index].state >= Some(state));
     let direct_dependents = at_least_as_bad.flat_map(|index| above[index].clone());
@@ -244,7 +245,7 @@ impl Site {
         node.map(|node| self.dependent_targets(node)).unwrap_or_default()
     }
 
-    /// Returns whether a component has failed and no redundancy protects some target from the failure.
+    /// Returns whether a component has failed, and at least one target depends on it without redundancy.
     pub(crate) fn fails_a_target<'a>(&'a self, node: Node<'a>) -> bool {
         if node.component().state != Some(ComponentState::Failed) {
             return false;

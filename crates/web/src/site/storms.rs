@@ -19,13 +19,13 @@ use crate::metrics::{Aggregation, ObjectKind};
 /// reach this rate.
 const DEFAULT_MIN_RATE: u32 = 20_000;
 const MIN_SHARE: f32 = 0.5;
-/// A rise of an MDT's rate is attributed to a job if it lasts for this many readings, and the job has sent
-/// [`MIN_EXPLAINED_PART`] of the added operations. That part is below 1, because the start of the rise is
-/// known only roughly.
+/// A rise of an MDT's rate is attributed to a job under two conditions: the rise lasts for this many
+/// readings, and the job has sent at least [`MIN_EXPLAINED_PART`] of the added operations. That fraction is
+/// below 1, because the start of the rise is known only roughly.
 const MIN_LASTING_SAMPLES: usize = 2;
 const MIN_EXPLAINED_PART: f32 = 0.75;
-/// A window must cover at least this much of a rise of the MDT's rate. Otherwise any job could account for
-/// the rise.
+/// A rise of the MDT's rate must begin at least this long before the end of a window of job statistics. A
+/// shorter rise adds so few operations that any job could account for them.
 const MIN_OBSERVED_SECONDS: u64 = 20;
 /// A storm lasts until its rate or share falls below this fraction of the threshold.
 const CLEAR_FACTOR: f32 = 0.5;
@@ -79,7 +79,8 @@ impl Storms {
     }
 }
 
-/// Returns the row with this job id, or else the first whose id continues with a separator and a host name.
+/// Returns the row whose id is `job`. If there is none, returns the first row whose id is `job` followed by a
+/// separator and a host name.
 fn row_of_job<'a>(ranking: &'a Ranking, job: &str) -> Option<&'a Row> {
     ranking.row(job).or_else(|| {
         let mut rows = ranking.rows.iter();
@@ -151,8 +152,8 @@ impl Mdt {
         if let Some(previous_rate) = previous_rate
             && let Some(rise) = self.explained_rise(onset, &window.time, job_average - previous_rate)
         {
-            // If the storm began before this window, `previous_rate` already contains a part of the rise, and
-            // must not be added.
+            // If the storm began before this window, `previous_rate` already contains a part of the rise.
+            // Adding it to `rise` would count that part twice.
             let rate_before_onset = if onset < window.time.start { 0.0 } else { previous_rate };
             rate = (rate_before_onset + rise).max(job_average);
         }
@@ -168,9 +169,11 @@ impl Mdt {
         })
     }
 
-    /// The average over a window understates a job that started within it, and the next window comes a
-    /// minute later. Returns the lasting rise of the MDT's own rate, if the `increase` of the job's average
-    /// accounts for it.
+    /// Returns the lasting rise of the MDT's own rate, if the `increase` of the job's average is large enough
+    /// to explain that rise.
+    ///
+    /// The job's average is too low if the job started within the window, and the next window comes only a
+    /// minute later. The rise gives a better estimate sooner.
     fn explained_rise(&self, onset: u64, window: &Range<u64>, increase: f32) -> Option<f32> {
         // Skip the intervals next to the onset, because they contain only a part of the rise.
         let (_, before) = self.rates.range(..onset).next_back()?;
@@ -190,7 +193,8 @@ impl Mdt {
         self.rates.range(time.start + 1..).take_while(move |(at, _)| **at <= time.end).map(|(_, rate)| *rate)
     }
 
-    /// Returns the last time before the MDT's peak at which its rate was too low to include the storm.
+    /// Returns when the storm began. That is the last time before the MDT's peak rate at which the MDT's rate
+    /// was less than half of `job_rate` above its earlier minimum.
     fn find_onset(&self, window: &Window, job_rate: f32) -> Option<u64> {
         let (peak_at, _) = self.rates.range(window.time.start..).max_by(|a, b| a.1.total_cmp(b.1))?;
         let earlier = self.rates.range(..*peak_at);

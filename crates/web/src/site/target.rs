@@ -17,12 +17,14 @@ pub(crate) struct Target {
     pub file_system: String,
     /// Empty if no server has reported the target since the web UI started.
     pub server: String,
-    /// The time of the first of the uninterrupted readings of this mount on `server`. It restarts after a
-    /// gap, during which the target may have been elsewhere. `read_at` is the time of the latest reading.
+    /// The time since which `server` has reported this mount in every reading. It is reset after a gap in the
+    /// readings, because the target may have been elsewhere during the gap. `read_at` is the time of the
+    /// latest reading.
     pub since: u64,
     pub read_at: u64,
-    /// The time of the first reading with this target after one without it. It is `None` if all readings of
-    /// `server` have had the target, so neither a gap nor a restart of the web UI counts as a mount.
+    /// The time of the first reading of `server` that listed this target, if the reading before did not list
+    /// it. It is `None` if all readings of `server` have listed the target. So neither a gap in the readings
+    /// nor a restart of the web UI looks like a new mount.
     pub appeared_at: Option<u64>,
     pub state: MountState,
     pub facts: report::Target,
@@ -47,8 +49,8 @@ pub(crate) struct Load {
     pub bytes: f64,
 }
 
-/// Returns the kind and file system for a name such as `testfs0-OST0001`. Lustre allows letters, digits, `_`
-/// and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
+/// Returns the kind and file system for a name such as `testfs0-OST0001`. In a name, Lustre allows letters,
+/// digits, `_` and `-` (`parse_opts`, lustre/utils/mkfs_lustre.c).
 pub(crate) fn split_name(name: &str) -> Option<(ObjectKind, &str)> {
     let is_plain =
         name.len() <= 64 && name.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"_-".contains(&byte));
@@ -194,7 +196,8 @@ impl Target {
         }
         let at = self.recovered_at()?;
 
-        // Lustre derives the start from two clocks at each read, so it can differ by a second.
+        // Lustre computes the start time of a recovery from two clocks at each read, so two readings of the
+        // same start time can differ by a second.
         let starts = self.recovery_start().zip(before.recovery_start());
         let has_other_start = starts.is_some_and(|(new, old)| new.abs_diff(old) > 1);
         if before.recovered_at().is_some() && before.server == self.server && !has_other_start {

@@ -243,7 +243,7 @@ fn file_system_actions(
     system: &FileSystemStatus,
     extra_verbs: &[&str],
 ) -> Markup {
-    // A file system that the manager does not run yet has only one next step.
+    // If the manager does not run the file system yet, offer only the next step: import, create or reload.
     let is_mounted_but_not_imported = system.found;
     if is_mounted_but_not_imported {
         return import_button(view, cluster, &system.name);
@@ -256,12 +256,13 @@ fn file_system_actions(
             &["create"],
         );
     }
-    // Its file is in ha.d, but the manager has not loaded that file.
+    // The file system has a file in ha.d, but the manager has not loaded that file.
     if !system.configured {
         return reload_button(view, cluster);
     }
 
-    // Offer each verb for which there is a target to act on. One in an unknown state may need either.
+    // Offer each action that has a target to act on. A target in an unknown state may need either a start or
+    // a stop.
     let mut verbs = extra_verbs.to_vec();
     if targets_in_states(system, &[New]) > 0 {
         verbs.push("extend");
@@ -305,8 +306,8 @@ fn row(
     cells
 }
 
-/// Returns a target's cells from the name to the serial number. An unmounted target is shown with its home
-/// host.
+/// Returns the cells of a target: its name, state, server, other hosts, device and serial number. An
+/// unmounted target is shown with its home host.
 fn facts(view: &View<'_>, target: &TargetStatus) -> Vec<Cell> {
     let tone = match target.state {
         TargetState::Running => "ok",

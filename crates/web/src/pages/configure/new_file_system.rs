@@ -56,7 +56,8 @@ fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
         choose_rest_as_osts(&mut chosen, free);
     }
 
-    // The name is empty here, because the user types it. `disks` tells `create` not to look for a draft.
+    // The name is empty here, because the user types it. With the parameter `disks`, the action `create` uses
+    // the chosen disks instead of a draft from the manager's configuration.
     let review =
         actions::url(cluster.manager_address, ActionScope::FileSystem, "", "create").with("disks", "chosen");
     html! {

@@ -28,7 +28,8 @@ enum MgsSettings {
 }
 
 impl MgsSettings {
-    /// The manager reports the `method` by which it stores settings only if it has read those logs.
+    /// The manager reports the `method` by which it stores settings only if it has read the configuration
+    /// logs of the MGS.
     fn of(method: Option<Method>) -> Self {
         if method.is_some() { Self::Read } else { Self::Unreadable }
     }

@@ -88,7 +88,8 @@ impl ServerRow<'_> {
         let host = self.host;
         let name = host.id.as_str();
         let survey = self.agent_reply.and_then(|agent_reply| agent_reply.survey.as_ref());
-        // The state of a host that is not connected already explains why its query failed.
+        // Show the error of the query only for a connected host. For any other host, the state already
+        // explains the failure.
         let error = match self.agent_reply {
             Some(agent_reply) if host.state == HostState::Connected => agent_reply.error.as_ref(),
             _ => None,

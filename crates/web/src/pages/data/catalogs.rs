@@ -1,4 +1,5 @@
-//! The age of the catalog in each destination.
+//! The table of catalogs, with one row per destination of the archive. A catalog describes the whole
+//! namespace, so that a lost file system can be rebuilt.
 
 use coordinatool_policy_core::status::{CatalogStatus, Status};
 use maud::Markup;

@@ -15,7 +15,7 @@ use crate::units::Unit;
 
 const KINDS: [(&str, &str); 3] = [("user", "Users"), ("group", "Groups"), ("project", "Projects")];
 const MEASURES: [(&str, &str); 3] = [("", "Size"), ("allocated", "Allocated"), ("files", "Files")];
-/// The chart of a new history still shows this many days.
+/// The chart shows at least this many days, even if the history is shorter.
 const MIN_CHART_DAYS: u64 = 7;
 
 pub(crate) fn page(view: &View<'_>, query: HistoryQuery, all_days: &[DailyUsage]) -> Page {
@@ -50,8 +50,8 @@ pub(crate) fn page(view: &View<'_>, query: HistoryQuery, all_days: &[DailyUsage]
     Page::new(format!("Usage history of {}", view.url.get("name")), content)
 }
 
-/// Returns the owners of each day, and then the sum of the others without an id. The history of a single
-/// owner leaves that sum out.
+/// Returns one row per day and owner. Each day ends with a row for the sum of all other owners, whose id is
+/// `None`. That row is left out if it has no files, or if `query` selects a single owner.
 pub(crate) fn rows(
     query: HistoryQuery,
     days: &[DailyUsage],
@@ -85,8 +85,8 @@ fn owner_form(view: &View<'_>, query: HistoryQuery) -> Markup {
     get_form(&view.url.without(&["id"]), fields)
 }
 
-/// Renders the chart. It has a gap for a day without a survey, and for a day whose allocated space is
-/// unknown.
+/// Renders the chart. It has a gap for a day on which the policy engine did not sum up the usage, and for a
+/// day whose allocated space is unknown.
 fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
     let last_day = days.last().map_or(0, day_number);
     let first_day = days.first().map_or(0, day_number).min(last_day.saturating_sub(MIN_CHART_DAYS - 1));
@@ -98,7 +98,8 @@ fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
     };
     let point_of = |day: &DailyUsage| day_number(day).wrapping_sub(first_day) as usize;
 
-    // An owner who is missing on a day has no files, or is counted among the others.
+    // Each series starts with 0 on the days that have data. An owner who is missing on such a day has no
+    // files, or is included in the sum of the other owners.
     let mut empty_series = vec![f32::NAN; grid.points];
     for day in days {
         if let Some(value) = empty_series.get_mut(point_of(day)) {

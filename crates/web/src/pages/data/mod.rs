@@ -1,4 +1,5 @@
-//! The Data page of a file system: its data without a copy, its rules and their runs, and its usage.
+//! The Data page of a file system. It shows the data that has no archive copy, the rules and their runs, and
+//! the usage.
 
 mod catalogs;
 pub(crate) mod files;
@@ -89,7 +90,8 @@ fn no_engine_note() -> Markup {
     }
 }
 
-/// Renders the parts of the page that need the index. A standby has none.
+/// Renders the parts of the page that need the index. Renders nothing for a standby engine, which has no
+/// index.
 fn sections_from_index(view: &View<'_>, engine: &Engine, status: &Status) -> Markup {
     let Some(index) = &status.index else { return Markup::default() };
     html! {
@@ -112,7 +114,7 @@ pub(crate) fn rules_and_runs(view: &View<'_>, name: &str) -> Markup {
     }
 }
 
-/// Renders a file system's data without a copy in one line.
+/// Renders one line that shows how much data of a file system has no archive copy.
 pub(crate) fn unarchived_summary(view: &View<'_>, name: &str) -> Option<Markup> {
     let engine = view.site.engine_of(name)?;
     let headline = engine.status.as_ref()?.headline.as_ref()?;
@@ -156,7 +158,7 @@ fn oldest(headline: &Headline, part: Unarchived) -> Markup {
     }
 }
 
-/// Renders a part of all bytes as a bar.
+/// Renders `bytes` as a share of `total_bytes`, with a bar and a percentage.
 fn share_cell(bytes: u64, total_bytes: u64) -> Cell {
     let share = (bytes as f32 / total_bytes.max(1) as f32).min(1.0);
     let bar = html! {

@@ -25,7 +25,7 @@ const GROUPINGS: [&str; 6] = ["state", "age", "size", "user", "group", "project"
 
 struct Row {
     name: String,
-    /// The history of an owner.
+    /// If the row is an owner, the URL of that owner's usage history.
     link: Option<Url>,
     tally: Tally,
 }

@@ -129,8 +129,8 @@ fn summary(view: &View<'_>, incident: &Incident) -> Markup {
     let severity = severity_name(alerts.severity());
     let tone = if alerts.is_muted() { "plain" } else { severity };
     let state = if alerts.is_planned() { badge("plain", "planned") } else { badge(tone, severity) };
-    // The text of a server outage already describes its effects, but not what has gone wrong during a planned
-    // one.
+    // The alert text for a server outage already describes the effects, so do not list them. For a planned
+    // outage, list them, because the text does not say what has gone wrong.
     let max_effects = if alerts.cause.kind == Fault::ServerDown && !alerts.cause.is_planned() {
         0
     } else {

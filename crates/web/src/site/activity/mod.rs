@@ -40,8 +40,8 @@ pub(crate) struct Activity {
 }
 
 impl Activity {
-    /// Adds a reading of `source` that was taken at `read_at`, `seconds` after the previous one that we
-    /// received.
+    /// Adds a reading of `source` that was taken at `read_at`. `seconds` is the time since the previous
+    /// reading that the web UI received.
     pub(crate) fn next(
         &self,
         source: &str,
@@ -114,8 +114,8 @@ impl Window {
         };
         let mut texts = SharedTexts::default();
 
-        // Build the ranking of each target. Also collect each actor's rates per target, under the names of
-        // the file system and of the actor.
+        // Build the ranking of each target. Also collect each actor's rates on each target, in a map whose
+        // key is the file system's name and the actor's id.
         let mut rates_per_target = HashMap::<(&str, &str), Vec<_>>::new();
         for target in &reading.targets {
             let Some(current) = &target.current else { continue };

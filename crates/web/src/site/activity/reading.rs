@@ -57,7 +57,8 @@ pub(crate) struct Entry {
 }
 
 impl Reading {
-    /// Fills in the rates for an older observer, which reports only the highest totals.
+    /// Computes the rates for an older observer. Such an observer reports no rates, only the cumulative
+    /// counters of the ids with the highest counts.
     pub(crate) fn compute_rates(&mut self, before: &[TargetReading], seconds: f64) {
         let mut by_file_system = BTreeMap::<&str, Vec<_>>::new();
         for now in &mut self.targets {
@@ -84,7 +85,7 @@ fn rates_between<'a>(before: &[Totals], now: &'a [Totals], seconds: f64) -> Vec<
             Some(earlier) => *earlier,
             // An id that was missing from a truncated list may have been active for days.
             None if was_truncated => continue,
-            // An id that was missing from a complete list is new, so its counters started at 0.
+            // The earlier list was not truncated, so this id is new and its counters started at 0.
             None => [0; 3],
         };
         let [operations, read_bytes, write_bytes] = std::array::from_fn(|column| {

@@ -7,8 +7,8 @@ const RAISE_AFTER_SECONDS: u64 = 15;
 /// A good interval ends a confirmed episode only this long after the last bad one.
 const CLEAR_AFTER_SECONDS: u64 = 30;
 /// Without any evidence, as on an idle target, a suspected episode ends after `SUSPICION_EXPIRY_SECONDS`, and
-/// a confirmed one after `CONFIRMED_EXPIRY_SECONDS`. The first must exceed the time between two readings of
-/// an overloaded server, plus the time to deliver a reading.
+/// a confirmed one after `CONFIRMED_EXPIRY_SECONDS`. `SUSPICION_EXPIRY_SECONDS` must exceed the time between
+/// two readings of an overloaded server, plus the time to deliver a reading.
 const SUSPICION_EXPIRY_SECONDS: u64 = 70;
 const CONFIRMED_EXPIRY_SECONDS: u64 = 120;
 
@@ -78,13 +78,13 @@ impl<Evidence> Default for Condition<Evidence> {
 }
 
 impl<Evidence: Copy> Condition<Evidence> {
-    /// Adds an interval, which is bad if it has evidence.
+    /// Adds an interval. `evidence` is `Some` for a bad interval, and `None` for a good one.
     pub(crate) fn observe(&mut self, period: Period, evidence: Option<Evidence>) {
         self.episode.observe(period, evidence.is_some());
         self.evidence = evidence.or(self.evidence);
     }
 
-    /// Adds an interval that is so bad that it needs no second one.
+    /// Confirms the condition at once, for an interval that is so bad that no second bad interval is needed.
     pub(crate) fn confirm(&mut self, period: Period, evidence: Evidence) {
         *self = Self { episode: Episode::Confirmed(period), evidence: Some(evidence) };
     }

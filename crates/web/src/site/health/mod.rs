@@ -30,9 +30,11 @@ use super::target::Target;
 use crate::metrics::ObjectKind;
 use crate::time::HOUR;
 
-/// Evictions by one target within [`burst::WINDOW_SECONDS`] that make a storm. A crashed client causes one.
+/// This many evictions by one target within [`burst::WINDOW_SECONDS`] are a storm. A crashed client causes
+/// only one eviction.
 const EVICTION_THRESHOLD: u64 = 10;
-/// Failed or dropped messages of one interface within the same window that raise an alert.
+/// An interface raises an alert if it has this many failed or dropped messages within
+/// [`burst::WINDOW_SECONDS`].
 const LNET_ERROR_THRESHOLD: u64 = 50;
 /// The usual latency of an unmounted target is kept for this long, so that it survives a failover.
 const KEEP_UNMOUNTED_SECONDS: u64 = HOUR;
@@ -43,7 +45,8 @@ type Servers = BTreeMap<String, Arc<Server>>;
 #[derive(Debug, Clone, Default)]
 pub struct Health {
     pub(crate) targets: BTreeMap<String, TargetHealth>,
-    /// By target name. Targets without such a state are missing.
+    /// The states that Lustre itself reports, such as read-only, by target name. A target without such a
+    /// state has no entry.
     pub(crate) reported_states: BTreeMap<String, ReportedStates>,
     /// By server name and NID.
     pub(crate) lnet_errors: BTreeMap<(String, String), Burst>,
@@ -72,7 +75,7 @@ impl Health {
             }
         }
 
-        // A target that was not seen just now is unmounted.
+        // A target that no server has listed in this assessment is unmounted.
         self.targets.retain(|_, target| now.abs_diff(target.seen_at) < KEEP_UNMOUNTED_SECONDS);
         self.targets.values_mut().filter(|target| target.seen_at != now).for_each(TargetHealth::restart);
 
@@ -126,7 +129,7 @@ pub(crate) struct TargetHealth {
     latencies: [LatencyCheck; Measure::ALL.len()],
     stall: StallCheck,
     pub evictions: Burst,
-    /// Includes this target.
+    /// The target's peer group, which includes the target itself.
     pub peers: Arc<PeerGroup>,
 }
 
@@ -140,7 +143,8 @@ impl TargetHealth {
         self.seen_at = now;
         self.peers = peers.clone();
 
-        // Without an interval, the target's own counters are stale or it is in recovery.
+        // `interval` is `None` if the target's counters are stale or the target is in recovery. Its load is
+        // then treated as unknown.
         let load = reading.interval.and(target.load());
         for (measure, check) in Measure::ALL.into_iter().zip(&mut self.latencies) {
             let sample = reading.latency(measure).map(|(period, latency)| Sample { period, latency, load });
@@ -212,7 +216,7 @@ fn readings(servers: &Servers) -> impl Iterator<Item = Reading<'_>> {
             if newest.get(name.as_str()).is_some_and(|other| other.target.since > target.since) {
                 continue;
             }
-            // A target in recovery delays requests by design.
+            // Do not assess a target in recovery, because it delays requests by design.
             let is_assessable = are_targets_fresh && target.recovery().is_none();
             let interval = if is_assessable { target.interval.as_ref() } else { None };
             let disk = if are_disks_fresh { server.disks.intervals.get(name) } else { None };

@@ -16,7 +16,8 @@ const MIN_LOST_SEGMENTS: u64 = 20;
 pub(crate) type LossChecks = BTreeMap<String, Condition<f64>>;
 
 pub(super) fn assess(checks: &mut LossChecks, servers: &Servers, now: u64) {
-    // Healthy hosts repeat everything that they send to a host that is down.
+    // Healthy hosts retransmit every segment that they send to a host that is down. That must not count as
+    // packet loss.
     let is_a_host_down = servers.values().any(|server| server.is_silent());
 
     for (name, server) in servers.iter().filter(|(_, server)| server.is_fresh("network")) {

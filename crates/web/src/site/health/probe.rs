@@ -11,7 +11,8 @@ use crate::site::interval::Period;
 use crate::site::report::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
 use crate::site::target::{Target, split_name};
 
-/// A slow step takes this many times as long as usual, and at least the time in [`Limits`].
+/// A step is slow if it takes at least its usual time multiplied by this factor, and at least the time in
+/// [`Limits`].
 const HISTORY_FACTOR: f64 = 5.0;
 /// A target counts as busy if it reaches this rate or `BUSY_BYTES_PER_SECOND`. Its load can then explain a
 /// longer probe.
@@ -32,11 +33,14 @@ struct Limits {
 }
 
 const QUIET_LIMITS: Limits = Limits { request: 0.5, open: 3.0, write: 3.0 };
-/// On ZFS, a synchronous write waits for up to two commits of all data that the pool has buffered.
+/// The limits under load. On ZFS, a synchronous write can wait for two commits, and each commit writes all
+/// data that the pool has buffered.
 const BUSY_LIMITS: Limits = Limits { request: 1.5, open: 15.0, write: 15.0 };
-/// From these times, users notice that a step takes longer than usual. This raises no alert.
+/// If a step takes at least this long, users notice that it is slower than usual. Reaching these limits
+/// raises no alert.
 const SLOWDOWN_LIMITS: Limits = Limits { request: 0.05, open: 0.25, write: 1.0 };
-/// One step of this duration is a slowdown by itself. Lost or damaged messages delay only some attempts.
+/// A single attempt confirms a slowdown if one of its steps takes this long. Waiting for a second slow
+/// attempt would miss lost or damaged messages, which delay only some attempts.
 const STALL_SECONDS: f64 = 8.0;
 
 /// The evidence from one slow attempt.
@@ -71,7 +75,8 @@ pub(crate) struct ProbeCheck {
 }
 
 impl ProbeCheck {
-    /// Counts how often the probe starts to fail. The observer reports only the latest attempt.
+    /// Counts how often the probe changes from success to failure. The web UI must count this itself, because
+    /// the observer reports only the latest attempt.
     fn observe_failures(&mut self, result: &ProbeResult, read_at: u64, now: u64) {
         if let Some(failure) = &result.failure {
             let (from, starts) = match &self.failures {
@@ -92,7 +97,8 @@ impl ProbeCheck {
     fn observe_timing(&mut self, result: &ProbeResult, limits: Limits, read_at: u64, now: u64) {
         self.slow.expire(now);
         self.slowdown.expire(now);
-        // A failure has its own alert. It neither confirms nor ends an episode.
+        // A failed attempt has no timing, and raises its own alert. It neither confirms nor ends a series of
+        // slow attempts.
         let Some(timing) = result.timing else { return };
         // Reports are more frequent than attempts, and each attempt must count only once.
         if result.attempts == self.checked_attempts {
@@ -124,8 +130,9 @@ impl ProbeCheck {
         }
     }
 
-    /// The status request is checked first, because a slow network also delays the other steps. The open is
-    /// checked last, because it is no evidence against an OST.
+    /// Returns the first step that is slow. The status request is checked first, because a slow network also
+    /// delays the other steps. Opening the file is checked last, because it does not involve an OST and so
+    /// cannot show that an OST is slow.
     fn find_slow_step(&self, timing: ProbeTiming, limits: Limits, factor: f64) -> Option<SlowProbe> {
         let steps = [
             (ProbeStep::Request, timing.request_seconds, self.usual_request.get(), limits.request),
@@ -143,7 +150,7 @@ impl ProbeCheck {
         self.slow.confirmed()
     }
 
-    /// Returns the period of the failures and the latest one, if failures and successes alternate.
+    /// Returns the period of the failures and the latest failure, if failures and successes alternate.
     pub(crate) fn recurring_failure(&self) -> Option<(Period, &ProbeFailure)> {
         let recent = self.failures.as_ref().filter(|recent| recent.starts >= MIN_FAILURE_STARTS)?;
         Some((recent.period, &recent.latest))
@@ -156,9 +163,9 @@ pub(crate) type ProbeChecks = BTreeMap<(String, String), ProbeCheck>;
 /// Updates `checks` with the probe attempts that have ended since the last call, to find the slow ones and
 /// recurring failures. Drops the checks of targets that are no longer probed.
 pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
-    // Load raises the time limits. The targets of a server can share their disks, so a busy one delays the
-    // writes to all of them. Those of a file system share the client's network and the MDTs, which delays
-    // requests and opens.
+    // Load raises the time limits. The targets of a server can share their disks, so one busy target delays
+    // writes to all targets of that server. The targets of a file system share the client's network and the
+    // MDTs, so one busy target delays requests and opens in the whole file system.
     let mut busy_file_systems = HashSet::new();
     let mut targets_of_busy_servers = HashSet::new();
     for server in servers.values().filter(|server| server.is_fresh("targets")) {

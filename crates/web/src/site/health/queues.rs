@@ -6,15 +6,16 @@ use super::Servers;
 use super::episode::Condition;
 use crate::site::interval::QueueWait;
 
-/// The mean waits from which a service is overloaded. Bulk I/O queues for seconds on a healthy server that
-/// is saturated, while a user notices each delayed metadata request.
+/// A service is overloaded if the mean wait of its requests reaches these limits. The limit for data is
+/// higher, because bulk I/O waits for seconds even on a healthy server that is saturated. In contrast, a user
+/// notices each delayed metadata request.
 const MAX_METADATA_WAIT_MICROSECONDS: f64 = 2e6;
 const MAX_DATA_WAIT_MICROSECONDS: f64 = 10e6;
 
 /// Why the requests of a service wait.
 #[derive(Debug, Clone, Copy)]
 pub(crate) enum LongWait {
-    /// An NRS policy holds them back.
+    /// An NRS policy holds the requests back.
     RateLimit,
     /// All threads are busy. The time is the mean wait.
     NoFreeThread { microseconds: f64 },
@@ -38,7 +39,8 @@ pub(super) fn assess(checks: &mut QueueChecks, servers: &Servers, now: u64) {
 }
 
 fn long_wait(wait: &QueueWait) -> Option<LongWait> {
-    // A rate limit for one user or job hardly changes the mean of all requests.
+    // Report a rate limit regardless of the mean wait, because a limit for one user or job hardly changes the
+    // mean of all requests.
     if wait.is_rate_limited {
         return Some(LongWait::RateLimit);
     }

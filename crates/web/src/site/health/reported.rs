@@ -6,7 +6,7 @@ use super::Servers;
 use crate::site::Server;
 use crate::site::report::RestrictionReason;
 
-/// A state outlasts its reading by this time, so that a failed poll does not clear its alert.
+/// A state stays valid for this time after it was read, so that a failed poll does not clear its alert.
 const MAX_AGE_SECONDS: u64 = 120;
 
 /// Ordered from most to least severe.

@@ -7,29 +7,35 @@ use super::episode::Condition;
 use crate::site::interval::Period;
 use crate::site::target::Load;
 
-/// A slow target takes this many times as long as its peers, and [`HISTORY_FACTOR`] times as long as usual.
+/// A target is slow if its latency is `PEER_FACTOR` times that of its peers, and [`HISTORY_FACTOR`] times its
+/// usual latency.
 const PEER_FACTOR: f64 = 10.0;
 const HISTORY_FACTOR: f64 = 5.0;
-/// A slowdown sends no notification, so it begins at a lower factor than the alert for a slow target.
+/// A slowdown begins at this multiple of the usual latency. The factor is lower than for the alert about a
+/// slow target, because a slowdown sends no notification.
 pub(super) const SLOWDOWN_FACTOR: f64 = 3.0;
-/// Below this latency, a large factor can be the mere difference between a cache hit and a disk seek.
+/// A latency below this is never slow, even if it is many times the reference. The reference may be a cache
+/// hit, and the latency a normal disk seek.
 const MIN_SLOW_MICROSECONDS: f64 = 50_000.0;
-/// From this latency, the comparison with either the peers or the history is sufficient.
+/// At or above this latency, one comparison is enough to call a target slow: either with its peers or with
+/// its own history.
 const VERY_SLOW_MICROSECONDS: f64 = 250_000.0;
 /// A slow target stays slow until its latency falls below this fraction of the threshold.
 const CLEAR_FACTOR: f64 = 0.5;
-/// The usual latency is known after `MIN_HISTORY_INTERVALS`, and is an average over `MAX_HISTORY_INTERVALS`
-/// (one hour).
+/// The usual latency is known after `MIN_HISTORY_INTERVALS` intervals. It is an average over
+/// `MAX_HISTORY_INTERVALS` intervals (one hour).
 const MIN_HISTORY_INTERVALS: u32 = 3;
 const MAX_HISTORY_INTERVALS: u32 = 360;
 /// The weight of the latest interval in the averages of [`Recent`], which cover about a minute.
 const RECENT_WEIGHT: f64 = 1.0 / 6.0;
 /// If a target was idle for longer than this, its earlier load says nothing about its current load.
 const MAX_RECENT_AGE_SECONDS: u64 = 120;
-/// The load has fallen if both its rates are below this fraction of the recent ones.
+/// The load has fallen if both the request rate and the byte rate are below this fraction of their recent
+/// averages.
 const FALLEN_LOAD_FACTOR: f64 = 0.5;
 
-/// The latencies are compared separately, so that a target that reads is not compared with one that writes.
+/// The types of latency. Each type is compared separately, so that a target that reads is not compared with a
+/// target that writes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Measure {
     Read,
@@ -51,7 +57,7 @@ impl Measure {
     }
 }
 
-/// A target's latency in one interval and its references, all in microseconds.
+/// A target's latency in one interval, and the latencies that it is compared with. All are in microseconds.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Comparison {
     pub latency: f64,
@@ -152,7 +158,7 @@ pub(crate) struct LatencyCheck {
     /// The latest interval in which the target was busy.
     last_checked: Option<Period>,
     slow: Condition<Comparison>,
-    /// The intervals that were much slower than usual, whatever the peers and the load were.
+    /// The intervals that were much slower than usual. Unlike `slow`, this ignores the peers and the load.
     slowdown: Condition<Comparison>,
     usual: UsualLatency,
     recent: Option<Recent>,
@@ -203,7 +209,9 @@ impl LatencyCheck {
         }
     }
 
-    /// Unlike a slow interval, a slowdown enters the history, so that a lasting load becomes usual.
+    /// Checks whether an interval is much slower than usual. Such an interval still updates the usual
+    /// latency, so that a lasting load becomes usual. Only the intervals that are slow enough for an alert do
+    /// not.
     fn observe_slowdown(&mut self, period: Period, comparison: Comparison) {
         let threshold = comparison.usual.map(|usual| (usual * SLOWDOWN_FACTOR).max(MIN_SLOW_MICROSECONDS));
         let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold);

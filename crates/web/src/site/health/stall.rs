@@ -9,7 +9,7 @@ const REGULAR_STATFS_INTERVALS: u32 = 3;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Stall {
-    /// The block device has waiting I/O and completes none.
+    /// I/O requests are waiting for the block device, and the device completes none of them.
     Disk,
     /// The ZFS pool does not finish writing a transaction group.
     Commit,
@@ -26,7 +26,7 @@ pub(crate) struct StallCheck {
     commit: Episode,
     writes: Episode,
     silence: Episode,
-    /// The latest interval of the target that has been checked.
+    /// The latest interval that was checked for this target.
     last_checked: Option<Period>,
     /// The number of consecutive intervals in which the target received `statfs`.
     statfs_intervals: u32,
