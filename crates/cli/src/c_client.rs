@@ -281,8 +281,8 @@ fn queue_standard_input(
     if let Some(error) = stopped_early {
         return Err(error.into());
     }
-    // The server continues after items that it cannot parse. The C client then exits with 0, but this one
-    // fails.
+    // The server continues after items that it cannot parse. The C client then exits with 0, but this client
+    // reports a failure.
     if summary.sent > 0
         && let Some(failure) = &summary.failure
     {

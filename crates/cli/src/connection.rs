@@ -271,7 +271,8 @@ impl Target {
             }
         }
 
-        // DNS servers rotate the addresses. Sort them, so that the same failure is not logged again.
+        // DNS servers return the addresses in varying order. Sort the failures, so that the error text stays
+        // the same and is not logged again.
         failures.sort();
         Err(AttemptError::Transient(format!(
             "cannot connect to `{}` port `{}` ({})",
@@ -364,8 +365,8 @@ impl Connection {
         write_ehlo(ehlo, &mut message);
         match connection.send(&message).and_then(|()| connection.receive(Some(timeouts.handshake))) {
             Ok(reply) => connection.check_ehlo_reply(&reply).map(|()| connection),
-            // Another protocol (`Nonsense`) or a rejected certificate or key (`Distrust`) does not go away by
-            // waiting.
+            // A retry cannot help if the server uses another protocol (`Nonsense`), or if a certificate or
+            // key was rejected (`Distrust`).
             Err(error @ (ConnectionError::Nonsense { .. } | ConnectionError::Distrust { .. })) => {
                 Err(AttemptError::Permanent(error))
             }

@@ -1,9 +1,9 @@
 //! Decides whether the C-compatible client uses the Unix socket of a local daemon.
 //!
 //! A configured host is always used. If neither host nor port is configured, the C client connects to the
-//! host `coordinatool`. This client does the same, unless that name is this host or does not resolve, and
-//! exactly one accessible daemon runs here. It then uses that daemon's socket, on which root is always an
-//! administrator.
+//! host `coordinatool`. This client does the same if that name resolves to another host. Otherwise it prefers
+//! a local socket that the user may access: the one that `local_socket` names or, by default, the socket of
+//! the only daemon on this host. On that socket, root is always an administrator.
 
 use std::io;
 use std::net::{IpAddr, ToSocketAddrs as _, UdpSocket};

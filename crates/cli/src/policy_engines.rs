@@ -15,7 +15,7 @@ use crate::options::common::{DaemonOptions, PolicyEngineOptions};
 use crate::outcome::{CommandError, CommandResult, Outcome, runtime};
 use crate::site;
 
-/// The error that systemd has more enabled policy engines than there are sockets.
+/// More policy engines are enabled in systemd than there are sockets of policy engines.
 #[derive(Debug, thiserror::Error)]
 #[error(
     "an enabled policy engine has no API socket in {}; check `systemctl status {}`, or pass \

@@ -255,9 +255,9 @@ impl<'a> Queuer<'a> {
         self.send_message(&mut outgoing)
     }
 
-    /// Adds a record to the next message, or counts it as skipped. `listed_fsname` is the file system that
-    /// the input names for it. Sends the message when it is full, and before a record for another file
-    /// system, which may connect and wait for replies.
+    /// Adds a record to the next message, or counts the record as skipped. `listed_fsname` is the file system
+    /// that the input names for the record. The message is sent when it is full, and before a record of
+    /// another file system is added. Sending may open the connection and wait for replies.
     fn add_record(
         &mut self,
         record: Record,
@@ -335,9 +335,9 @@ impl<'a> Queuer<'a> {
         Ok(())
     }
 
-    /// Waits for the reply to the oldest pending message, if there is one, and adds it to the summary. Fails
-    /// if the server reports an error, except for items that it cannot parse or that belong to another file
-    /// system.
+    /// Waits for the reply to the oldest pending message, if there is one, and adds the reply to the summary.
+    /// Fails if the server reports an error. Two errors are exceptions: the server cannot parse some items,
+    /// or the items belong to another file system.
     fn receive_reply(&mut self) -> Result<(), QueueError> {
         if self.pending.is_empty() {
             return Ok(());
@@ -357,8 +357,8 @@ impl<'a> Queuer<'a> {
         // failure if this server rejects the requests of another file system.
         let is_bad_fsname = failure.as_ref().is_some_and(|failure| failure.error == BAD_FSNAME);
         if is_bad_fsname && self.fsname.is_none() && listed_fsname.is_some() {
-            // The requests count as skipped, so that `sent` still equals the number that the server
-            // processed.
+            // Move these requests from `sent` to `elsewhere`, so that `sent` still equals the number of
+            // requests that the server processed.
             self.summary.sent -= items;
             self.summary.elsewhere += items;
             // Later records of this file system are not sent at all.

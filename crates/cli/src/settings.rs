@@ -35,7 +35,8 @@ pub struct Settings {
     pub host: String,
     /// The server's port number or service name.
     pub port: String,
-    /// How many restores `-R` accepts at a time. `None` means unlimited.
+    /// The maximum number of restore requests that the fake mover (`-R`) accepts at a time. `None` means
+    /// unlimited.
     pub max_restore: Option<u32>,
     /// Like `max_restore`, for archive requests.
     pub max_archive: Option<u32>,

@@ -26,8 +26,9 @@ pub fn current_attributes(file: &File) -> Result<Attributes> {
     // After a restore, `stat` can return an outdated size. A seek always queries the OSTs (`ll_file_seek`).
     let size = seek(file, SeekFrom::End(0)).or_cannot("read the file's size")?;
 
-    // The open and the seek have already fetched the other attributes. A fresh `stat` would cost two RPCs:
-    // one to get its lock, and one to cancel that lock when the xattr that refers to the copy is stored.
+    // The open and the seek have already fetched the other attributes. A fresh `stat` would cost two RPCs.
+    // The first gets a lock on the attributes. The second cancels that lock later, when the xattr that refers
+    // to the archive copy is stored.
     Ok(Attributes { size, ..cached_attributes(file)? })
 }
 
@@ -68,8 +69,8 @@ pub fn size_of_copy(released: &File, has_reference: bool) -> Result<Option<u64>>
     let Some(size) = import::size_at_import(released).or_cannot("read the size at import")? else {
         return Ok(None);
     };
-    // An import writes no reference xattr. A file that has one was archived after the import, so its size at
-    // the import may be outdated.
+    // An import does not write the xattr that names the archived version. If the file has that xattr
+    // (`has_reference`), the file was archived after the import, and the size at the import may be outdated.
     if has_reference || cached_attributes(released)?.size != size { Ok(None) } else { Ok(Some(size)) }
 }
 

@@ -139,8 +139,8 @@ pub fn is_same_location(one: &str, other: &str) -> bool {
     Path::new(one) == Path::new(other) || identity(one).is_some_and(|one| identity(other) == Some(one))
 }
 
-/// Returns the device and inode number. Gives up on a mount that hangs, so that the mover can start without
-/// it.
+/// Returns the device and inode number of `path`. Returns `None` after a timeout, so that a hung mount does
+/// not keep the mover from starting.
 fn identity(path: &str) -> Option<(u64, u64)> {
     let (sender, receiver) = mpsc::channel();
     let path = path.to_owned();

@@ -107,8 +107,8 @@ impl FileSystem for LustreFiles {
             CopyState::None
         };
 
-        // Two xattrs can name the archived version: the reference, and the stamp that earlier releases wrote.
-        // The expected size depends on them, and is filled in below.
+        // Two xattrs can name the archived version: `reference`, and the older `stamp` that earlier releases
+        // wrote. The expected size depends on whether the file has one of them, and is filled in below.
         let expected = file_properties::expected_copy(&file, fid, UNKNOWN_SIZE)?;
         let has_reference = expected.reference.is_some() || expected.stamp.is_some();
 

@@ -56,7 +56,7 @@ impl Intents {
             bytes => bytes.map_err(|error| with_path(&path, error))?,
         };
 
-        // Damage is not an error: the agent starts with the remaining records.
+        // A damaged record does not fail the start. The agent continues with the remaining records.
         let read = records::read::<IntentRecord>(&bytes);
         for place in &read.damaged {
             tracing::error!("{} is damaged at {place}; the record on that line is lost", path.display());
@@ -131,7 +131,7 @@ impl Intents {
 struct Writer {
     intents: Intents,
     events: UnboundedSender<Event>,
-    /// The number of records that were stored or could not be stored.
+    /// The number of records that the thread has processed, including those that it failed to store.
     completed: u64,
 }
 

@@ -213,7 +213,7 @@ fn run(options: &Options) -> Result<(), Failure> {
         watchdog_ms: watchdog.as_ref().map(|watchdog| runner::milliseconds(watchdog.timeout())),
     };
 
-    // Lock the memory: a host whose heartbeats wait for paging would be fenced.
+    // Lock the agent's memory. Otherwise paging could delay the heartbeats, and the host would be fenced.
     coordinatool_system::stay_in_memory();
     let runner = operation_runner(options, &identity, &state).map_err(transient_failure)?;
 

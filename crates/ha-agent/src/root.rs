@@ -119,8 +119,8 @@ impl Root {
         }
         fs::write(root.path("/proc/self/mountinfo"), "").unwrap();
 
-        // A child writes the program. If this process did, another test's child could inherit the open file,
-        // which then could not be executed.
+        // Let a child process write the script. If this process wrote it, a child of another test could
+        // inherit the open file descriptor, and the script could then not be executed.
         let mut install = std::process::Command::new("sh");
         install.args(["-c", r#"printf '#!/bin/sh\n%s\n' "$1" > "$0" && chmod +x "$0""#]);
         assert!(install.arg(root.path("/bin/zpool")).arg(script).status().unwrap().success());

@@ -31,8 +31,8 @@ use super::root::{MountpointError, Root};
 use super::task::{QueryResultFile, TaskPaths};
 use crate::{in_use, resource_agent, task};
 
-/// Time limit for locating the resource agent and determining the operation's timeout. After it, the
-/// operation is not run, because the manager may have given up on it.
+/// Time limit for locating the resource agent and determining the operation's timeout. If this limit is
+/// exceeded, the operation is not run, because the manager may have stopped waiting for the operation.
 const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15);
 /// Time between SIGTERM and SIGKILL.
 const SIGTERM_TIMEOUT: Duration = Duration::from_secs(2);

@@ -30,7 +30,7 @@ fn short_option_awaiting_value<'a>(command: &'a Command, letters: &str) -> Optio
     let (at, arg) = letters
         .char_indices()
         .find_map(|(at, letter)| Some((at, of(letter).filter(|arg| takes_value(arg))?)))?;
-    // Any letters after that option are its value.
+    // If more letters follow the option, they are its value, and the option does not take the next word.
     if at + 1 == letters.len() { Some(arg) } else { None }
 }
 
@@ -61,8 +61,8 @@ pub fn next(program: Command, words: &[String]) -> Next {
         return Next::Words(matching_options(line.command, partial));
     }
 
-    // The word is a subcommand or a positional argument.
-    // A script cannot offer file names together with words, so subcommands take precedence.
+    // The word is a subcommand or a positional argument. The completion scripts cannot offer file names
+    // together with other candidates, so subcommands take precedence over file names.
     let mut found = line.subcommands(partial);
     match line.next_positional().map(|arg| matching_values(arg, partial, &line.option_values)) {
         Some(Next::Words(more)) => found.extend(more),

@@ -162,7 +162,8 @@ impl FileJob<'_> {
         let verb = self.action.verb();
         let done = self.action.past_participle();
 
-        // The result is known only after a wait, or for a release, which is complete when Lustre returns.
+        // The result is known only if the command has waited, or if the action is a release. A release is
+        // complete when the call to Lustre returns.
         let mut parts = Vec::new();
         if self.wait.is_some() {
             let files = count(report.done.files, "file");

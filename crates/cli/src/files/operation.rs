@@ -95,7 +95,8 @@ impl FileAction {
     /// Explains the errno with which Lustre rejected the action.
     pub fn refusal(self, errno: i32) -> String {
         let why = match (errno, self) {
-            // `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A disabled coordinator does accept
+            // The MDT returns this error from `mdt_hsm_add_actions` (mdt/mdt_hsm_cdt_client.c, 2.15.8). A
+            // coordinator in the state `disabled` does not cause the error, because it still accepts
             // requests.
             (libc::EAGAIN, Self::Archive | Self::Remove | Self::Restore) => {
                 "the HSM coordinator of its MDT is stopped or still starting (see mdt.*.hsm_control on \

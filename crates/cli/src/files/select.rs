@@ -122,7 +122,7 @@ fn is_stdin(path: &Path) -> bool {
 }
 
 impl Selection<'_> {
-    /// Queries the state of each file. Returns the directories among them.
+    /// Queries the HSM state of each path in `named`. Returns the paths that are directories.
     fn add(&mut self, named: Vec<NamedPath>) -> Vec<NamedPath> {
         let states = parallel_map(&named, |named| file::read_hsm_file(&named.path));
         let mut directories = Vec::new();

@@ -86,7 +86,8 @@ struct Match<'a> {
     captured: Vec<&'a OsString>,
 }
 
-/// Of patterns with the same length, the first one wins.
+/// Returns the longest pattern in `table` that matches `args`. Of patterns with the same length, the first
+/// one wins.
 fn longest_match<'a>(table: &[(&str, &'static str)], args: &'a [OsString]) -> Option<Match<'a>> {
     let matches = table.iter().rev().filter_map(|(pattern, meaning)| {
         let captured = match_pattern(pattern, args)?;

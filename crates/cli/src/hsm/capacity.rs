@@ -107,7 +107,7 @@ pub async fn capacity(api: &Api, options: &CapacityOptions) -> CommandResult {
     let status: Status = api.get("/api/v1/hsm/status").await?;
     let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
 
-    // A class is one action for one archive id. One without requests has no entry, and thus no load.
+    // A class is one action for one archive id. A class without requests is not listed, and has no load.
     let class =
         top.classes.iter().find(|class| class.action == "ARCHIVE" && class.archive_id == options.archive);
     let load = class.map(|class| class.load.clone()).unwrap_or_default();

@@ -43,7 +43,8 @@ fn read_request(stream: &UnixStream) -> (String, Value) {
     (head[0].split(' ').nth(1).unwrap().to_owned(), serde_json::from_slice(&body).unwrap_or_default())
 }
 
-/// Like the daemon's list of requests, a list has one element per line.
+/// Wraps `response` in the API's envelope. An array is written with one element per line, as the daemon
+/// writes its list of requests.
 fn envelope(response: &Value) -> String {
     let response = match response.as_array() {
         Some(list) => format!("[\n{}\n]", list.iter().map(Value::to_string).collect::<Vec<_>>().join(",\n")),

@@ -44,8 +44,9 @@ impl PreviewedRequests {
             ));
         }
 
-        // `new` has the requests that matched only after the preview. If a file has one of them, select each
-        // of its confirmed requests by cookie. Select the other files by FID, several at a time.
+        // `new` has the requests that matched only after the preview. If a file has such a new request,
+        // select each confirmed request of that file by its cookie. Select the other files by FID, several at
+        // a time.
         let files_with_new: BTreeSet<FidText> = new.into_iter().map(|(fid, _)| fid).collect();
         let filter = Select { all: false, ..select.clone() };
         let mut selections = Vec::new();

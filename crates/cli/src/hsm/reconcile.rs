@@ -49,7 +49,8 @@ async fn reconcile_without_input(
     api: &Api,
     options: &ReconcileOptions,
 ) -> Result<Option<Value>, CommandError> {
-    // `-`, standard input, is the default. A file and these options apply only to an uploaded listing.
+    // The caller must upload a listing if the user has named a file, or has given `--all-mdts` or `--adopt`.
+    // These options apply only to an uploaded listing. The default `-` means standard input.
     if options.file != Path::new("-") || options.all_mdts || options.adopt.is_some() {
         return Ok(None);
     }

@@ -145,8 +145,8 @@ impl BeforeRetry {
         }))
     }
 
-    /// Returns whether the history has all requests that have completed since the retry. It is empty after a
-    /// restart or a takeover, and drops its oldest entries when it is full.
+    /// Returns whether the daemon's history has all requests that have completed since the retry. The history
+    /// is empty after a restart or a takeover, and drops its oldest entries when it is full.
     async fn history_covers_retry(&self, api: &Api) -> Result<bool, ApiError> {
         let status: Status = api.get(STATUS_PATH).await?;
         if status.started > self.time_ns {

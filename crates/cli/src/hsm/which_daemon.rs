@@ -88,14 +88,14 @@ pub(crate) fn api_of_socket_and_peers(
     Api::hsm(Some(socket), peers, certificate.map(Path::to_owned))
 }
 
-/// Returns a client for the daemons that the configuration lists, for a host that runs none of them.
+/// Returns a client for the daemons that the configuration lists. Use it if none of them runs on this host.
 pub(crate) fn api_of_configured_hosts(local_daemon: &LocalDaemon, certificate: Option<&Path>) -> Option<Api> {
     Some(Api::hsm(None, Some(configured_hosts(local_daemon, certificate, |_| true)?), None))
 }
 
-/// Returns the APIs of the hosts in the setting `host`. This needs a list of at least two hosts that
-/// `accepts_host_list` accepts, and a client certificate. Returns `None` otherwise, with `--socket` or
-/// `--fs`, and after any error.
+/// Returns the APIs of the hosts in the setting `host`. The setting must list at least two hosts,
+/// `accepts_host_list` must accept the list, and a client certificate must exist. Otherwise this returns
+/// `None`. It also returns `None` with `--socket` or `--fs`, and after any error.
 fn configured_hosts(
     local_daemon: &LocalDaemon,
     certificate: Option<&Path>,

@@ -36,8 +36,9 @@ fn parse_local_time(text: &str) -> Result<Timestamp, jiff::Error> {
     TimeZone::system().to_timestamp(local)
 }
 
-/// Returns a warning for each age in a valid command line that may be meant as months. The parsed options no
-/// longer show the unit that was typed.
+/// Returns a warning for each age such as `6m`, which means minutes although the user may mean months. `args`
+/// is a valid command line. The raw arguments are needed because the parsed options no longer show the unit
+/// that was typed.
 pub(crate) fn age_warnings(args: &[OsString]) -> Vec<String> {
     let mut warnings = Vec::new();
     let mut words =

@@ -208,7 +208,8 @@ fn cells(load: &Load) -> Vec<String> {
     ]
 }
 
-/// The indentation of the continuation lines of an obstacle.
+/// The indentation of the continuation lines of an obstacle, which is a text that explains why requests wait
+/// on an MDT.
 const OBSTACLE_INDENT: usize = 2;
 
 const COLUMNS: [&str; 6] = ["WAITING", "RUNNING", "OLDEST", "DONE", "FAILED", "PER S"];

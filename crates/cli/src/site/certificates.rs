@@ -94,7 +94,8 @@ impl Certificates {
     }
 
     /// Adds this host's client certificate and the certificate of its authority. An unreadable file is
-    /// skipped as unused: if a listed service needed the file, loading it would have failed earlier.
+    /// skipped, because it must be unused: if a listed service needed the file, the command would have failed
+    /// earlier.
     pub(crate) fn add_client(&mut self, certificate: Option<&Path>) {
         let files = client_files(certificate);
         let host = this_host();

@@ -23,7 +23,7 @@ const MAX_RESPONSE_BYTES: usize = 256 << 20;
 /// A listed service.
 #[derive(Debug, Clone)]
 pub(crate) struct Endpoint {
-    /// The name of its host.
+    /// The name of the host on which the service runs.
     pub name: String,
     pub address: HostPort,
     security: Security,
@@ -97,7 +97,7 @@ impl Response {
     }
 }
 
-/// Clones share the limit on connections.
+/// An HTTP client for the listed services. All clones of a `Client` share one limit on connections.
 #[derive(Debug, Clone)]
 pub(crate) struct Client {
     identity: Option<Identity>,

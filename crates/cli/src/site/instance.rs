@@ -79,7 +79,7 @@ pub(crate) enum State {
 }
 
 impl State {
-    /// The names are a stable interface.
+    /// Returns the name of the state. These names are a stable interface.
     pub(crate) fn name(&self) -> &'static str {
         match self {
             Self::Active => "active",
@@ -200,7 +200,7 @@ impl Instance {
     }
 }
 
-/// A standby daemon or manager rejects a query of the status.
+/// Returns whether `response` is an error with which a standby daemon or manager rejects a status query.
 fn is_from_standby(response: &Response) -> bool {
     if response.status.is_success() {
         return false;

@@ -134,7 +134,8 @@ async fn query_groups(
     groups
 }
 
-/// Returns the status of a group's active instance. Without one, it returns what the standbys report.
+/// Returns the status of a group's active instance. If no instance is active, returns what the standbys
+/// report.
 async fn status_of_group(
     kind: Kind,
     instances: &[Instance],

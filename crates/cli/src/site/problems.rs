@@ -29,8 +29,8 @@ impl Problem {
 }
 
 impl Site {
-    /// Returns the problems, most urgent first. A group without a status is not among them, because the
-    /// callers report it like a local service that is down.
+    /// Returns the problems, most urgent first. If no instance of a group has returned a status, the group is
+    /// left out. The callers report such a group in the same way as a local service that is down.
     pub(crate) fn problems(&self, now: SystemTime) -> Vec<Problem> {
         let responding_groups = self.groups().filter(|group| group.status.is_ok());
         let instances = responding_groups.flat_map(|group| &group.instances);
@@ -83,8 +83,9 @@ fn no_active_engine(group: &Group) -> Option<Problem> {
     })
 }
 
-/// All certificates that have the same fix and the same severity share a problem, because a site usually
-/// issues them on one day.
+/// Returns the problems of the certificates that have expired or expire soon. Certificates with the same fix
+/// and the same severity are reported as one problem, because a site usually issues all its certificates on
+/// the same day.
 fn of_certificates(certificates: &Certificates, now: SystemTime) -> Vec<Problem> {
     let mut affected: BTreeMap<(Severity, bool), Vec<&KnownCertificate>> = BTreeMap::new();
     for certificate in certificates.known.iter().filter(|one| one.expires < now + WARNING_PERIOD) {

@@ -8,8 +8,9 @@ use serde_json::Value;
 
 pub(super) const HIDDEN: &str = "(hidden)";
 
-/// The minimum length of a hidden word that is also searched for in free text. A shorter word would match too
-/// often. It is searched for only if it is the whole value of a key whose name suggests a secret.
+/// A word from a hidden configuration value is also hidden in free text, if the word has at least this
+/// length. A shorter word would match too often. The lower limit `MIN_SECRET_BYTES` applies to the whole
+/// value of a key whose name suggests a secret.
 const MIN_WORD_BYTES: usize = 8;
 const MIN_SECRET_BYTES: usize = 3;
 /// A word of base64 or hexadecimal digits counts as a cryptographic key if it has at least this length. A

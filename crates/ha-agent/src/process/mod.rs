@@ -71,7 +71,7 @@ fn run_action(arguments: &[OsString]) -> io::Result<OcfResult> {
         return Err(usage_error());
     };
 
-    // The name becomes part of file names, so an invalid one is skipped.
+    // The name becomes a part of file names, so ignore a parameter whose value is not a valid name.
     let name = ["name", "group"].iter().find_map(|key| parameters.get(*key).filter(|name| is_name(name)));
     let process = Process { directory: directory.into(), name: name.map_or("test", String::as_str) };
 

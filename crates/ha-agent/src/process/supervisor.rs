@@ -1,5 +1,5 @@
-//! The parent of a background process. It runs in that process's cgroup, and respawns it without the agent or
-//! a manager.
+//! The supervisor is the parent of a background process, and runs in the same cgroup. It needs neither the
+//! agent nor a manager to respawn the process.
 
 use std::fs::{self, File};
 use std::io::{self, Read, Write};
@@ -67,9 +67,9 @@ pub(super) fn run(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<(
     coordinatool_system::runtime()?.block_on(supervise(process, mode, line))
 }
 
-/// Runs the shell command `line` until a stop signal arrives, and then terminates its process group. In the
-/// mode `Respawn`, the command is started again whenever it exits. In any other mode, this returns at its
-/// first exit.
+/// Runs the shell command `line` until a stop signal arrives, and then terminates the command's process
+/// group. In the mode `Respawn`, the command is started again whenever it exits. In any other mode, the
+/// function returns when the command exits.
 async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<()> {
     let stop = service::stop()?;
     tokio::pin!(stop);
@@ -96,7 +96,8 @@ async fn supervise(process: &Process<'_>, mode: Mode, line: &str) -> io::Result<
             return Ok(());
         }
 
-        // Children of the exited process must not run next to the new one.
+        // Kill the children of the exited process, so that they do not run at the same time as the respawned
+        // process.
         let _ = kill_process_group(group, Signal::KILL);
 
         // Count this exit. After too many in a short time, the next start is delayed.

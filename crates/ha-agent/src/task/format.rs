@@ -30,8 +30,8 @@ const NOT_FORMATTED: i32 = libc::ENODEV;
 /// The reason why the content of a target's device is unknown.
 #[derive(Debug, thiserror::Error)]
 pub(super) enum InspectError {
-    /// ZFS does not respond during a failover, and a dataset's pool may just be moving to another host.
-    /// Neither shows anything about the device.
+    /// ZFS does not respond, as happens during a failover, or the dataset's pool may be moving to another
+    /// host. In both cases, the error shows nothing about the device.
     #[error(transparent)]
     ZfsUnavailable(Error),
     /// The block device is missing, read-only or unreadable, or this host cannot format it.
@@ -39,8 +39,8 @@ pub(super) enum InspectError {
     Unusable(Error),
 }
 
-/// Determines how far the creation of a target has progressed. After an error, the manager repeats the query,
-/// whereas [`Condition::Refused`] fails the job.
+/// Determines how far the creation of a target has progressed. If this returns an error, the manager repeats
+/// the query. If this returns [`Condition::Refused`], the job fails.
 pub(super) async fn examine(paths: &TaskPaths, wanted: &Format) -> Result<Condition, InspectError> {
     match inspect(paths, wanted).await {
         Ok((content, intent)) => Ok(format::examine(wanted, &content, intent.as_ref())),
@@ -184,7 +184,7 @@ pub(super) async fn first_mount(step: &Step<'_>, wanted: &Format) -> Result {
     let mut mounted = mount(step, wanted, &[]).await;
 
     // If the MGS already has this index, it accepts the target only with `writeconf`, and then rewrites the
-    // target's log. For MDT0000 it drops all logs of the file system (`mgs_target_reg` in
+    // target's log. For MDT0000, the MGS drops all logs of the file system (`mgs_target_reg` in
     // `lustre/mgs/mgs_handler.c`). That is safe, because no other target exists yet.
     if was_tried_before && is_index_in_use(&mounted) {
         step.note(

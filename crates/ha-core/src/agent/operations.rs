@@ -187,8 +187,8 @@ impl Agent {
             self.refuse(link, id, reason);
         }
 
-        // A manager that registered in the meantime received this operation as unfinished, so report its
-        // completion.
+        // If a manager has registered in the meantime, the agent has told it that this operation is
+        // unfinished. So report the completion to that manager.
         if self.active_link != Some(link) {
             self.report_last_process_exited(id, resource);
         }

@@ -19,7 +19,8 @@ const SHUTDOWN_MANAGER_TIMEOUT: Duration = Duration::from_secs(5);
 pub(super) struct Shutdown {
     /// The agent has confirmed to the manager that it will not start any more resources.
     confirmed: bool,
-    /// When the agent exits if no manager is connected.
+    /// The time at which the agent exits at the latest. It is `None` while a manager is connected and the
+    /// agent has not sent its confirmation.
     until: Option<Mono>,
 }
 
@@ -40,7 +41,7 @@ impl Agent {
         if self.sessions.get(&link).is_some_and(|session| session.version() >= SAYS_GOODBYE) {
             self.send(link, FromAgent::Leaving);
         } else {
-            // This manager's protocol version has no shutdown messages.
+            // The connected manager uses a protocol version that has no shutdown messages.
             self.effects.push(Effect::Exit);
         }
     }

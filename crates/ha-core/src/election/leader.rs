@@ -1,6 +1,6 @@
-//! The leader's side of the election. It stores the engine's records in transactions that succeed only while
-//! it still leads. It also delays heartbeat acknowledgements until etcd confirms the leadership, because a
-//! successor relies on their timing.
+//! The leader's side of the election. The leader stores the engine's records in transactions that succeed
+//! only while it still leads. It also delays heartbeat acknowledgements until etcd confirms the leadership,
+//! because the next leader assumes that no heartbeat was acknowledged after its own start.
 //!
 //! A *commit* is the records of one step of the engine. A *batch* is one numbered write of commits to the log
 //! in etcd, and a *snapshot* of the whole state replaces that log. The key `head` names the last write.
@@ -102,7 +102,8 @@ pub struct Leader {
     last_stored_commit: u64,
     /// Connections on which a heartbeat acknowledgement feeds the host's watchdog.
     watchdog_links: BTreeSet<LinkId>,
-    /// The latest heartbeat of each connection that arrived after the current request was sent.
+    /// The heartbeats that arrived after the current etcd request was sent. Only the latest heartbeat of each
+    /// connection is kept.
     heartbeats_after_request: BTreeMap<LinkId, u64>,
     /// The heartbeats that arrived before the current request. They may be acknowledged once etcd has
     /// responded to that request.
@@ -182,8 +183,9 @@ impl Leader {
                     ToAgent::SealWithBatch { seal: seal.clone(), batch: Some(self.last_batch.batch) };
                 return Some(Released::InTime(Effect::Send { link: *link, message }));
             }
-            // A successor counts the watchdog time from its own start. So acknowledge a heartbeat only after
-            // etcd confirms that there is no successor yet.
+            // The next leader assumes that no heartbeat was acknowledged after its own start, and counts the
+            // watchdog time from then. So acknowledge a heartbeat only after etcd confirms that this manager
+            // still leads.
             Effect::Send { link, message: ToAgent::Acknowledge { number } }
                 if self.watchdog_links.contains(link) =>
             {
@@ -256,7 +258,7 @@ impl Leader {
     }
 
     fn transaction_due(&self) -> Mono {
-        // Heartbeats and commits without records wait for a confirmation of the leadership.
+        // Two things wait until etcd confirms the leadership: heartbeats, and commits that have no records.
         let is_awaited = !self.heartbeats_after_request.is_empty()
             || (self.last_appended_commit > self.last_stored_commit && !self.has_unstored_records());
         let interval = if is_awaited { MIN_REQUEST_INTERVAL } else { self.lease.interval() };
@@ -402,7 +404,8 @@ impl Leader {
         if answer.values.get(LEADERSHIP) != Some(&self.leadership) {
             return Err(LeadershipLoss::Replaced);
         }
-        // The head names the last stored batch. It must be that of the current write, or else unchanged.
+        // The key `head` names the last stored batch. The key must either name the current write, or be
+        // unchanged.
         let head = answer.values.get(HEAD);
         let written = self.current_write.take_if(|write| head == Some(&keys::encode(&write.head)));
         if written.is_none() && head != self.head.as_ref() {
@@ -414,7 +417,8 @@ impl Leader {
         let members = answer.values.range(keys::under_prefix(MANAGERS));
         self.members = members.filter_map(|(_, value)| serde_json::from_slice(value).ok()).collect();
 
-        // Send acknowledgements before any operation, because the first one arms the watchdog.
+        // Send the heartbeat acknowledgements before any operation, because the first acknowledgement arms
+        // the watchdog.
         let mut outputs = Vec::new();
         for (link, number) in std::mem::take(&mut self.heartbeats_before_request) {
             outputs.push(Output::Confirmed(Effect::Send { link, message: ToAgent::Acknowledge { number } }));
@@ -430,8 +434,8 @@ impl Leader {
             self.last_stored_commit = commit;
             outputs.push(Output::Stored(commit));
         } else if pending == PendingRequest::Write {
-            // The key `head` is unchanged after a write. Only the parts of a snapshot before the last part
-            // leave `head` unchanged. In any other case, this manager must stop leading.
+            // The write has left the key `head` unchanged. That is expected only after a successful write of
+            // a snapshot part other than the last. In any other case, this manager must stop leading.
             match self.current_write.as_mut().and_then(|write| write.snapshot.as_mut()) {
                 Some(snapshot) if answer.succeeded => snapshot.stored_parts += 1,
                 _ => return Err(LeadershipLoss::KeysModified),

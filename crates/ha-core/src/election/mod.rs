@@ -33,8 +33,8 @@ pub enum Output {
     ReplaceCopy(Vec<u8>),
     /// Durably append these bytes to the local copy of the state.
     ExtendCopy(Vec<u8>),
-    /// This manager is now the leader. Holds the state from etcd in the format of the state file, or nothing
-    /// if etcd has no state.
+    /// This manager is now the leader. The bytes are the state from etcd, in the format of the state file.
+    /// They are empty if etcd has no state.
     Elected(Vec<u8>),
     /// An effect that was held until etcd confirmed the leadership, and can now be executed.
     Confirmed(Effect),

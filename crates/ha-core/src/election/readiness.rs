@@ -17,7 +17,7 @@ const CHECKLIST: &str = "checklist";
 const READINESS: &str = "readiness";
 
 /// The programs, files and servers that a leader needs under the active configuration. A standby checks this
-/// list, because parsing the stored state would multiply its memory use.
+/// list instead of the stored state, because it would need several times as much memory to parse that state.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]
 #[serde(default)]
 pub struct Checklist {

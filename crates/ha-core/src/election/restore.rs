@@ -38,8 +38,8 @@ fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     let is_copy_newer = local_batch > shared_batch || only_observed_since(&shared, &copy);
     let mut state = if is_import || is_copy_newer { join(copy, shared) } else { join(shared, copy) };
 
-    // etcd has lost records, and this copy may lack some of them too. After this record, the manager does not
-    // act until an operator resumes it.
+    // etcd has lost records, and the local copy may lack some of them too. Once the record `WentBack` is
+    // applied, the manager does not act until an operator resumes it.
     if !is_import {
         let why = format!(
             "the manager on {host} has records that etcd lacks (the manager's local copy ends with write \
@@ -50,9 +50,9 @@ fn merge_copy_that_is_ahead(shared: State, copy: State, host: &str) -> State {
     state
 }
 
-/// Returns true if `copy` is the newer state, although `stored` has higher batch numbers. This is the case if
-/// `copy` has batches of an earlier leader that `stored` lacks, and all later leaders of `stored` have only
-/// observed the cluster.
+/// Returns true if `copy` is the newer state, although `stored` has higher batch numbers. Two conditions must
+/// hold. First, `stored` lacks some batches of an earlier leader, and `copy` has them. Second, all later
+/// leaders that have written to `stored` have only observed the cluster.
 fn only_observed_since(stored: &State, copy: &State) -> bool {
     let continues =
         copy.lineage.last().is_some_and(|last| stored.lineage.contains(Position { batch: 0, ..last }));
@@ -79,9 +79,9 @@ fn join(mut newer: State, older: State) -> State {
         }
     }
 
-    // A scope lists the hosts that may see the same device under one storage name. Drop the scopes on which
-    // the two states disagree. Such a name then counts as one device on all hosts, which is the safe
-    // assumption.
+    // A scope lists the hosts that may see the same device under one storage name. If the two states have
+    // different scopes for a name, drop the scopes of that name. The name then counts as one device on all
+    // hosts, which is the safe assumption.
     newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
 
     newer.lineage.join(&older.lineage);

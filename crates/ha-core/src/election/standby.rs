@@ -60,7 +60,7 @@ enum Step {
     FetchBatches(LogStart),
 }
 
-/// The point after which batches are fetched.
+/// Where a fetch of batches starts: after the snapshot, or after the end of the local copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum LogStart {
     Snapshot,
@@ -294,7 +294,8 @@ impl Standby {
             return fetch;
         }
 
-        // A claim or a registration needs a valid lease, because its keys are attached to it.
+        // A claim or a registration needs a valid lease, because the keys that it writes are attached to the
+        // lease.
         if !self.lease.is_valid(now) {
             return Step::Poll;
         }
@@ -304,8 +305,8 @@ impl Standby {
             // Give the better standby time to claim first.
             None if self.is_outranked && unchanged_for < self.lease.length() / 2 => Step::Poll,
             None => Step::Claim,
-            // etcd has lost records that this copy has, so replace the leader. A leader that is restoring
-            // lost records from its own copy first gets one lease duration to store them.
+            // The local copy has records that etcd has lost, so replace the leader. If the leader is already
+            // restoring lost records from its own copy, give it one lease duration to store them.
             Some(Leadership { restores: is_restoring, .. })
                 if self.has_records_that_etcd_lacks()
                     && (!is_restoring || unchanged_for > self.lease.length()) =>
@@ -320,7 +321,8 @@ impl Standby {
 
     /// Returns the fetch that brings the local copy up to date, if one is needed.
     fn step_to_update_copy(&self) -> Option<Step> {
-        // A copy that is ahead must not be overwritten, because it may be the only one with those records.
+        // If the local copy has records that etcd lacks, do not overwrite the copy. It may be the only copy
+        // with those records.
         let Polled { head, base, .. } = &self.polled;
         if self.has_records_that_etcd_lacks() || head.position == Position::default() {
             return None;
@@ -351,7 +353,8 @@ impl Standby {
         self.fetch_from(0)
     }
 
-    /// Returns the step that fetches this part of the snapshot, or the later batches after its last part.
+    /// Returns the step that fetches part number `part` of the snapshot. If the snapshot has no such part,
+    /// returns the step that fetches the batches after the snapshot.
     fn fetch_from(&self, part: usize) -> Step {
         if part < self.polled.base.parts {
             Step::FetchSnapshotPart(part)

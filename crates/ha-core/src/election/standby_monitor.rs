@@ -12,8 +12,8 @@ use coordinatool_ha_model::status::{Alert, AlertKind};
 use super::Member;
 use super::readiness::Readiness;
 
-/// The shortest wait in each of the two stages before a handover. It exceeds the engine's longest reconnect
-/// delay plus its connect timeout, so that the leader tries every host within it.
+/// The shortest wait in each of the two stages before a handover. The wait is longer than the engine's
+/// longest reconnect delay plus its connect timeout, so that the leader tries every host during the wait.
 const MIN_HANDOVER_WAIT: Duration = Duration::from_secs(6);
 /// The maximum number of problems, and of hosts, that an alert names.
 const MAX_LISTED: usize = 3;
@@ -21,11 +21,12 @@ const MAX_LISTED: usize = 3;
 /// Compares the standbys' results with the leader's own contact to the agents.
 #[derive(Debug, Default)]
 pub struct StandbyMonitor {
-    /// The latest result of each standby, and the wall-clock time at which it first appeared.
+    /// The latest check result of each standby, and the wall-clock time at which that result first appeared.
     results: BTreeMap<ManagerRun, (Readiness, i64)>,
-    /// When the leader last received a message from any agent, or began to try.
+    /// When the leader last received a message from any agent. If no message has arrived since the leader
+    /// began to connect to the agents, this is the time at which it began.
     last_contact: Option<Mono>,
-    /// Since when a standby has been reaching an agent while the leader reaches none.
+    /// The start of the current period in which a standby reaches an agent and the leader reaches none.
     standby_better_since: Option<Mono>,
 }
 
@@ -41,8 +42,8 @@ impl StandbyMonitor {
         self.results = dated.collect();
     }
 
-    /// Restarts the time that must pass before the leader hands the leadership over to a standby. Call this
-    /// when an agent has sent a message, and while the leader is not trying to connect to agents.
+    /// Restarts the wait before the leader hands the leadership over to a standby. Call this whenever an
+    /// agent has sent a message. Also call it for as long as the leader is not trying to connect to agents.
     pub fn postpone_handover(&mut self, now: Mono) {
         self.last_contact = Some(now);
         self.standby_better_since = None;

@@ -51,7 +51,8 @@ impl Engine {
             }
         }
 
-        // A device counts as stopped only if all its definitions were seen stopped.
+        // A device counts as stopped only if its resource was seen stopped under every definition that uses
+        // the device.
         self.change_absent_host(host, |facts| facts.shutdown = Some(&stopped - &unproven));
     }
 
@@ -87,7 +88,8 @@ impl Engine {
 
 /// Takeovers.
 impl Engine {
-    /// Stores that the current takeover replaces `manager`, for each host that the takeover has not reached.
+    /// Stores that this manager has replaced `manager` by a takeover. The fact is stored for each host that
+    /// the takeover has not reached yet.
     pub(super) fn store_replaced_manager(&mut self, manager: ManagerId) {
         let replaced = ReplacedManager { manager, takeover_epoch: self.state.epoch };
         let unreached: Vec<HostId> =
@@ -103,7 +105,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if an agent is registered with a manager that was replaced while its host was absent.
+    /// Returns true if the agent of `host` is still registered with a manager that was replaced while `host`
+    /// was absent.
     pub(super) fn missed_takeover(&self, host: &HostId, welcome: &Welcome) -> bool {
         let facts = self.state.absent_hosts.get(host);
         facts.zip(welcome.obeys).is_some_and(|(facts, manager)| facts.has_replaced(manager, welcome.sealed))
@@ -113,9 +116,9 @@ impl Engine {
         self.change_absent_host(host, |facts| facts.replaced_managers.clear());
     }
 
-    /// Handles a takeover by another manager. This manager's own takeovers of absent hosts are cancelled. The
-    /// stored shutdowns stop counting as proofs for now, because the other manager may start resources on
-    /// those hosts.
+    /// Handles a takeover by another manager. This cancels the takeovers of this manager that are still
+    /// pending for absent hosts. The stored shutdowns stop counting as proofs for now, because the other
+    /// manager may start resources on those hosts.
     pub(super) fn absent_hosts_taken_over(&mut self) {
         for host in self.state.absent_hosts.keys().cloned().collect::<Vec<_>>() {
             self.delete_replaced_managers(&host);

@@ -2,7 +2,8 @@
 //! across configuration changes until the resource is proven stopped there.
 //!
 //! A *definition* is one version of a resource's kind and parameters. After a reload, an older definition is
-//! tracked until it is proven stopped. Its *identity* names the device or other object that it controls.
+//! tracked until the resource is proven stopped under that definition. The *identity* of a definition names
+//! the device or other object that the resource controls.
 
 use std::collections::BTreeSet;
 use std::sync::Arc;
@@ -44,7 +45,7 @@ impl Engine {
         self.record_scopes_of_reused_names();
 
         for resource in self.config.resources.values().cloned().collect::<Vec<_>>() {
-            // A floating group gets a candidate only when a host is chosen for it.
+            // A host becomes a candidate of a floating group only when the host is chosen to run that group.
             let hosts: Vec<HostId> = match self.config.groups.get(&resource.group) {
                 Some(group) if !group.rules.floats => group.hosts().cloned().collect(),
                 _ => Vec::new(),
@@ -116,8 +117,8 @@ impl Engine {
     /// Records that a resource may be active on a host. This must be stored before any operation is sent
     /// there.
     pub(super) fn add_candidate(&mut self, spec: &Arc<ResourceSpec>, identity: &Identity, host: &HostId) {
-        // The host may already be stored as a candidate with an older definition. Keep the stored definition
-        // until it is proven stopped.
+        // The host may already be stored as a candidate with an older definition. Keep the older definition
+        // until its resource is proven stopped.
         if self.is_stored_candidate(identity, host) {
             return self.state.share_spec(identity, host, spec);
         }
@@ -150,7 +151,8 @@ impl Engine {
         }
     }
 
-    /// Drops a former candidate host once the definition is proven stopped there.
+    /// Removes `host` from the candidate hosts of a definition, if it is only a former candidate and the
+    /// resource is proven stopped there.
     pub(super) fn drop_former_candidate_if_stopped(
         &mut self,
         now: Now,
@@ -167,9 +169,9 @@ impl Engine {
         }
     }
 
-    /// Removes a candidate host of a definition. The caller must have the proof that it is inactive there.
-    /// This also forgets the hosts that are neither configured nor needed any more, and marks all groups for
-    /// reconciliation.
+    /// Removes a candidate host of a definition. The caller must have the proof that the resource is inactive
+    /// on that host. This also forgets the hosts that are neither configured nor needed any more, and marks
+    /// all groups for reconciliation.
     pub(super) fn drop_candidate(&mut self, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.resources.get(&definition) else { return };
         let identity = entry.identity.clone();
@@ -194,14 +196,16 @@ impl Engine {
             }
         }
 
-        // The definition may be gone now. Other groups then no longer need a proof that it is stopped.
+        // The definition may have been removed now. Other groups then no longer need a proof that its
+        // resource is stopped.
         self.drop_unneeded_hosts();
         self.rebuild_resource_indexes();
         self.groups.mark_all_for_reconcile();
     }
 
-    /// Stops a resource that was removed from the configuration, was left running, and has since died. It
-    /// belongs to no group, so no other code would run the stop that its stopped-proof requires.
+    /// Stops a resource that was removed from the configuration, was left running, and has since died. The
+    /// resource counts as proven stopped only after a stop operation. No other code would run that stop,
+    /// because the resource belongs to no group.
     fn stop_dead_former_resource(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         let Some(observed) = self.resources.state_of_definition(definition, host) else { return };
         let needs_stop =

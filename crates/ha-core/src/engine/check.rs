@@ -34,7 +34,8 @@ impl Engine {
         let mut starting: BTreeMap<(&Identity, Option<DefinitionId>), &HostId> = BTreeMap::new();
         for (id, definition) in self.resources.iter() {
             let name = &definition.spec.id;
-            // With a scoped storage name, equal identities can be different devices.
+            // If a storage name means different devices on different hosts (`has_scoped_storage`), two
+            // definitions with the same identity may use different devices.
             let device = (&definition.identity, if definition.has_scoped_storage { Some(*id) } else { None });
 
             for (host, observed) in &definition.candidates {
@@ -107,7 +108,8 @@ impl Engine {
         );
     }
 
-    /// Checks that every power change has a stored intent, which a successor would find.
+    /// Checks that every running power change has a stored intent, so that the next manager process would
+    /// find the change.
     fn check_power(&self) {
         for (host, run) in self.fencing.runs() {
             let Some(id) = run.attempt().intent else {

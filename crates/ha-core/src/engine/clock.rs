@@ -14,8 +14,8 @@ use coordinatool_ha_model::state::Record;
 use super::machine::Engine;
 use super::timers::Timer;
 
-/// How often the clock is recorded while a stored deadline is pending. A successor overshoots a deadline by
-/// at most this time.
+/// How often the clock is recorded while a stored deadline is pending. The next manager process resumes from
+/// the last recorded time, so an unrecorded interval delays a deadline by at most this duration.
 const RECORD_INTERVAL: Duration = Duration::from_secs(60);
 /// A smaller deviation of the wall clock does not count as a clock step.
 const CLOCK_STEP_TOLERANCE: Duration = Duration::from_millis(500);
@@ -46,7 +46,8 @@ impl Engine {
         }
     }
 
-    /// Returns true if a maintenance period, a soft failure or a counted fencing has not expired at `at`.
+    /// Returns true if a maintenance period or a soft failure has not expired at `at`, or if a fencing still
+    /// counts towards the limit `fence_attempts` at that time.
     fn has_pending_deadline(&self, at: Now) -> bool {
         if self.commands.next_maintenance_end().is_some() {
             return true;

@@ -14,8 +14,8 @@ use super::machine::Engine;
 use super::steps::GroupPass;
 
 impl Engine {
-    /// Returns true if a group's start on a host must wait for a preferred clone there, and adds the reason
-    /// to the status.
+    /// Returns true if a group's start on `host` must wait until a clone in the group's `prefers` runs there.
+    /// In that case, also adds the reason to the status.
     pub(super) fn wait_for_clone(&mut self, pass: &mut GroupPass<'_>, host: &HostId) -> bool {
         let GroupPass { now, group, .. } = *pass;
         let view = self.view();
@@ -34,8 +34,8 @@ impl Engine {
         true
     }
 
-    /// Schedules frequent reconciliation while a preferred clone is down on the group's host, because the
-    /// group may have to move at any time.
+    /// Schedules frequent reconciliation of a group while one of the clones in its `prefers` is down on the
+    /// group's host. The group may then have to move at any time.
     pub(super) fn poll_while_preferred_clone_is_down(&mut self, now: Now, group: &Group, location: &HostId) {
         if self.view().down_on(now, group, location).is_some() {
             self.reconcile_no_later_than(group, now.mono + self.config.settings.heartbeat_interval);
@@ -58,8 +58,9 @@ impl Engine {
 
         self.groups.mark_groups_of_host(&instance.home);
         if is_up {
-            // The failure may have affected all hosts. Retry the other instances now, so that no host looks
-            // worse only because its retry is due later.
+            // The failure may have affected all hosts. Retry the other instances of the clone now. Otherwise
+            // a host could appear less healthy than this host, only because the retry of its instance is due
+            // later.
             self.groups.retry_siblings(instance, &self.config, now.mono);
         }
     }

@@ -39,11 +39,11 @@ pub enum Released {
 }
 
 /// Whether an effect must wait for the disk. Connection handling, heartbeat acknowledgements and read-only
-/// operations bypass a slow disk. Otherwise agents would consider themselves cut off, and the engine would
-/// consider hosts or operations hung.
+/// operations bypass a slow disk. If they waited, agents would assume that they have lost the manager, and
+/// the engine would assume that hosts or operations hang.
 enum EffectClass {
-    /// Opens or closes a connection, or is part of its handshake. It waits only for the records that
-    /// [`must_precede_registration`].
+    /// Opens or closes a connection, or is part of its handshake. Such an effect waits only for the records
+    /// for which [`must_precede_registration`] returns true.
     Connection,
     /// Never waits.
     Harmless,
@@ -96,8 +96,8 @@ impl CommitGate {
     }
 
     /// Returns true while connections to agents and epoch registrations are held back. The caller must not
-    /// deliver [`Event::Tick`] during this time. The engine then treats it as a pause, which does not count
-    /// as missed heartbeats.
+    /// deliver [`Event::Tick`] during this time. The engine then treats the time without ticks as a pause,
+    /// and does not count missed heartbeats for that time.
     pub fn holds_connections(&self) -> bool {
         self.gate.durable() < self.before_registration
     }
@@ -187,8 +187,8 @@ fn release_after(waited: Duration, mut effect: Effect) -> Released {
         return Released::TooLate(effect, instead);
     }
     if let Effect::CallDevice { timeout, .. } = &mut effect {
-        // The deadline of this call is already stored and cannot move. So shorten the timeout by the time
-        // that the call has waited.
+        // The deadline of this call to a fence device is already stored and cannot change. So shorten the
+        // timeout by the time for which the call was held back.
         *timeout = timeout.saturating_sub(waited);
     }
     Released::InTime(effect)

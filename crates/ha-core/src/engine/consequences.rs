@@ -110,7 +110,8 @@ impl View<'_> {
         ))
     }
 
-    /// Returns true if a group of the new configuration contains a resource, under any name.
+    /// Returns true if a group of the new configuration contains the resource `member`, under the same name
+    /// or under another one.
     fn has_replacement(&self, member: &ResourceId, after: &View<'_>) -> bool {
         let Some((definition, _)) = self.resources.definition_of(member) else { return false };
         after
@@ -141,7 +142,8 @@ impl View<'_> {
             )];
         }
 
-        // The scratch engine does not know which of the hosts that mount a remote file system is the group's.
+        // Several hosts may mount the same remote file system. The scratch engine cannot tell which of them
+        // runs the group, so take the host from the current engine.
         let location = if after.is_remote_mount(group) {
             old.and_then(|old| self.current_host(old))
         } else {
@@ -159,7 +161,8 @@ impl View<'_> {
         }
     }
 
-    /// Describes the effect on a group of the new configuration whose resources are running on `host`.
+    /// Describes the effect of the reload on `group`, whose resources are running on `host`. `group` is from
+    /// the new configuration.
     fn consequences_for_running_group(&self, group: &Group, host: &HostId, after: &View<'_>) -> Vec<String> {
         let id = &group.id;
         let old = self.config.groups.get(id);
@@ -179,7 +182,8 @@ impl View<'_> {
             consequences.push(text);
         }
 
-        // Next, describe the effect on the group as a whole. A level selects which processes of a group run.
+        // Next, describe the effect on the group as a whole. The setting `level` selects which processes of a
+        // group run.
         if !may_stay && after.may_act() && after.is_managed(id) {
             consequences.push(format!(
                 "{id} will move away from {host}, which is no longer one of its configured hosts; the move \

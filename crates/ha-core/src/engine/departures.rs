@@ -57,7 +57,8 @@ impl Engine {
             self.effect(Effect::Send { link, message: ToAgent::Leave });
         }
 
-        // Only a probe that is sent after the announcement of the shutdown counts.
+        // Probe the remaining resources. Only a probe that is sent after the shutdown was announced can prove
+        // that a resource is stopped.
         for definition in remaining {
             let observed = self.resources.state_of_definition(definition, id);
             if observed
@@ -68,7 +69,8 @@ impl Engine {
         }
     }
 
-    /// Returns the managed definitions that no probe has found stopped on a host since its shutdown began.
+    /// Returns the definitions of the managed resources that no probe has found stopped on `host` since the
+    /// shutdown of `host` began.
     fn not_seen_stopped(&self, host: &HostId, shutdown_began: Mono) -> Vec<DefinitionId> {
         let view = self.view();
         let mut remaining = Vec::new();

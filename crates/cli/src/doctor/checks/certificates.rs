@@ -8,8 +8,8 @@ use crate::doctor::facts::{Certificate, Expiry};
 use crate::doctor::report::{Check, Finding};
 use crate::site::certificates::{Issuer, SECONDS_PER_DAY, WARNING_PERIOD};
 
-/// Returns one finding for each file with a problem, and one for all others. A host without certificates gets
-/// none.
+/// Returns one finding for each file with a problem, and one common finding for all other files. Returns no
+/// findings if this host has no certificates.
 pub(super) fn findings(certificates: &[Certificate], issuer: Issuer, now: SystemTime) -> Vec<Finding> {
     let mut findings = Vec::new();
     let mut valid = Vec::new();

@@ -5,7 +5,8 @@ use std::collections::BTreeMap;
 use crate::doctor::facts::imperative_recovery::RecoveryState;
 use crate::doctor::report::{Check, Finding, merge_equal_findings};
 
-/// Returns the findings for the file systems of the MGS on this host. Any other host gets none.
+/// Returns the findings for the file systems of the MGS on this host. Returns no findings if this host is not
+/// an MGS.
 pub(super) fn findings(states: &BTreeMap<String, RecoveryState>) -> Vec<Finding> {
     merge_equal_findings(states.iter().map(|(fsname, state)| finding(fsname, state).with_subject(fsname)))
 }

@@ -12,7 +12,7 @@ pub(in crate::doctor) enum RecoveryState {
     Full,
     /// The MGS has started recently, and may not know all clients yet.
     Startup,
-    /// At least one client does not take part.
+    /// At least one client does not take part in imperative recovery.
     Partial,
     Disabled,
     Unknown(String),

@@ -317,9 +317,9 @@ async fn probe_mount(path: &Path, options: &DoctorOptions) -> MountFacts {
     MountFacts { path: path.to_owned(), state }
 }
 
-/// Reads the certificates in the TLS directory, the one given with `--certificate`, and those in the
-/// configuration file. Only `*.crt` files in the directory are read, and the configured certificates only if
-/// HSM is checked. A missing directory is reported only if `--tls-dir` names it.
+/// Reads the `*.crt` files in the TLS directory, and the certificate given with `--certificate`. If HSM is
+/// checked, also reads the certificates that the configuration file names. A missing directory is reported
+/// only if `--tls-dir` names it.
 fn read_certificates(options: &DoctorOptions, settings: &Settings) -> Vec<Certificate> {
     let directory = options.tls_dir.as_deref().unwrap_or(Path::new(DEFAULT_TLS_DIRECTORY));
     let mut found = Vec::new();

@@ -175,8 +175,8 @@ fn find_local_socket(settings: &Settings, fsname: Option<&str>) -> Result<PathBu
 /// daemons of other file systems on this host.
 fn daemon_without_socket(settings: &Settings, other_daemon_count: usize) -> Service<DaemonStatus> {
     let units = enabled_units(|name| name.starts_with("coordinatool@") || name == "coordinatool.service");
-    // Each daemon of another file system has one systemd unit. If more units than that are enabled, the
-    // daemon of one unit has no socket.
+    // Each daemon of another file system accounts for one enabled systemd unit. Any further enabled unit
+    // belongs to a daemon that has no socket.
     if units.len() > other_daemon_count {
         return Service::Down(format!(
             "a daemon is enabled on this host ({}), but its socket is not in {DIRECTORY}",

@@ -22,7 +22,7 @@ use super::table::{Table, is_column_title, is_robinhood_remark, robinhood_path, 
 const BINARY_MAGICS: [&[u8]; 5] =
     [b"\x1f\x8b", b"\xfd7zXZ", b"\x28\xb5\x2f\xfd", b"PK\x03\x04", b"\xd0\xcf\x11\xe0"];
 
-/// A line of a list that is not blank.
+/// A non-blank line of a file list.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Entry {
     /// A path. The file may be missing.

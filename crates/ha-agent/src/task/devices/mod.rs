@@ -73,7 +73,7 @@ pub(super) struct Block {
 impl Block {
     /// Reads a device from its sysfs `directory`. Returns `None` if it is hidden or has no size.
     fn read(root: &Root, directory: &Path, links: &LinksByDevice) -> Option<Self> {
-        // Native NVMe multipath hides the devices of its paths.
+        // With native NVMe multipath, each path has its own device, which the kernel marks as hidden.
         if text(directory, "hidden").as_deref() == Some("1") {
             return None;
         }

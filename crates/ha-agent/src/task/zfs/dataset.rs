@@ -9,7 +9,7 @@ use crate::mounts::Mount;
 use crate::root::{MountTableError, Root};
 use crate::task::step::{Step, StepError};
 
-/// Returns the content and the intent of the dataset that is `wanted`.
+/// Returns the content and the stored format intent of the dataset that `wanted` names.
 pub(in crate::task) async fn inspect(
     root: &Root,
     wanted: &Format,

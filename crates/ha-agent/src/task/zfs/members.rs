@@ -28,8 +28,8 @@ const ZFS_PARTITION_TYPES: [&str; 2] =
 /// or unreadable is reported as `Unusable`, and does not fail the call.
 pub(in crate::task) async fn examine(paths: &TaskPaths, pool: &NewPool) -> Result<Vec<Member>> {
     let root = &paths.root;
-    // `Duration::MAX` is safe even if a disk is missing, because the call waits only shortly after the server
-    // has booted.
+    // `Duration::MAX` is safe even if a disk is missing, because the wait always ends a few minutes after the
+    // server has booted.
     for disk in &pool.disks {
         root.wait_for_device_after_boot(&disk.path, Duration::MAX);
     }

@@ -16,9 +16,11 @@ use super::{CaptureError, capture, survey};
 use crate::pools;
 use crate::root::Root;
 
-/// `zpool` and `zfs` wait while any pool is being imported.
+/// The timeout for a read-only `zpool` or `zfs` command. These commands block while any pool is being
+/// imported.
 const READ_TIMEOUT: Duration = Duration::from_secs(20);
-/// Together with `READ_TIMEOUT`, this stays below the timeout of a query.
+/// The timeout for finding out which machines have imported the pools. The sum of this timeout and
+/// `READ_TIMEOUT` is below the timeout of a query.
 const OWNERS_TIMEOUT: Duration = Duration::from_secs(8);
 
 /// The failure of a read-only `zpool` or `zfs` command.

@@ -82,7 +82,8 @@ async fn resume(step: &Step<'_>, pool: &NewPool, members: &[Member]) -> Result {
         .into());
     }
 
-    // ZFS sets the properties of the root dataset only after it has committed the pool.
+    // `zpool create` sets the properties of the root dataset only after it has committed the pool. The
+    // interrupted call may therefore not have set `canmount`.
     step.run("zfs", &["set", "canmount=off", name]).await?;
     store(step, pool, Stage::Mounted)
 }
@@ -126,8 +127,9 @@ async fn run_create(step: &Step<'_>, pool: &NewPool) -> Result {
     store(step, pool, Stage::Mounted)
 }
 
-/// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may use these
-/// disks before the next attempt, which would then mistake that data for the remains of the failed attempt.
+/// Deletes the intents of the disks that a failed `zpool create` has left blank. Someone else may write data
+/// to these disks before the next attempt. If the intents remained, the next attempt would mistake that data
+/// for the remains of the failed attempt.
 async fn forget_untouched_disks(step: &Step<'_>, pool: &NewPool) -> Result {
     let members = members::examine(step.paths, pool).await?;
     for (disk, member) in pool.disks.iter().zip(members) {

@@ -61,8 +61,9 @@ impl Agent {
         let finding = Finding::of(operation, &exit.outcome);
         operation.has_no_processes = !exit.left_behind;
 
-        // Leftover processes are killed, unless they are the resource. A stopped resource must have none from
-        // earlier starts either, because a child of a start could still act later.
+        // Kill the leftover processes, except after a start that succeeded or may have succeeded: then they
+        // are the running resource. If the resource is now stopped, also kill the processes of its earlier
+        // starts, because such a process could still act later.
         let mut to_kill = Vec::new();
         if exit.left_behind && finding != Finding::Started {
             to_kill.push(id);
@@ -114,8 +115,9 @@ impl Agent {
         }
     }
 
-    /// Kills the processes of the operations in `to_kill`. Apart from `exited`, these are completed starts of
-    /// the same resource, which count as unfinished again until their processes are gone.
+    /// Kills the processes of the operations in `to_kill`. `exited` is the operation whose main process has
+    /// just exited. All others in `to_kill` are completed starts of the same resource. They count as
+    /// unfinished again until their processes are gone.
     fn kill_leftovers(&mut self, exited: OperationId, spec: &protocol::Operation, to_kill: Vec<OperationId>) {
         for operation_id in to_kill {
             if operation_id != exited {

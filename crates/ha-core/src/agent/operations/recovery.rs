@@ -112,8 +112,8 @@ impl Agent {
                 self.operations.insert(operation_id, Operation::new(spec.clone(), stage));
                 self.effects.push(Effect::Kill { order: operation_id });
             }
-            // The exit code is lost, but the operation may still be at work: wait for its processes, and do
-            // not kill them.
+            // The exit code is lost, but the operation may still be running. Wait for its processes to exit,
+            // and do not kill them.
             Completion::Unrecorded | Completion::NeverBegan => {
                 let operation = Operation::new(spec.clone(), OperationStage::Inherited);
                 self.operations.insert(operation_id, operation);

@@ -1,4 +1,4 @@
-//! The drain of HSM work as a part of commands.
+//! Adds the HSM drains that a command causes to the command's plan, and plans the command that skips a drain.
 
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::events::EventKind;
@@ -8,7 +8,7 @@ use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
 impl View<'_> {
-    /// Adds the drains that a plan causes to its consequences.
+    /// Adds the HSM drains that `plan` causes to `plan.consequences`.
     pub(super) fn with_drains(&self, mut plan: CommandPlan) -> CommandPlan {
         let jobs = if let FollowUp::Jobs { jobs, .. } = &plan.follow_up { jobs.as_slice() } else { &[] };
         let drains = self.consequences_for_hsm(&plan.goal, jobs);

@@ -67,8 +67,9 @@ impl View<'_> {
         Ok(())
     }
 
-    /// Rejects a manual start of a target whose NIDs a command is changing. The targets must then start in
-    /// order, because the registration of MDT0000 makes the MGS forget the targets that registered before it.
+    /// Rejects a manual start of a target while a command is changing the target's NIDs. After such a change,
+    /// the targets must start in order: when MDT0000 registers, the MGS forgets the targets that registered
+    /// earlier.
     pub(super) fn check_no_nid_change_running(&self, target: &str) -> Result<(), Denial> {
         let running: BTreeSet<CommandId> = self.objects_with_open_jobs().map(|(_, id)| id).collect();
         for id in running {

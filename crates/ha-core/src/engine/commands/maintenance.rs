@@ -51,7 +51,8 @@ impl View<'_> {
             });
         }
 
-        // The end is stored as a wall-clock time, so that it survives a restart of the manager.
+        // The end of the maintenance period is stored as a wall-clock time, so that it survives a restart of
+        // the manager.
         let until = now.wall_at(now.mono + time).0;
         Ok(CommandPlan {
             what: format!("maintenance of {scope}"),

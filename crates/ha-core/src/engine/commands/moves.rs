@@ -20,7 +20,7 @@ use crate::engine::view::management::conflict;
 /// What happens to a group when its host is deactivated.
 enum Evacuation<'a> {
     Unmanaged,
-    /// The group goes wherever the group of its `together_with` goes.
+    /// The group follows this other group, which its setting `together_with` names.
     Follows(&'a GroupId),
     MovesTo(HostId),
     /// No other host can run the group, for these reasons.
@@ -69,7 +69,8 @@ impl View<'_> {
     fn check_deactivation_strands_nothing(&self, now: Now, host: &HostId) -> Result<(), Denial> {
         let deactivate = DeniedOperation::Deactivate { host: host.clone() };
 
-        // HALO rejects this even if no group runs on the host. Scripts may match its message, so keep that too.
+        // HALO rejects the deactivation if the partner is deactivated, even if no group runs on the host.
+        // Keep HALO's message too, because scripts may match it.
         let partners = self.partners(host);
         if !partners.is_empty() && partners.iter().all(|partner| !self.is_activated(partner)) {
             return Err(deactivate.because(
@@ -83,7 +84,8 @@ impl View<'_> {
             }
         }
 
-        // A group that is about to start there would be stranded too.
+        // Also reject the command if a group is about to start on this host, and no other host can run that
+        // group.
         for group in self.groups.of_host(host).filter_map(|id| self.config.groups.get(id)) {
             if self.is_about_to_start_on(now, group, host)
                 && let Err(obstacles) = self.best_host_except(now, group, Some(host))
@@ -190,7 +192,8 @@ impl View<'_> {
     /// Returns the managed groups that are away from their home `host`. Fails unless all of them can return.
     /// Floating groups, clone instances and groups with `together_with` have no home, and are left out.
     fn groups_to_fail_back(&self, now: Now, host: &HostId) -> Result<Vec<&Group>, Denial> {
-        // A host without partners shares no group with another host, so no group can be away from it.
+        // A partner is another host of one of this host's groups. Without a partner, none of these groups can
+        // be running on another host.
         if self.partners(host).is_empty() {
             let reason = "Host does not have a failover partner.".to_owned();
             return Err(Denial { kind: DeniedKind::Invalid, operation: None, reason });
@@ -229,7 +232,8 @@ impl View<'_> {
     }
 
     /// Plans the move of a group to `to`, or to the best other host if `to` is `None`. The plan only stores
-    /// the destination. The group's reconciliation then stops and starts it.
+    /// the destination. The reconciliation of the group then stops the group and starts it at the
+    /// destination.
     pub(super) fn plan_move(
         &self,
         now: Now,

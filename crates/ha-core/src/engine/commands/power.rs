@@ -100,8 +100,8 @@ impl View<'_> {
         })
     }
 
-    /// Plans an operator's confirmation that a host is off. It becomes an off-proof that does not expire, and
-    /// no fence device is called to verify it.
+    /// Plans an operator's confirmation that a host is off. The confirmation counts as proof that the host is
+    /// off, and does not expire. No fence device is called to verify it.
     pub(super) fn plan_confirm_off(&self, host: HostId) -> Result<CommandPlan, Denial> {
         self.require_acting()?;
         // The host need not be configured: a removed host can still block a start.
