@@ -6,7 +6,7 @@ use coordinatool_ha_model::ids::Epoch;
 use crate::agent::Agent;
 
 impl Agent {
-    /// The released name of [`Self::registered_epoch`].
+    /// The old name of [`Self::registered_epoch`], which earlier releases made public.
     pub fn sealed(&self) -> Epoch {
         self.registered_epoch()
     }

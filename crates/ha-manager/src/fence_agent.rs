@@ -172,7 +172,8 @@ impl FenceAgent<'_> {
                 return DeviceAnswer::On;
             }
 
-            // A failure can exit with the same code as "off", so the output must confirm it.
+            // A failed fence agent can exit with the same code that means "off". So accept "off" only if the
+            // output reports it too.
             if run.status.code() == Some(STATUS_OFF) {
                 if reports_off(&run.output) || reports_off(&run.errors) {
                     return DeviceAnswer::Off;

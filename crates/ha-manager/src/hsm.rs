@@ -186,7 +186,7 @@ fn rejection(request: HsmRequest, status: StatusCode, body: &[u8]) -> HsmError {
         // The daemon cannot start a reconciliation, because it has no configured source from which to read
         // the MDTs' request lists.
         StatusCode::CONFLICT if request == HsmRequest::Reconcile => HsmErrorKind::Unsupported,
-        // A conflict in a drain means that an operator ended the hold during the call.
+        // For a drain, the status 409 (Conflict) means that an operator ended the hold during the call.
         StatusCode::CONFLICT | StatusCode::SERVICE_UNAVAILABLE => HsmErrorKind::Unavailable,
         _ => HsmErrorKind::Rejected,
     };

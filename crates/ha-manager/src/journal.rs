@@ -177,8 +177,8 @@ impl Journal {
                     records.extend(later_records);
                     details.extend(later_details);
                 }
-                // `whole` contains only the commits up to here. End the batch, so that later commits are
-                // appended after the compaction.
+                // The compacted content `whole` lacks the commits that are queued after this job. End the
+                // batch here, so that those commits are appended after the compaction.
                 Job::Compact(whole) => {
                     self.append(commit, &records, &details, report);
                     return self.compact(&whole);

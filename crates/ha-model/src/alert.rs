@@ -59,7 +59,8 @@ impl DetailedAlert {
         self
     }
 
-    /// Converts alerts that have no identity. See [`Self::make_ids_unique`].
+    /// Converts alerts of the older type [`Alert`], which has no id. [`Self::make_ids_unique`] keeps their
+    /// new ids apart.
     pub fn from_released(alerts: impl IntoIterator<Item = Alert>) -> Vec<Self> {
         let mut alerts: Vec<Self> = alerts.into_iter().map(Self::from).collect();
         Self::make_ids_unique(&mut alerts);

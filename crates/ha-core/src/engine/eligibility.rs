@@ -53,7 +53,7 @@ impl Engine {
         }
         if let Some(host) = location {
             // The group is on this host, so the next start there needs a new test. If the host has no test
-            // result yet, the call records a passed test, so that the test interval begins now.
+            // result yet, `note_running_on` records a passed test, so that the test interval begins now.
             self.eligibility.note_running_on(&group.id, host, now.mono);
         }
 

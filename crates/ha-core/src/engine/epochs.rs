@@ -58,7 +58,7 @@ impl Engine {
 
         self.begin_epoch(Epoch(agent_epoch.0.saturating_add(1)));
 
-        // The other hosts are registered with the old epoch, so their reports are no longer proofs.
+        // The agents on the other hosts have registered the old epoch, so their reports are no longer proofs.
         let others: Vec<HostId> = self.hosts.keys().filter(|other| *other != id).cloned().collect();
         for other in others {
             self.close_and_reconnect(

@@ -151,8 +151,8 @@ pub enum Effect {
     },
 }
 
-/// The longest time for which an operation or fence call may wait for the disk. After that it is dropped,
-/// because the situation may have changed.
+/// The longest time that an operation or fence call may wait until its records are durable. After that it is
+/// dropped, because the situation may have changed.
 pub const LATE: Duration = Duration::from_secs(5);
 
 impl Effect {
@@ -168,7 +168,8 @@ impl Effect {
         }
     }
 
-    /// Returns the event that replaces a fence call or an operation that is not executed.
+    /// Returns the event that the engine must receive if this effect is dropped instead of executed. Only a
+    /// fence call and an operation have such an event.
     pub(crate) fn event_if_dropped(&self) -> Option<Event> {
         self.too_late(Duration::MAX)
     }
@@ -192,7 +193,7 @@ impl Effect {
 /// The records and effects produced by one or more calls of the engine.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct Effects {
-    /// Records that the caller must make durable first.
+    /// Records that the caller must make durable before it executes `effects`.
     pub records: Vec<Record>,
     /// Effects that the caller then executes, in order.
     pub effects: Vec<Effect>,

@@ -13,9 +13,9 @@ use super::machine::Engine;
 use super::parts::resources::DefinitionId;
 
 impl Engine {
-    /// Makes `chosen` a candidate host of a floating group. A new candidate is stored and probed. All others
-    /// become *former* candidates, which are dropped once the group is proven stopped on them. With `None`,
-    /// every candidate becomes a former one.
+    /// Makes `chosen` a candidate host of a floating group. A new candidate is stored and probed. All other
+    /// candidates become *former* candidates, which are dropped once the group is proven stopped on them. If
+    /// `chosen` is `None`, every candidate becomes a former one.
     pub(super) fn choose_floating_candidate(&mut self, now: Now, group: &Group, chosen: Option<&HostId>) {
         if !group.rules.floats {
             return;

@@ -68,8 +68,8 @@ impl Engine {
         for id in groups {
             let Some(group) = self.config.groups.get(id) else { return not_configured(id) };
 
-            // This also clears the destination of a move that has failed, so that the group does not move
-            // unexpectedly much later.
+            // Clear the destination once the move has ended, even if it has failed. Otherwise the group could
+            // move unexpectedly much later.
             let progress = self.view().progress_of_move(now, group, host);
             if !matches!(progress, Progress::Running { .. }) {
                 self.forget_destination(id, host);
@@ -185,7 +185,7 @@ impl View<'_> {
             return done("done; the host is not connected");
         }
 
-        // A group that has stopped on the host is followed until it runs elsewhere.
+        // Also wait for a group that has already stopped on the host, until it runs elsewhere.
         let managed = self.config.groups.values().filter(|group| self.is_managed(&group.id));
         let moving = managed.clone().filter(|group| {
             group.clone_of.is_none()

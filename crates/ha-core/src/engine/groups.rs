@@ -22,16 +22,18 @@ impl Engine {
         }
 
         let mut waits = Vec::new();
-        // `take_next_steps` sets this mark again if the group still has to stop an MDT.
+        // Assume that the group stops no MDT. If it still has to stop one, `take_next_steps` records that
+        // again.
         self.hsm.clear_stopping_mdt(id);
-        // A start that a disk's multi-mount protection has refused no longer blocks a member that is running.
+        // A disk's multi-mount protection may have refused the start of a member earlier. If the member is
+        // running now, clear that refusal.
         self.clear_disk_refusals_of_running_members(&group);
         let phase = self.take_next_steps(&mut GroupPass { now, group: &group, waits: &mut waits });
         // Schedule an HSM reconciliation for each MDT that has started or moved.
         self.note_hosts_of_mdts(now, &group);
 
-        // No event triggers a reconciliation of this group when one of its many hosts or another group stops
-        // blocking it, so poll. Only a group with rules, such as `apart_from` or a test, needs this.
+        // Another group, or one of this group's many hosts, may stop blocking this group. No event triggers a
+        // reconciliation then, so poll. Only a group with rules, such as `apart_from` or a test, needs this.
         let has_rules = group.rules != Default::default();
         if has_rules && !waits.is_empty() {
             self.reconcile_no_later_than(&group, now.mono + self.config.settings.heartbeat_interval);

@@ -94,8 +94,8 @@ impl Engine {
         must_wait
     }
 
-    /// Makes a job wait for the drain before it marks a resource as stopped. If the command is cancelled in
-    /// the meantime, the MDT then keeps running.
+    /// Makes a job wait for the drain of HSM work. The job marks the resource as stopped only afterwards, so
+    /// the MDT keeps running if the command is cancelled during the drain.
     pub(super) fn await_drain_for_job(&mut self, now: Now, resource: &ResourceId) -> Result<(), JobHalt> {
         let group =
             self.config.resources.get(resource).and_then(|found| self.config.groups.get(&found.group));
@@ -106,9 +106,9 @@ impl Engine {
         }
     }
 
-    /// Drains the file systems of the healthy MDTs that a stop of `resource` would stop. Returns a reason to
-    /// wait for each drain that is incomplete, or `None` if there is no such MDT. This only begins or joins
-    /// the drains, and does not block. An empty list means that the MDTs may stop.
+    /// Begins or joins the drain of HSM work for each healthy MDT that would stop together with `resource`.
+    /// Does not block. Returns `None` if there is no such MDT. Otherwise returns one `WaitReason` per
+    /// incomplete drain, so an empty list means that the MDTs may stop.
     fn begin_or_join_drains(
         &mut self,
         now: Now,

@@ -111,7 +111,8 @@ impl Engine {
             self.note_no_connection(now, &id, error);
         }
 
-        // Reconnect at once after a working connection, but back off if handshakes keep failing.
+        // If the lost connection had completed its handshake, reconnect at once. Otherwise back off, because
+        // the handshake may keep failing.
         if was_up {
             self.connect_soon(now, &id);
         } else {
@@ -234,7 +235,8 @@ impl Engine {
                 self.operation_refused(now, id, operation_id, &reason);
             }
 
-            // `received` has handled heartbeats. Ignore handshake messages, and `Armed` during a shutdown.
+            // Ignore the rest: heartbeats, which the function `received` has already handled, handshake
+            // messages, and an `Armed` that arrives during a shutdown.
             _ => {}
         }
     }
@@ -289,7 +291,8 @@ impl Engine {
             return;
         }
 
-        // Store which manager a takeover replaces, for the hosts that the takeover does not reach now.
+        // Store which manager the takeover replaces. This is needed for the hosts that are unreachable now
+        // and connect later.
         if let Some(replaced) = other_manager
             && self.leadership.is_taking_over(id)
         {
@@ -398,7 +401,8 @@ impl Engine {
         }
     }
 
-    /// Makes a host count as connected, and ends the waits of a takeover or a new leader for it.
+    /// Makes a host count as connected. A takeover or a new leader that was waiting for this host stops
+    /// waiting for it.
     fn record_registration(&mut self, now: Now, id: &HostId, link: LinkId) {
         self.hosts.registered(id, link, now.mono);
 

@@ -167,7 +167,8 @@ impl Engine {
         });
     }
 
-    /// Runs the handler of an input, between the steps that every input needs.
+    /// Runs `handler` for one input. Before and after it, does the work that every input needs, such as
+    /// detecting that the process was stalled.
     fn process_input(
         &mut self,
         now: Now,
@@ -225,12 +226,12 @@ impl Engine {
         &self.event_details
     }
 
-    /// Adds the details that earlier manager processes have stored. No decision depends on them.
+    /// Adds the event details that earlier manager processes have stored. No decision depends on them.
     pub fn restore_event_details(&mut self, stored: EventDetails) {
         self.event_details.extend(stored);
     }
 
-    /// Adds its structured details to an event of [`Self::state`], if it has any.
+    /// Returns an event of [`Self::state`] together with its structured details, if it has any.
     pub fn detailed_event(&self, event: &HistoryEvent) -> DetailedEvent {
         DetailedEvent { stored: event.clone(), detail: self.event_details.of(event).cloned() }
     }
@@ -328,7 +329,7 @@ impl Engine {
         self.effects.push(effect);
     }
 
-    /// Adds an event that the manager caused or observed to the history.
+    /// Adds an event to the history, attributed to the manager. The manager has caused or observed the event.
     pub(super) fn record_event(
         &mut self,
         now: Now,

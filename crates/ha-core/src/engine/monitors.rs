@@ -136,8 +136,8 @@ impl Engine {
         true
     }
 
-    /// Probes the other definitions with the same name that are due. They had to wait, because an agent runs
-    /// one operation per name at a time.
+    /// Sends the probes that are due for other definitions with the same name. These probes had to wait,
+    /// because an agent runs one operation per name at a time.
     pub(super) fn probe_due_with_same_name(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
         let Some(entry) = self.resources.get(&definition) else { return };
 

@@ -83,7 +83,8 @@ impl Engine {
         can_check && self.groups.of_host(host).any(|group| view.shared_disks(group).next().is_some())
     }
 
-    /// Queries a host. It is queried even if it runs nothing, because it needs a hostid for a failover.
+    /// Queries a host for its hostid and for the multi-mount protection of its disks. A host that runs
+    /// nothing is queried too, because it needs a hostid for a failover.
     pub(super) fn check_protection(&mut self, now: Now, host: &HostId) {
         if !self.needs_protection_check(host) {
             return;
@@ -117,8 +118,8 @@ impl Engine {
         }
     }
 
-    /// Returns the shared disks that are mounted or imported on a host. Other hosts cannot read a pool's
-    /// properties, and might cache blocks of a device.
+    /// Returns the shared disks that are mounted or imported on a host. A disk is checked only on this host:
+    /// another host cannot read the properties of the pool, and might cache blocks of the device.
     fn shared_disks_on(&self, host: &HostId) -> Vec<(GroupId, Disk)> {
         let view = self.view();
         let mut disks = Vec::new();

@@ -39,8 +39,8 @@ const GENERIC_ERROR: Outcome = Outcome::Exited(1);
 
 impl Engine {
     /// Sends an operation to a host's agent. Returns false if it cannot be sent now. Panics if a start lacks
-    /// a required proof. Also panics if a manager that may not act sends a start or stop. A manager that
-    /// another one has replaced sends nothing, not even a probe.
+    /// a required proof. Also panics on a start or stop if this manager is not allowed to act. After another
+    /// manager has replaced this one, nothing is sent, not even a probe.
     pub(super) fn send_operation(
         &mut self,
         now: Now,
@@ -218,7 +218,7 @@ impl Engine {
         let comment = format!("took {:.1} s", finished.took_ms as f64 / 1000.0);
         self.record_event(now, EventKind::Start, name.as_str(), Some(&sent.host), Some(comment));
         self.groups.forget_retry_delays(name);
-        // Other groups may have to start after this resource.
+        // Other groups may be waiting for this resource to start.
         self.groups.mark_held_back_groups();
 
         let state = ObservedState::Running { degraded: false };
@@ -245,8 +245,8 @@ impl Engine {
     fn monitor_finished(&mut self, now: Now, sent: &PendingOperation, finished: &Finished) {
         let PendingOperation { definition, ref host, .. } = *sent;
 
-        // The result names the parameters that identify a resource of this kind. New ones can show that two
-        // definitions are the same resource.
+        // The result names the parameters that identify a resource of this kind. If these parameters were not
+        // known yet, they can show that two definitions are the same resource.
         if self.resources.learn_unique(definition, &finished.unique) {
             self.rebuild_resource_indexes();
             self.groups.mark_all_for_reconcile();
@@ -256,7 +256,8 @@ impl Engine {
         let was_running =
             self.resources.state_of_definition(definition, host).is_some_and(StateOnHost::is_running);
 
-        // The agent remembers a start across reconnects. Such a resource needs a stop, even if it has died.
+        // The agent remembers, even across reconnects, that it has started the resource and not stopped it.
+        // The resource then needs a stop, even if it has died.
         if finished.unstopped {
             self.resources.require_stop(sent);
         }
@@ -362,7 +363,7 @@ impl Engine {
     fn max_duration(&self, definition: DefinitionId, action: Action) -> Duration {
         let mut timeout = self.timeout_of(definition, action).map_or(UNKNOWN_TIMEOUT, Duration::from_millis);
 
-        // The agent postpones the timeout while ZFS is importing pools.
+        // For an operation on a pool, the agent extends the timeout while ZFS is importing pools.
         let disk = self.resources.get(&definition).and_then(|entry| Disk::of(&entry.spec));
         if matches!(disk, Some(Disk::Pool(_))) {
             timeout = timeout.saturating_add(zfs::MAX_IMPORT_DELAY);
@@ -453,9 +454,9 @@ impl Engine {
         }
     }
 
-    /// Handles a refusal that an immediate repetition of the operation would get too. A refused start counts
-    /// as a failure of the resource, of the kind `recovery`. A refused stop is sent again later. A refused
-    /// probe sets the state to failed, unless the resource is running.
+    /// Handles a refusal whose cause persists, so that an immediate retry would be refused too. A refused
+    /// start counts as a failure of the resource, and `recovery` gives the kind of failure. A refused stop is
+    /// sent again later. A refused probe sets the state to failed, unless the resource is running.
     fn handle_lasting_refusal(&mut self, now: Now, sent: &PendingOperation, why: &str, recovery: Recovery) {
         let what = Outcome::NotRun(why.to_owned()).to_string();
         let is_running = self

@@ -18,7 +18,7 @@ impl Engine {
         self.view().status(now)
     }
 
-    /// Returns the released form of [`Self::detailed_status`].
+    /// Returns [`Self::detailed_status`] converted to [`Status`], the type that earlier releases made public.
     pub fn status(&self, now: Now) -> Status {
         self.detailed_status(now).into()
     }

@@ -206,8 +206,8 @@ impl<'a> StorageUsers<'a> {
         scope: &BTreeSet<&HostId>,
         old_scopes: &StorageScopes,
     ) -> Vec<&StorageUser<'a>> {
-        // A host has no stored scope if it became a candidate only through its agent's report. The device on
-        // such a host may belong to any server pair.
+        // If a host became a candidate only because its agent reported the resource, the host has no stored
+        // scope. The device on such a host may belong to any server pair.
         let may_be_anywhere = removed.all_hosts().any(|host| !old_scopes.contains_key(host));
         let successors: Vec<&StorageUser<'a>> = self
             .configured

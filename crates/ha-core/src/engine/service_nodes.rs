@@ -123,8 +123,8 @@ impl Engine {
                 queries.push((NidSource::ClientLog(name.clone()), host.clone(), query));
             }
 
-            // No log lists the NIDs of a separate MGT, but MDT0000 is mounted with them. A survey of its
-            // host's devices includes the mount options.
+            // No configuration log lists the NIDs of a separate MGT, but the mount options of MDT0000 do. So
+            // request a survey of the devices on MDT0000's host, which includes the mount options.
             if system.targets.iter().any(|target| target.role == Role::Mgt)
                 && let Some(first_mdt) =
                     system.targets.iter().find(|target| target.role == Role::Mdt && target.index == 0)
@@ -165,7 +165,8 @@ impl Engine {
         }
     }
 
-    /// Stores the MGS NIDs with which MDT0000 is mounted as the service nodes of the separate MGT.
+    /// Reads the MGS NIDs from the mount options of MDT0000, and stores them as the service nodes of the
+    /// separate MGT.
     fn mount_options_read(&mut self, now: Now, name: &str, answer: &str) {
         let Some(system) = self.config.file_systems.get(name).cloned() else { return };
         let survey: Survey = serde_json::from_str(answer).unwrap_or_default();
@@ -192,8 +193,8 @@ impl Engine {
         let nodes = self.view().service_nodes();
         let mut excluded = Exclusions::new();
         for system in self.config.file_systems.values() {
-            // Clients may list more NIDs for a separate MGT than MDT0000 does, so an MGT's NIDs only raise
-            // alerts and exclude no host.
+            // Skip a separate MGT. Its NIDs are read from the mount options of MDT0000, and clients may list
+            // more NIDs than that. So they only raise alerts, and exclude no host.
             for target in system.targets.iter().filter(|target| target.role != Role::Mgt) {
                 let Some(resource) = self.config.resources.get(&target.resource) else { continue };
                 for host in nodes.unreachable_hosts(&self.config, system, target) {

@@ -64,7 +64,7 @@ enum MemberState {
     KeptStopped,
     /// The member is starting or stopping, or is waiting for that.
     Changing,
-    /// The member has failed on every host, or is not started again.
+    /// The member has failed on every host, or the manager has given up starting it.
     Failed,
     /// The member may be active on another host.
     InDoubt,
@@ -99,8 +99,9 @@ impl Engine {
             return Phase::Stopping;
         }
 
-        // Stop the group if it must not run here, whether or not another host can take it. Only an instance
-        // of a shared resource has parents in other groups, which may need it.
+        // Stop the group if it must not run here, whether or not another host can take it. `need_of_parents`
+        // is set only for an instance of a shared resource. It tells whether a parent in another group needs
+        // the instance.
         let need_of_parents = self.view().need_of_shared_resource(group);
         if need_of_parents == Some(SharedNeed::Unneeded) {
             return self.stop_group(pass, host);
@@ -112,7 +113,7 @@ impl Engine {
             return self.vacate_host(pass, host);
         }
 
-        // For every other reason to leave, stop the group only once it has a destination.
+        // In the remaining cases, the group leaves its host only once it has a destination.
         self.schedule_failback(now, group, host);
         self.poll_while_preferred_clone_is_down(now, group, host);
         if let Some(phase) = self.move_if_needed(pass, host) {
@@ -184,7 +185,7 @@ impl Engine {
         }
 
         // The group keeps running until it has passed its test on the destination. A stop that has begun
-        // continues, even if that result has expired.
+        // continues, even if the test result has expired in the meantime.
         let is_stopping = self.view().phase(&group.id) == Some(Phase::Stopping);
         if !is_stopping && !self.ensure_test_passed(now, group, &destination) {
             return None;
@@ -304,9 +305,9 @@ impl Engine {
         observed.is_some_and(|observed| matches!(observed.pending, Some((_, Action::Start))))
     }
 
-    /// Returns true while a group that has become managed again lacks the answer to a probe, and sends those
-    /// that are not pending. An operator may have moved any member, so no member may start or stop until
-    /// then.
+    /// Returns true while a group that has become managed again still waits for the answer to a probe. Sends
+    /// each such probe, unless an operation is in progress. An operator may have moved any member, so no
+    /// member may start or stop until all answers have arrived.
     fn wait_for_reprobes(&mut self, pass: &mut GroupPass<'_>) -> bool {
         let awaited = self.view().awaited_reprobes(pass.group);
         for (definition, host) in &awaited {
@@ -461,7 +462,8 @@ impl Engine {
         self.wait_for_fencing(pass, host);
     }
 
-    /// Fences a host if the policy allows it, and adds the state of that to the status.
+    /// Fences a host if the policy allows it. Adds to the group's status how far the fencing has got, or why
+    /// it has not begun.
     fn wait_for_fencing(&mut self, pass: &mut GroupPass<'_>, host: &HostId) {
         let wait = self.fence_if_allowed(pass.now, host, pass.group);
         pass.waits.push(WaitReason::Fencing { host: host.clone(), wait });

@@ -92,7 +92,8 @@ impl Engine {
         }
     }
 
-    /// Stores the watchdog times that a successor may rely on.
+    /// Stores the lease and timeout of a host's armed watchdog, so that the next manager can rely on them.
+    /// `None` removes them.
     pub(super) fn record_watchdog(&mut self, host: &HostId, armed: Option<Watchdog>) {
         if self.state.watchdogs.get(host) != armed.as_ref() {
             self.state.record(Record::Watchdog { host: host.clone(), armed });
@@ -130,8 +131,8 @@ impl Engine {
         self.state.record(Record::WentBack { why: why.clone(), missing: Some(position) });
         self.record_event(now, EventKind::WentBack, "cluster", Some(id), Some(why));
 
-        // The state may contain facts about hosts, such as a `confirm-off`, that the lost records had
-        // revoked.
+        // The lost records may have revoked facts about hosts, such as a `confirm-off`. The state still
+        // contains those facts, so discard them.
         self.leadership.forget_expected_hosts();
         for other in self.hosts.keys().cloned().collect::<Vec<_>>() {
             if self.hosts.revoke_non_expiring_off_proof(&other) {

@@ -25,11 +25,12 @@ pub(super) enum Timer {
     Devices(HostId),
     /// A maintenance period ends.
     Maintenance,
-    /// A takeover stops waiting for unregistered hosts.
+    /// A takeover stops waiting for the hosts that have not registered this manager's epoch.
     Takeover,
-    /// A new manager process stops waiting for unregistered hosts.
+    /// A new manager process stops waiting for the hosts that have not registered its epoch.
     Succession,
-    /// Record the wall clock, if a stored deadline is pending.
+    /// Store the current wall-clock time, if a stored deadline is pending. The next manager process resumes
+    /// from the stored time.
     Clock,
     /// Advance the running jobs.
     Jobs,

@@ -66,7 +66,8 @@ pub struct PowerChange {
     verdict: Option<Verdict>,
 }
 
-/// The second pass of a power-on over the levels that have failed, after a later level is on.
+/// The second pass of a power-on. After a later fence level has reported the power as on, this pass retries
+/// the earlier levels, which had failed.
 #[derive(Debug, Clone, Copy)]
 struct Recheck {
     /// The fence level that reports the power as on. Only the levels before this one are tried again.
@@ -94,8 +95,8 @@ struct Device {
 }
 
 impl Device {
-    /// Returns true if this device only acts as a precondition for the others in its level, and its call has
-    /// failed.
+    /// Returns true if this device has no `status` action and its call has failed. Such a device is only a
+    /// precondition: the other devices of its level are switched only if its call succeeds.
     fn has_failed_precondition(&self) -> bool {
         self.lacks_status && self.tries > 0 && !self.reported_success
     }
@@ -265,7 +266,8 @@ impl PowerChange {
 
     /// Returns the step that calls a device, or fails the attempt if too little time is left.
     fn begin_call(&mut self, now: Mono, deadline: Mono, index: usize, action: DeviceAction) -> Step {
-        // After the deadline, a manager may use the host again. A late `off` must not power it off then.
+        // Make no call that could outlive the deadline. After the deadline, a manager may start resources on
+        // the host again, and a late `off` would power the host off.
         let device = self.device(index);
         if now + device.timeout + Self::AFTERLIFE > deadline {
             let too_late = format!("{}: not enough time left to call {}", device.name, action_name(action));
@@ -438,7 +440,7 @@ impl PowerChange {
             return self.go_to(Phase::Verify { next: next + 1, round });
         }
 
-        // The device before `next` was queried last.
+        // Check the answer of the previous call, which queried the device at `next - 1`.
         let as_wanted = next == 0 || self.is_as_wanted(next - 1);
         if as_wanted && next < self.devices.len() {
             self.phase = Phase::Verify { next: next + 1, round };

@@ -232,8 +232,9 @@ async fn listing(context: &Context, sent: FilesFromStandby) -> Result<Listing, P
     let manager = &context.manager;
     let active = manager.config().await?;
 
-    // Skip the pools: `zpool` blocks while a pool is being imported, as in a failover, and a listing is most
-    // needed then. The disks of pools then look unused, but a listing does not show which devices are in use.
+    // Skip the pools. `zpool` blocks while a pool is being imported, for example in a failover, which is when
+    // a listing is most needed. The survey then reports the disks of pools as unused. That is harmless,
+    // because the listing does not show whether a device is in use.
     let query = AgentQuery::Listing(ListingQuery::Survey { signatures: false, skip_pools: true });
     let (merged, (surveys, _)) = tokio::join!(
         merge_files_into_active_config(context, sent, &active),
@@ -254,8 +255,8 @@ async fn listing(context: &Context, sent: FilesFromStandby) -> Result<Listing, P
     let mut file_systems = site.add_unconfigured_mounts(configured);
     warnings.extend(site.unresponsive_host_warnings());
 
-    // Clients need the NIDs that are in effect. They differ from the configured ones during a change of NIDs,
-    // but only for a file system that has been created.
+    // Report the NIDs that are in effect, because clients need those. While the NIDs are being changed, they
+    // differ from the configured ones. Skip a file system that has not been created yet.
     for status in &mut file_systems {
         let is_new = status.targets.iter().all(|target| target.state == TargetState::New);
         let unfinished_change = unfinished_nid_changes.get(&status.name).copied();
@@ -346,7 +347,8 @@ pub(super) async fn surveys(
     run_surveys(manager, config, &Query::Survey { signatures }.into(), timeout).await.0
 }
 
-/// Also returns the mount options of the hosts whose agents report them.
+/// Sends `query` to all hosts, and returns their surveys in configuration order. The second result has the
+/// mount options of the hosts whose agents report them.
 async fn run_surveys(
     manager: &Manager,
     config: &Config,

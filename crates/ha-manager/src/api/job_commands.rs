@@ -67,7 +67,8 @@ struct PendingCommand<'a> {
     /// Set if `config` comes from files that differ from the active configuration.
     proposal: Option<Proposal>,
     notes: Notes,
-    /// Names the files that the command has read, in case it is refused.
+    /// A note that names the configuration files which the command has read. It is added to the error if the
+    /// command is refused.
     note_on_files_used: Option<String>,
 }
 
@@ -376,7 +377,7 @@ pub(super) async fn file_system(
         pending.reload_files_with_command(sent).await?;
     }
 
-    // These commands stop the file system, so check beforehand what would make them harmful or fail.
+    // These commands stop the file system. So check beforehand whether they would harm clients or would fail.
     if matches!(job_order, JobOrder::Stop(_) | JobOrder::Nids { .. }) {
         pending.refuse_if_clients_are_mounted(Some(&name)).await?;
     }

@@ -253,7 +253,8 @@ impl ParameterScope {
         )?;
         let version = logs::version(&version).ok_or_else(|| MgsError::UnknownVersion(host.clone()))?;
 
-        // Which logs hold settings depends on the Lustre version. They are read in concurrent batches.
+        // The Lustre version determines which logs contain settings. Read those logs in batches, with the
+        // logs of one batch in parallel.
         let mut texts = Vec::new();
         for batch in logs::wanted(&self.system, version, &log_list).chunks(MAX_CONCURRENT_LOG_READS) {
             let mut reads = Vec::new();

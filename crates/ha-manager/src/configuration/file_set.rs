@@ -125,7 +125,7 @@ impl FileSet {
         for prepared in &prepared_writes {
             let result = match &prepared.temporary_file {
                 Some(temporary_file) => fs::rename(temporary_file, &prepared.path),
-                // The file has no new text.
+                // A change without a temporary file is a removal.
                 None => fs::remove_file(&prepared.path),
             };
             result.map_err(|error| with_path(&prepared.path, error))?;

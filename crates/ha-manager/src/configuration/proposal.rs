@@ -73,7 +73,7 @@ pub(crate) struct Proposal {
     pub warnings: Vec<String>,
     /// The manager's host.
     pub host: String,
-    /// The path of its main file.
+    /// The path of that manager's main configuration file.
     pub path: String,
     pub(super) document: Document,
     /// The configuration from which the files were derived.

@@ -25,7 +25,8 @@ const BASE_FILE: &str = "configuration-base";
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The delay before a failed update is tried again, unless a file changes earlier.
 const RETRY_INTERVAL: Duration = Duration::from_secs(60);
-/// The longest time for which a standby's copy of the state is expected to lack the standby's own change.
+/// After a standby's files were loaded as a new version, that version is expected to reach the standby's copy
+/// of the state within this time.
 const MAX_STATE_COPY_LAG: Duration = Duration::from_secs(30);
 const MAX_STATE_BYTES: u64 = 1 << 30;
 const AUTOMATIC_BACKUP_SUFFIX: &str = ".previous";
@@ -221,8 +222,8 @@ impl WorkingCopy {
         poll_state.warning = warning;
     }
 
-    /// Returns the stored configuration unless it was already compared with the current files, and records
-    /// that it now is.
+    /// Returns the stored configuration, and marks it as compared with the current files. Returns `None` if
+    /// the two were already compared.
     fn take_configuration_to_compare(&self, poll_state: &mut PollState) -> Option<Stored> {
         // Modification times are enough to skip most polls without reading the state.
         let modification_times = file_set::modification_times(&self.path);
@@ -233,7 +234,8 @@ impl WorkingCopy {
         }
         poll_state.times_at_last_poll = current_times;
 
-        // Most changes of the state do not concern the configuration, which is one line of the state file.
+        // The configuration is stored as one line of the state file. Most changes of the state leave that
+        // line unchanged, so compare its checksum first.
         let line = self.read_stored_configuration_line()?;
         let checksum_and_times = Some((crc32fast::hash(&line), modification_times));
         if poll_state.last_compared == checksum_and_times {
@@ -255,8 +257,8 @@ impl WorkingCopy {
         Some(stored)
     }
 
-    /// Returns a key in the configuration in force that this manager could not load after an election. A
-    /// leader of a newer release may have accepted it.
+    /// Returns a key of the configuration in force that this release rejects. A leader of a newer release may
+    /// have accepted the key, but this manager could not load the configuration if it were elected.
     pub(crate) fn rejected_key(&self) -> Option<String> {
         self.rejected_key.lock().clone()
     }

@@ -133,7 +133,8 @@ impl SelfCheck {
         problems.extend(check_files(checklist, file_check).await);
         let unreached = self.find_unreachable_hosts(checklist).await;
 
-        // Whole seconds, so that an unchanged result is not written again.
+        // Round up to whole seconds. Otherwise the result would differ after every check, and would be
+        // written to etcd again.
         let period = Duration::from_secs((self.pause_after(checklist) + began.elapsed()).as_secs() + 1);
         Readiness { problems, reached: checklist.hosts.len() - unreached.len(), unreached, period }
     }
@@ -171,7 +172,8 @@ impl SelfCheck {
                 let handshake = handshake(request, self.hello(host), self.endpoint.clone());
                 let host = host.clone();
                 handshakes.spawn_local(async move {
-                    // The two steps are connecting and the agent's response.
+                    // The timeout covers two steps: the connection attempt, and the wait for the agent's
+                    // response.
                     let result = timeout(HANDSHAKE_STEP_TIMEOUT * 2, handshake).await;
                     (host, result.unwrap_or(Err(HandshakeError::NoResponse)))
                 });

@@ -86,8 +86,8 @@ fn ipmitool_arguments(
     parameters: &DeviceParameters,
     default_interface: &str,
 ) -> Option<(Vec<OsString>, String)> {
-    // These parameters supply a secret in another way than as a password, and only a password is passed on
-    // here.
+    // This function can pass only a plain password to ipmitool. These parameters supply a secret in some
+    // other form.
     if parameters.has_any(&["password_script", "passwd_script", "hexadecimal_kg"]) {
         return None;
     }

@@ -67,7 +67,7 @@ pub(crate) fn prepare(
     let environment =
         vec![(IPMITOOL_VARIABLE, ipmitool.into_os_string()), (PASSWORD_FILE_VARIABLE, file_name.into())];
 
-    // `-` is the dummy password.
+    // Give the fence agent the dummy password `-` instead of the real one.
     let mut overrides: BTreeMap<String, String> =
         parameters.names(PASSWORD_PARAMETERS).map(|name| (name.to_owned(), "-".to_owned())).collect();
     overrides.insert("ipmitool_path".to_owned(), wrapper.to_owned());

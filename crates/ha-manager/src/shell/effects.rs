@@ -47,7 +47,7 @@ impl Shell {
                     let _ = sender.send(answer.map_err(|denied| CommandDenied { denied, operation }));
                 }
             }
-            // An agent's result of a query.
+            // Pass an agent's answer on to the client that sent the query.
             Effect::Answer { token, answer } => {
                 if let Some(reply) = self.query_replies.remove(&token) {
                     let _ = reply.send(answer);

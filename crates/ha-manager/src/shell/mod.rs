@@ -201,7 +201,8 @@ impl Shell {
                         self.handle(Event::Tick);
                     }
                 }
-                // The pattern is the number of received requests, which is 0 if the queue is closed.
+                // `recv_many` returns the number of received requests. It returns 0 if the queue is closed,
+                // and the pattern `1..` excludes that case.
                 1.. = requests.recv_many(&mut request_batch, REQUEST_QUEUE_LEN) => {
                     self.handle_requests(&mut request_batch);
                 }
@@ -264,7 +265,8 @@ impl Shell {
             self.changes.send_modify(|count| *count += 1);
         }
 
-        // The gate keeps the effects that depend on records which are not durable yet.
+        // The commit gate returns the effects that may run now. It delays each effect that must wait until
+        // its records are durable.
         for effect in self.commit_gate.submit(now, effects) {
             self.execute_if_still_valid(Released::InTime(effect));
         }

@@ -182,7 +182,7 @@ fn check_duplicate_resources(reader: &mut Reader, config: &Config, locations: &L
 /// The resources that come earlier in the files, without the duplicates among them.
 #[derive(Default)]
 struct EarlierResources<'a> {
-    /// By their kind and the parameters that identify them.
+    /// The resources, indexed by their kind and the parameters that identify them.
     by_identity: BTreeMap<&'a Identity, Vec<&'a Resource>>,
     /// The resources by the device or pool that they name. Resources of different kinds can share an entry.
     by_storage: BTreeMap<StorageName, Vec<&'a Resource>>,

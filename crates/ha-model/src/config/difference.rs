@@ -240,7 +240,8 @@ fn host_changes(old: &Host, new: &Host) -> Vec<String> {
         time_or_default(new.self_protection),
     );
 
-    // The devices can be compared in pairs only if both hosts have the same ones.
+    // The settings of the fence devices can be compared one by one only if the old and the new configuration
+    // list the same devices.
     let old_fencing = describe_fencing(&old.fencing);
     let new_fencing = describe_fencing(&new.fencing);
     if old_fencing != new_fencing {

@@ -125,9 +125,9 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
         }
     }
 
-    // No manager contacts the hosts during a takeover. If the takeover lasts too long, each host with
-    // `self_protection` is reset by its watchdog. Allow for two lease periods plus a margin, because etcd
-    // restarts all leases when it elects a new leader (`Promote` in `lease/lessor.go`).
+    // No manager contacts the hosts while a standby takes over from the leader. If that lasts too long, each
+    // host with `self_protection` is reset by its watchdog. Allow for two lease periods plus a margin,
+    // because etcd restarts all leases when it elects its own new leader (`Promote` in `lease/lessor.go`).
     let takeover_time = etcd.lease * 2 + Duration::from_secs(5);
     for host in config.hosts.values() {
         if host.self_protection.is_some_and(|watchdog_time| watchdog_time < takeover_time) {

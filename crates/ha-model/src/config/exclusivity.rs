@@ -33,7 +33,7 @@ pub(super) enum Exclusivity {
     MentionsDevice,
     /// The resource holds an IP address.
     Address,
-    /// The resource uses storage that two hosts would destroy.
+    /// The resource uses storage whose data would be destroyed if two hosts used it at the same time.
     Storage,
 }
 
@@ -55,8 +55,8 @@ impl Exclusivity {
     }
 
     /// Returns whether the resource may have several parents. Such a resource runs on several hosts, although
-    /// the configuration does not state this explicitly. So the rule is strict: even a parameter that only
-    /// mentions a device rules it out.
+    /// the configuration does not state this explicitly. So the rule is strict: the result is false even if a
+    /// parameter only mentions a device.
     pub(super) fn allows_several_parents(self) -> bool {
         self == Self::Unrestricted
     }

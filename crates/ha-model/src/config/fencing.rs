@@ -223,7 +223,7 @@ fn validate_agent_name(
     }
     let suggestion = suggest_agent(reader, agent, short_names);
 
-    // A site may have its own agents.
+    // An unknown `fence_NAME` causes only a warning, because a site may have its own fence agents.
     let is_file_name = agent.bytes().all(|byte| byte.is_ascii_alphanumeric() || b"._-".contains(&byte));
     if agent.starts_with("fence_") && is_file_name {
         let message = format!("{} is not a known agent of the fence-agents project", sanitized(agent));

@@ -31,7 +31,7 @@ const CONFLICTING_KEYS: [(&str, &str); 6] = [
     ("hosts", "failover_hosts"),
     ("hosts", "auto_failback"),
 ];
-/// The message about a longer dependency cycle is truncated.
+/// The maximum number of names that the message about a dependency cycle lists.
 const MAX_NAMES_OF_CYCLE: usize = 8;
 
 /// The parent and the dependents of each resource, by index.

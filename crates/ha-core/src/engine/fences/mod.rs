@@ -47,7 +47,7 @@ const RETRY_DELAYS: [Duration; 3] =
 /// Whether a power change counts against the limit `fence_attempts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum AttemptLimit {
-    /// The first attempt of an automatic fencing.
+    /// The power change counts, because it is the first attempt of an automatic fencing.
     Applies,
     Exempt,
 }
@@ -320,14 +320,15 @@ impl Engine {
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
     /// that it is off.
     pub(in crate::engine) fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
-        // A fence call of a dead manager cannot be cancelled and could still hit the host after it is powered
-        // on, so keep waiting for it to expire.
+        // A fence call of a dead manager cannot be cancelled. It could still switch the host off after the
+        // host has been powered on again. So keep waiting until that call has expired.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::AwaitEarlierAttempt) {
             return;
         }
         let Some(run) = self.fencing.end_run(host) else { return };
 
-        // A fence agent that kept trying could switch the host off after an operator has powered it on again.
+        // Kill the running fence agents. Otherwise one of them could switch the host off after an operator
+        // has powered it on again.
         for call in self.fencing.cancel_calls(host, &run) {
             self.effect(Effect::CancelCall { call });
         }

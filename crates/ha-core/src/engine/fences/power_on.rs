@@ -116,7 +116,7 @@ impl Engine {
             return Some(SiteShutdown::InProgress);
         }
 
-        // An operator may have started the site without `ctool site start`.
+        // Check the groups too, because an operator may have started them without `ctool site start`.
         let view = self.view();
         let is_still_down = self.groups.of_host(host).all(|group| view.group_flags(group).stopped);
         if job.is_done() && is_still_down { Some(SiteShutdown::Complete) } else { None }

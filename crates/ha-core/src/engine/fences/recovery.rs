@@ -81,7 +81,8 @@ impl Engine {
                 // this manager to repeat the attempt.
                 self.hosts.allow_repeated_fencing(host);
             }
-            // A power-on or unfencing has succeeded if the host is on.
+            // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the
+            // host is on.
             self.state.record(Record::FenceResult {
                 id: attempt.id,
                 host: host.clone(),

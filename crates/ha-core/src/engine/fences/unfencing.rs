@@ -41,7 +41,7 @@ impl Engine {
             return;
         }
 
-        // Most fence agents only switch the power, and have nothing to undo.
+        // Most fence agents only switch the power, so their devices need no unfencing.
         let devices = self.fencing.devices_to_unfence(&view.trusted_fence_levels(host));
         if devices.is_empty() {
             let boot = entry.agent.as_ref().map(|agent| agent.boot.clone());
@@ -70,7 +70,7 @@ impl Engine {
             Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
         }
 
-        // Most fence agents have nothing to undo. A call that only finds that out is not recorded in the
+        // Most fence agents need no unfencing. If the calls have only confirmed that, record no event in the
         // history.
         if self.fencing.was_needed(unfencing) {
             let kind = if failure.is_none() { EventKind::Unfenced } else { EventKind::UnfenceFailed };

@@ -59,8 +59,8 @@ impl Engine {
         self.power_run_finished(now, host, Verdict::Failed(text));
     }
 
-    /// Records a message from a host, which shows that no fencing of another host has powered it off by
-    /// mistake.
+    /// Records a message from the host `heard`. The message shows that `heard` was not powered off by mistake
+    /// when another host was fenced.
     pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
         let tolerance = self.config.settings.heartbeat_interval / 4;
         for host in self.fencing.bystander_heard(heard, now.mono, tolerance) {

@@ -105,7 +105,7 @@ impl Engine {
         let fresh = Freshness { since: context.proofs_since, age: MAX_POOL_ANSWER_AGE };
 
         // A job does not create a pool without `vdevs`, but expects it to be imported already. A machine
-        // outside the cluster may be using such a pool, so also query its owner.
+        // outside the cluster may be using such a pool, so also query which machine owns the pool.
         let mut existing_pools = plan::new_pools(&self.config, &self.state);
         existing_pools.retain(|name| {
             self.config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty() && pool.hosts.contains(host))

@@ -241,8 +241,8 @@ impl Engine {
         }
     }
 
-    /// Fails a job that needs a stopped resource after an operator has started it. Waiting could last
-    /// forever.
+    /// Fails the job if an operator has started a resource that the job needs to be stopped. The job would
+    /// otherwise wait forever.
     fn check_is_kept_stopped(&self, resource: &ResourceId) -> Result<(), JobHalt> {
         let is_stopped = self.view().group_flags(&self.group_for_job(resource)?).stopped;
         if !is_stopped && !self.view().is_kept_stopped(resource) {
@@ -300,7 +300,8 @@ impl Engine {
     fn shut_down(&mut self, context: &JobContext, id: &HostId) -> Result<(), JobHalt> {
         let Some(host) = self.hosts.get(id) else { return Ok(()) };
         if !host.is_up() {
-            // Without a fence device, the shutdown or the silence of the host is the only evidence.
+            // If the host has no fence device, the only evidence that it is off is a completed shutdown or a
+            // silent kernel.
             if !host.can_be_fenced() && (host.has_left() || host.is_kernel_silent) {
                 return Ok(());
             }
@@ -309,7 +310,7 @@ impl Engine {
 
         let is_running_step = self.operations.changes().values().any(|change| change.host == *id);
         let is_in_progress = host.departure.is_some() || is_running_step;
-        // An agent sends the results that it has kept before its first heartbeat.
+        // An agent keeps its undelivered results, and sends them all before its first heartbeat.
         let may_still_report_result = host.heartbeat == 0;
 
         let last_request = context.step_results.last().filter(|end| end.outcome != Outcome::Lost);
@@ -339,8 +340,8 @@ impl Engine {
                 self.query_power_if_due(context.now, id);
             }
         } else if self.await_off_proof(context.now, id, context.proofs_since).is_ok() {
-            // An operator's confirmation can be old, and the host may be booting. So the confirmation is
-            // accepted only after the command's other hosts are off.
+            // An operator's `confirm-off` can be old, and the host may be booting by now. So accept the
+            // confirmation only after the other hosts that this command shuts down are off.
             if self.is_confirmed_off(id) && self.awaits_other_power_off(context.command) {
                 return Err(JobHalt::Waits(JobWait::OtherHostsPoweringOff));
             }

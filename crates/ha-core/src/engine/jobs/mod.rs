@@ -41,8 +41,8 @@ struct JobContext {
     command: CommandId,
     index: usize,
     object: String,
-    /// The start of the job's proof window. Only probes and queries sent since then count as proofs, because
-    /// a step may have changed the device before.
+    /// The start of the job's proof window. Only probes and queries sent since then count as proofs. Earlier
+    /// ones do not, because a step may have changed the device after them.
     proofs_since: Mono,
     /// The results of the job's steps since the last retry, oldest first.
     step_results: Vec<StepEnd>,
@@ -208,7 +208,7 @@ impl Engine {
             (Ok(()), None) => {}
         }
 
-        // Only a shutdown job can end before the result of its step has arrived.
+        // A job that shuts a host down can end before the result of its step has arrived. No other job can.
         self.mark_step_as_lost(now, command, index, "the host was shut down before it reported the result");
         self.record_job(JobRecord::Ended { command, job: index, failure });
         self.schedule_job_pass(now);

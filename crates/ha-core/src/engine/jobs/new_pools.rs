@@ -31,7 +31,8 @@ use super::proofs::Partitions;
 use crate::engine::machine::Engine;
 use crate::engine::parts::jobs::JobHalt;
 
-/// The steps that the job of a pool may take beyond one for each host. Crashes make it repeat steps.
+/// The job of a pool may take one successful step per host, plus this many. The extra steps allow for steps
+/// that are repeated after a crash.
 const SPARE_STEPS: usize = 4;
 
 /// The job of a pool.
@@ -186,7 +187,8 @@ impl Engine {
         Ok(())
     }
 
-    /// Checks that each host is off or has a hostid of its own. Returns the imports of the connected hosts.
+    /// Checks that each host is off or has a unique hostid. Returns each connected host with its report on
+    /// imported pools.
     fn check_hosts_of_pool<'a>(
         &mut self,
         context: &JobContext,
@@ -245,7 +247,7 @@ impl Engine {
     /// Waits until the resource `pool` is running and no member of its group is starting or stopping, and
     /// returns its host. Fails if the pool cannot be expected to start.
     pub(super) fn await_pool(&self, pool: &ResourceId) -> Result<HostId, JobHalt> {
-        // A pool that is not in service is worth waiting for only while a job is putting it into service.
+        // If the pool is not in service, wait only while a job is putting it into service. Otherwise fail.
         if self.groups.is_not_in_service(pool) {
             let key = pool_key(pool.as_str());
             if self.view().objects_with_open_jobs().any(|(object, _)| object == key) {
@@ -274,8 +276,8 @@ impl Engine {
         }
     }
 
-    /// Checks the pool of a target before its dataset is created on `host`. The pool may have been put into
-    /// service without a job, or changed since.
+    /// Checks the pool of a target before its dataset is created on `host`. An earlier check by the pool's
+    /// job is not enough: the pool may have entered service without a job, or may have changed since then.
     pub(super) fn check_pool_of(
         &mut self,
         context: &JobContext,

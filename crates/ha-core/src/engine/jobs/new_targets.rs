@@ -353,15 +353,15 @@ fn check_step_limits(context: &JobContext, failures: usize) -> Result<(), JobHal
     Ok(())
 }
 
-/// Fails the job if its last step failed and `failures` steps have failed in total. A step whose result was
-/// lost does not count as failed, because the device shows whether it took effect.
+/// Fails the job if its last step has failed and the number of failed steps has reached the limit `failures`.
+/// A step whose result was lost does not count as failed, because the device shows whether it took effect.
 pub(super) fn check_failed_steps(context: &JobContext, failures: usize) -> Result<(), JobHalt> {
     let Some(last) = context.step_results.last().filter(|last| has_failed(&last.outcome)) else {
         return Ok(());
     };
 
-    // A killed step does not show that the step cannot succeed. So it gets `MAX_STEP_ATTEMPTS`, whatever the
-    // value of `failures`.
+    // A step that was killed may well succeed the next time. So the limit is then `MAX_STEP_ATTEMPTS` instead
+    // of `failures`.
     let limit = if last.was_killed() { MAX_STEP_ATTEMPTS } else { failures };
     let failed = context.step_results.iter().filter(|end| has_failed(&end.outcome)).count();
     if failed >= limit {

@@ -187,8 +187,8 @@ impl Engine {
         self.update_held_groups(now);
     }
 
-    /// Discards the answers and running steps of a host. The host then provides no proofs until it is
-    /// registered again or proven off.
+    /// Discards a host's answers to queries, and its running job steps. The host then provides no proofs
+    /// until its agent has registered this manager's epoch again, or until it is proven off.
     pub(in crate::engine) fn forget_steps_on(&mut self, now: Now, host: &HostId) {
         self.answers.outdate(host);
         if self.operations.abandon_changes(host) {

@@ -86,8 +86,8 @@ impl Answers {
         self.hosts.remove(host);
     }
 
-    /// Discards the device conditions, because a new configuration may assign different targets to the
-    /// devices.
+    /// Discards the cached answers about devices and about the disks of pools, because a new configuration
+    /// may assign different targets to the devices.
     pub(crate) fn forget_conditions(&mut self) {
         for all in self.hosts.values_mut() {
             all.retain(|topic, _| !matches!(topic, QueryTopic::Device(_) | QueryTopic::PoolMembers(_)));

@@ -62,7 +62,7 @@ impl Eligibility {
         self.results.entry(group).or_default().insert(host, TestResult { at: now, failure, used: false });
     }
 
-    /// Marks the test result on a host as used, because the group is running there.
+    /// Records that the group is running on a host, so its next start there needs a new test.
     pub(crate) fn note_running_on(&mut self, group: &GroupId, host: &HostId, now: Mono) {
         let results = self.results.entry(group.clone()).or_default();
         results.entry(host.clone()).or_insert(TestResult { at: now, failure: None, used: true }).used = true;

@@ -22,7 +22,7 @@ pub(crate) struct GroupEntry {
     pub last_host: Option<HostId>,
     /// The host on which the group is running or is about to start.
     pub planned: Option<HostId>,
-    /// When the group last stopped running completely.
+    /// When the group last left the phase `Running`.
     pub down_since: Mono,
     /// For a clone instance: since when all members that should run have been running.
     pub up_since: Option<Mono>,
@@ -208,7 +208,8 @@ impl Groups {
         entry.last_host = None;
     }
 
-    /// Updates the times of a clone instance. Returns true if it has come up or gone down.
+    /// Records since when a clone instance has been up, or has been down although it should run. Returns true
+    /// if it has come up or gone down.
     pub(crate) fn track_instance(
         &mut self,
         instance: &GroupId,
@@ -232,8 +233,8 @@ impl Groups {
         before.symmetric_difference(&self.held_by_jobs).cloned().collect()
     }
 
-    /// Replaces the set behind [`Self::is_not_in_service`]. Returns the resources that have entered or left
-    /// it.
+    /// Replaces the set of resources for which [`Self::is_not_in_service`] returns true. Returns the
+    /// resources that have entered or left the set.
     pub(crate) fn set_not_in_service(&mut self, new: BTreeSet<ResourceId>) -> Vec<ResourceId> {
         let before = std::mem::replace(&mut self.not_in_service, new);
         before.symmetric_difference(&self.not_in_service).cloned().collect()

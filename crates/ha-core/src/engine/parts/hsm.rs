@@ -35,9 +35,9 @@ pub(crate) enum DrainStage {
 /// What has begun a drain.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum DrainOrigin {
-    /// The reconciliation of a group that is about to stop or move.
+    /// The manager has begun the drain because a group is about to stop or move.
     Group,
-    /// A job. `ctool` or the web UI may already have waited for the running HSM requests.
+    /// A job has begun the drain. `ctool` or the web UI may already have waited for the running HSM requests.
     Job,
 }
 
@@ -72,7 +72,7 @@ impl Drain {
     }
 }
 
-/// A problem for an alert.
+/// An HSM problem that is reported as an alert.
 #[derive(Debug)]
 pub(crate) struct HsmProblem {
     pub text: String,
@@ -199,7 +199,8 @@ impl HsmState {
         true
     }
 
-    /// Lets the MDTs stop. `outcome` raises an alert unless the drain `is_expected` to end this way.
+    /// Ends the wait for running HSM requests, so that the MDTs may stop. If `is_expected` is false, this
+    /// raises an alert with the text `outcome`.
     pub(crate) fn end_draining(&mut self, system: &str, now: Now, outcome: String, is_expected: bool) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
@@ -210,7 +211,8 @@ impl HsmState {
         drain.outcome = Some(outcome);
     }
 
-    /// Ends the hold. The drain stays, so that the same MDTs do not begin another one.
+    /// Marks the drain as overdue, and schedules the call that lets the daemon dispatch requests again. The
+    /// record of the drain is kept, so that no new drain begins for the same MDTs.
     pub(crate) fn set_overdue(&mut self, system: &str, now: Mono) {
         let Some(entry) = self.entries.get_mut(system) else { return };
         let Some(drain) = &mut entry.drain else { return };
@@ -272,7 +274,8 @@ impl HsmState {
         }
     }
 
-    /// Records the end of an `Undrain` call. Returns whether a daemon had confirmed the hold.
+    /// Records the end of an `Undrain` call. Returns whether a daemon had confirmed, before this call, that
+    /// it had stopped dispatching requests.
     pub(crate) fn undrain_answered(&mut self, system: &str) -> bool {
         let Some(entry) = self.entries.get_mut(system) else { return false };
         entry.is_hold_call_running = false;
@@ -303,7 +306,7 @@ impl HsmState {
         let Some(entry) = self.entries.get_mut(system) else { return };
         entry.is_reconcile_call_running = false;
         let since = entry.not_reconciled.take().map_or(now, |problem| problem.since);
-        // Without a running MDT there is nothing to reconcile with.
+        // Repeat a failed call only if an MDT is running. Without one, the daemon has nothing to reconcile.
         if let Some(text) = failure
             && !entry.locations.is_empty()
         {

@@ -1,4 +1,4 @@
-//! The progress of jobs that is not stored.
+//! The part of each job's progress that exists only in memory.
 
 use std::collections::BTreeMap;
 use std::ops::Deref;
@@ -15,9 +15,11 @@ pub(crate) struct OpenCommand {
     /// `None` if the command was resumed or retried. Secrets are never stored, so they are then unavailable.
     pub secrets: Option<Secrets>,
     pub jobs: BTreeMap<usize, OpenJob>,
-    /// Whether all hosts have reported their devices, once that was checked in the current pass.
+    /// The cached result of the check that all hosts have reported their devices. `None` until the current
+    /// pass over the jobs has made the check.
     pub surveys: Option<Result<(), JobHalt>>,
-    /// Whether all failovers have ended, once that was checked in the current pass.
+    /// The cached result of the check that all failovers have ended. `None` until the current pass over the
+    /// jobs has made the check.
     pub failovers: Option<Result<(), JobHalt>>,
 }
 

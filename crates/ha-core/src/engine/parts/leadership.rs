@@ -28,7 +28,8 @@ enum Takeover {
 #[derive(Debug)]
 pub(crate) struct Leadership {
     manager: ManagerId,
-    /// The identity of the managers that use etcd, if this process has detached its copy from them.
+    /// Set if this process was detached from etcd: the manager id that it had before. The managers that still
+    /// use etcd keep that id.
     detached_from: Option<ManagerId>,
     run: ManagerRun,
     manage: bool,
@@ -40,8 +41,9 @@ pub(crate) struct Leadership {
     started_at: Mono,
     started_at_wall: i64,
     clock: Now,
-    /// Hosts whose agents have not yet reported their resources, and the number of the last batch of records
-    /// that a leader has told them. The set is cleared after `detection_time`.
+    /// The hosts whose agents have not reported to this manager process yet. Each agent reports its
+    /// resources, and the number of the last batch of records that a leader has announced to it. The set is
+    /// cleared after `detection_time`.
     unheard: BTreeSet<HostId>,
     /// Hosts that were up under the previous manager and have not been reached yet, with their boot ids.
     expected: BTreeMap<HostId, BootId>,
@@ -83,7 +85,7 @@ impl Leadership {
         self.superseded
     }
 
-    /// Returns the start time of this manager process, moved forward by the length of each pause.
+    /// Returns the start time of this manager process, plus the total time for which the process was stalled.
     pub(crate) fn started_at(&self) -> Mono {
         self.started_at
     }
@@ -114,8 +116,8 @@ impl Leadership {
         }
     }
 
-    /// Returns the first host with which this manager process has not registered yet. Always `None` after the
-    /// first `detection_time`.
+    /// Returns the first host that has not registered the epoch of this new manager process yet. The process
+    /// waits for at most `detection_time`; after that, the result is always `None`.
     pub(crate) fn awaited_by_succession(&self) -> Option<&HostId> {
         self.unheard.first()
     }
@@ -185,7 +187,8 @@ impl Leadership {
         }
     }
 
-    /// Removes a registered host from the takeover. Returns true if that completes the takeover.
+    /// Stops the takeover from waiting for a host, because the host has registered this manager's epoch.
+    /// Returns true if that completes the takeover.
     pub(crate) fn remove_host_from_takeover(&mut self, host: &HostId) -> bool {
         let (Takeover::BlockingStarts(hosts) | Takeover::TimedOut(hosts)) = &mut self.takeover else {
             return false;
@@ -206,8 +209,8 @@ impl Leadership {
         self.unheard.clear();
     }
 
-    /// Removes a registered host from the hosts that a new manager waits for. Returns true if it was the last
-    /// one.
+    /// Stops waiting for a host, because it has registered the epoch of this new manager. Returns true if it
+    /// was the last awaited host.
     pub(crate) fn hear_from(&mut self, host: &HostId) -> bool {
         self.unheard.remove(host) && self.unheard.is_empty()
     }

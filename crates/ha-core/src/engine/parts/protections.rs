@@ -1,5 +1,5 @@
-//! What the agents have reported about the multi-mount protection of disks. Each manager process reads it
-//! again.
+//! The agents' reports about the multi-mount protection of disks. The reports are not stored, so each manager
+//! process requests them again.
 
 use std::collections::BTreeMap;
 
@@ -11,7 +11,7 @@ use coordinatool_ha_model::multi_mount::{Disk, Protection};
 /// The hostid that ZFS uses on a host.
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct Hostid {
-    /// 0 if the host has none.
+    /// 0 if the host has no hostid.
     pub value: u32,
     pub since: Wall,
 }

@@ -13,12 +13,13 @@ pub(crate) enum NidSource {
     Host(HostId),
     /// The client log of this file system, on its MGS.
     ClientLog(String),
-    /// The MGS NIDs with which MDT0000 of this file system is mounted. No log lists the NIDs of a separate
-    /// MGT.
+    /// The MGS NIDs in the mount options of this file system's MDT0000. They are needed because no
+    /// configuration log lists the NIDs of a separate MGT.
     MountOptions(String),
 }
 
-/// For each group, the hosts that it is not started on, each with a target that would be unreachable there.
+/// For each group, the hosts on which the group must not start. Each host maps to a target that clients could
+/// not reach there.
 pub(crate) type Exclusions = BTreeMap<GroupId, BTreeMap<HostId, String>>;
 
 /// The data on service nodes that is not stored.

@@ -232,8 +232,8 @@ impl View<'_> {
             );
         }
         for (device, why) in self.state.distrusted_devices.get(id).into_iter().flatten() {
-            // When the last trusted device is distrusted, the whole host is too, with the same reason. The
-            // alert above already has that reason.
+            // When the last trusted device becomes distrusted, the manager also stores the same reason for
+            // the host as a whole. The alert above already shows that reason, so do not repeat it.
             if host.distrust_reason.as_ref() != Some(why) {
                 let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, why);
                 alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
@@ -283,9 +283,9 @@ impl View<'_> {
     /// Returns the alert for a group that is frozen, has failed, or has a reason to wait. A group without
     /// such a reason gets none, even if it is stopped.
     fn group_alert(&self, now: Now, id: &GroupId, group: &GroupEntry) -> Option<DetailedAlert> {
-        // A group may have failed on all available hosts, but not on its unavailable ones. Its phase is then
-        // not `Failed`, and the manager keeps retrying it. The group is down all the same, so it gets the
-        // same kind of alert.
+        // A group may have failed on every available host, while its other hosts are unavailable. Its phase
+        // is then not `Failed`, and the manager keeps retrying it. But the group is down, so it gets the same
+        // kind of alert as a failed group.
         if matches!(group.phase, Phase::Planned | Phase::Starting)
             && let Some((resource, failure)) = self.failure_on_available_hosts(now, id)
         {

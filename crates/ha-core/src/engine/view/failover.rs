@@ -13,7 +13,8 @@ use coordinatool_ha_model::status::{AlertKind, Phase};
 use super::View;
 
 impl View<'_> {
-    /// Returns one alert for each set of groups that share a host and the reasons why they cannot fail over.
+    /// Returns the alerts for groups that cannot fail over. Groups share one alert if they run on the same
+    /// host and have the same obstacles.
     pub(crate) fn failover_alerts(&self, now: Now) -> Vec<DetailedAlert> {
         let mut stranded: BTreeMap<(HostId, Vec<Obstacle>), Vec<&Group>> = BTreeMap::new();
         for group in self.config.groups.values().filter(|group| self.expects_failover(group)) {

@@ -95,7 +95,8 @@ impl View<'_> {
         let settings = &self.config.settings;
 
         if host.must_fence.is_none() {
-            // Other hosts may be lost at the same moment, which would show an outage of the network.
+            // Wait one heartbeat interval. If other hosts are lost in that time, the cause may be a network
+            // outage.
             if let Some(lost_at) = host.lost_at {
                 wait_until(now, lost_at + settings.heartbeat_interval, FenceWait::JustLost)?;
             }
@@ -142,8 +143,8 @@ impl View<'_> {
     ) -> Result<(), FenceBlocker> {
         let others: Vec<&HostId> = group.hosts().filter(|other| *other != id).collect();
 
-        // Do not power off a running host just to retry the group on a host where it has already failed. If
-        // the host is lost, that retry is the group's only chance.
+        // If the host is still running, do not power it off just to retry the group on another host where the
+        // group has already failed. If the host is lost, such a retry is the group's only chance.
         let has_failover_host = if host.must_fence.is_some() {
             others.iter().any(|other| self.can_run_on(now, group, other).is_ok())
         } else {
@@ -171,7 +172,8 @@ impl View<'_> {
         }
     }
 
-    /// Limits the concurrent fencings, and the number of hosts that are lost together.
+    /// Delays a fencing if too many fencings are running, if too many hosts are lost, or if hosts are still
+    /// reconnecting after an outage.
     fn check_other_hosts(&self, now: Now, reason: &FenceReason) -> Result<(), FenceDelay> {
         if self.fencing.runs().values().filter(|run| run.is_fence()).count() >= MAX_CONCURRENT_FENCINGS {
             let wait = FenceWait::TooManyFencings { limit: MAX_CONCURRENT_FENCINGS };
@@ -312,8 +314,8 @@ impl View<'_> {
         self.attempts_to_power_off(host).any(|attempt| attempt.automatic || attempt.has_succeeded())
     }
 
-    /// Returns a reason not to fence if so many hosts are lost that this manager is more likely to be the one
-    /// cut off.
+    /// Detects that very many hosts are lost. It is then more likely that this manager is cut off from the
+    /// network, so it must not fence. Returns `None` if there is no such outage.
     pub(crate) fn widespread_outage(&self, now: Now) -> Option<WidespreadOutage> {
         let all: Vec<_> = self.hosts.values().filter(|host| host.config.is_some()).collect();
 
@@ -400,11 +402,11 @@ impl View<'_> {
 /// Returns true if a host is evidence that this manager is not cut off from the network. That is so if the
 /// host is connected, is proven off, or has shut down in an orderly way.
 fn is_visible(host: &HostEntry) -> bool {
-    // An off-proof from a watchdog does not make a host visible, because watchdogs also reset hosts when this
-    // manager is cut off.
+    // An off-proof from a watchdog does not count, because watchdogs also reset hosts when this manager is
+    // cut off.
     let was_seen_off = host.off_proof.as_ref().is_some_and(|off| off.evidence != OffEvidence::Watchdog);
-    // A shutdown makes a host visible only if this manager process has seen it. Otherwise the host may have
-    // booted while no manager was running.
+    // A shutdown counts only if this manager process has observed it. After an earlier shutdown, the host may
+    // have booted while no manager was running.
     let was_seen_leaving = host.has_left() && host.was_registered;
 
     host.is_up() || was_seen_off || was_seen_leaving

@@ -1,4 +1,5 @@
-//! Which stops of MDTs wait for HSM work, which commands they belong to, and the alerts about HSM.
+//! Decides which stops of MDTs must wait for HSM work, and finds the commands that cause these stops. Also
+//! builds the alerts about HSM.
 
 use std::collections::BTreeMap;
 use std::time::Duration;
@@ -67,7 +68,8 @@ impl View<'_> {
                 && self.failure_limit_reached(now, member, host).is_some())
     }
 
-    /// Returns true if a group that wants to leave its host does so for a command or by its configuration.
+    /// Returns true if the move of a group is planned, rather than caused by a failure. A move is planned if
+    /// an operator's command, a changed list of hosts or `auto_failback` requires it.
     pub(crate) fn is_planned_move(&self, group: &Group, from: &HostId, to: &HostId) -> bool {
         self.state.groups.get(&group.id).is_some_and(|flags| flags.wanted_on.as_ref() == Some(to))
             || !self.is_activated(from)
@@ -102,7 +104,7 @@ impl View<'_> {
     fn is_in_transit(&self, id: &GroupId) -> bool {
         let is_changing = match self.phase(id) {
             Some(Phase::Stopping | Phase::Planned | Phase::Starting) => true,
-            // A stopped group stays in this phase while one of its hosts is unreachable.
+            // A group that has stopped has the phase `Unknown` while one of its hosts is unreachable.
             Some(Phase::Unknown) => {
                 self.config.groups.get(id).is_some_and(|group| !self.is_stopped_by_operator(group))
             }
@@ -213,7 +215,7 @@ impl View<'_> {
             );
         }
 
-        // Without a response from the daemon, the work may not be held at all.
+        // Only a response from the daemon confirms that it has stopped dispatching requests.
         let is_confirmed = drain.running.is_some() && drain.error.is_none();
         if drain.stage != DrainStage::Held || !is_confirmed {
             return None;

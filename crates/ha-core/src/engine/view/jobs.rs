@@ -32,7 +32,8 @@ impl View<'_> {
         })
     }
 
-    /// Like [`Self::jobs_status`], with the structured reasons. Those of failures are in `event_details`.
+    /// Like [`Self::jobs_status`], with the structured reason why each job waits or has failed. The reasons
+    /// for failures are read from `event_details`.
     pub(crate) fn detailed_jobs_status(
         &self,
         id: CommandId,

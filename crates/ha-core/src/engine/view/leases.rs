@@ -39,8 +39,8 @@ impl View<'_> {
             return None;
         }
 
-        // A previous manager cannot have acknowledged a heartbeat that was sent after this manager process
-        // started.
+        // If the host has sent no message to this manager process, count from the start of the process. A
+        // previous manager cannot have acknowledged a heartbeat that was sent after that time.
         let last = if host.last_message_at.is_none() {
             self.leadership.started_at()
         } else {

@@ -30,7 +30,8 @@ impl Assessment {
     }
 }
 
-/// How long a host may stay unreached before its silence counts.
+/// How much extra time a host gets for its first contact with this manager process, before it can count as
+/// lost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum FirstContact {
     /// The host gets no extra time. This manager process has already registered with it, a fencing of it was

@@ -66,8 +66,9 @@ impl View<'_> {
         members.all(|resource| storage::is_remote(&resource.spec))
     }
 
-    /// Locates a group of remote file systems. Mounts on other hosts are ignored as long as the group's own
-    /// host can run it.
+    /// Locates a group of remote file systems, which several hosts may have mounted. The group's last host
+    /// comes first, and then its home host. The failover hosts count only if the home host is not connected,
+    /// or if the group floats.
     fn location_of_remote_mount(&self, group: &Group) -> GroupLocation<'_> {
         let last_host = self.groups.get(&group.id).and_then(|entry| entry.last_host.as_ref());
         let may_be_away = !self.hosts.is_up(&group.home) || group.rules.floats;

@@ -91,7 +91,8 @@ impl<'a> View<'a> {
         alerts.into_values().collect()
     }
 
-    /// Without a hostid, a host cannot import a protected pool. With the hostid of the pool's user, it
+    /// Returns alerts for the hosts of a group whose hostid is missing or not unique. A host without a hostid
+    /// cannot import a protected pool. A host that has the same hostid as the host that is using a pool
     /// imports the pool without any check (`spa_activity_check_required` in OpenZFS).
     fn hostid_alerts_of(&self, group: &Group) -> Vec<DetailedAlert> {
         let mut alerts = Vec::new();

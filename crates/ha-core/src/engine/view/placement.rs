@@ -85,7 +85,8 @@ impl View<'_> {
         let host = id.clone();
         let detail = entry.detail.clone();
         match entry.state {
-            // Loaded servers stall for seconds. Within `detection_time`, the host either responds or is lost.
+            // A busy server can stall for seconds, so wait for the host that the operator chose. Within
+            // `detection_time`, the host either responds or counts as lost.
             HostState::Suspect if self.wanted_on(group) == Some(id) => {
                 Obstacle::LateHeartbeat { host, detail }
             }

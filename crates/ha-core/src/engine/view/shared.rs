@@ -53,7 +53,7 @@ impl<'a> View<'a> {
         others.map(|parent| self.need_of(parent, &instance.home)).max().unwrap_or(SharedNeed::Unneeded)
     }
 
-    /// Returns the parents of an instance that may run on its host.
+    /// Returns the parents of an instance. Only parents that can run on the instance's host are included.
     fn parents_of(&self, instance: &Group) -> Vec<&'a Resource> {
         let config = self.config;
         let groups = self.groups.of_host(&instance.home).filter_map(|id| config.groups.get(id));

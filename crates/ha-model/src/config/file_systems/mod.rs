@@ -41,7 +41,8 @@ struct RawSystem {
     hsm: Option<Hsm>,
     pools: Vec<RawPool>,
     targets: Vec<RawTarget>,
-    /// All targets were parsed, so a target that is absent from `targets` is really missing.
+    /// True if every target was parsed without an error. Only then does `targets` list all targets in the
+    /// file.
     are_all_targets_valid: bool,
 }
 
@@ -357,7 +358,8 @@ impl Systems {
         }
 
         let Some((at, other)) = &raw.shared_mgs else {
-            // If a target is invalid, it may be the MGS, and its error has been reported.
+            // Report the missing MGS only if all targets are valid. An invalid target may be the MGS, and its
+            // error is already reported.
             if raw.are_all_targets_valid {
                 let hint = "add an MGT, set `mgs: true` on MDT0000, or use another file system's MGS with \
                             `mgs: NAME`";

@@ -292,8 +292,8 @@ impl RawTarget {
                 known,
             );
         } else if reader.errors.is_empty() {
-            // No other error was reported, so only one cause remains for the missing generated resource: its
-            // pool is in no group.
+            // The generated resource is missing, and no other error explains why. The only remaining cause is
+            // that its pool is in no group.
             let message = format!("the resource that imports the pool of {id} is not in any group");
             reader.error(&self.at.key("device"), message);
         }

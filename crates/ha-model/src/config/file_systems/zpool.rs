@@ -72,8 +72,8 @@ fn read_vdev(
     let fields = reader.mapping_with_keys(item, &keys::VDEV)?;
     let class = class(reader, &fields.get("class"))?;
 
-    // Cache and spare devices can only be single disks, so their `type` is optional. The others have no
-    // default, because a forgotten line must not cost a pool its redundancy.
+    // Cache and spare devices can only be single disks, so their `type` is optional. Every other vdev must
+    // state its `type`, so that a forgotten line cannot create a pool without redundancy.
     let field = fields.get("type");
     let is_cache_or_spare = matches!(class, VdevClass::Cache | VdevClass::Spare);
     let text =

@@ -45,10 +45,11 @@ impl Fencing {
         self.checks.entry(host.clone()).or_default().off_reports.insert(slot, now);
     }
 
-    /// Records a message from the host. Removes and returns the devices whose "off" report it disproves.
+    /// Records a message from the host, which shows that the host is on. Removes the "off" reports about the
+    /// host, and returns the devices that made them.
     ///
-    /// A message that arrives within `tolerance` of a report may have been sent before it, and proves
-    /// nothing.
+    /// A message that arrives within `tolerance` of a report proves nothing, because it may have been sent
+    /// before the report.
     pub(crate) fn refute_devices(
         &mut self,
         host: &HostId,
@@ -63,7 +64,8 @@ impl Fencing {
         }
     }
 
-    /// Discards the suspicious "off" reports for a host. Its connection has ended, so they may be correct.
+    /// Discards the reports of fence devices that a connected host is off. The connection to the host has now
+    /// ended, so the reports may be correct.
     pub(crate) fn discard_off_reports(&mut self, host: &HostId) {
         if let Some(check) = self.checks.get_mut(host) {
             check.off_reports.clear();

@@ -114,7 +114,8 @@ impl Fencing {
         calls
     }
 
-    /// The configuration has other devices for the host, so checks of the old ones no longer count.
+    /// Discards the check results of a host's old fence devices, because the configuration has replaced those
+    /// devices.
     pub(crate) fn devices_replaced(&mut self, host: &HostId) {
         self.checks.remove(host);
         self.reported_on.remove(host);

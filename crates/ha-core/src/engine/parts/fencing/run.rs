@@ -122,8 +122,9 @@ pub(crate) struct PowerAttempt {
 pub(crate) enum AttemptProcedure {
     Change(PowerChange),
     Unfence(Unfencing),
-    /// The devices reported the host as off at `since`. That counts only after each of the `unheard` hosts
-    /// has sent a message.
+    /// The fence devices reported the host as off at `since`, but they may have switched the wrong machine.
+    /// `unheard` lists the other hosts that were running and have not sent a message since. The fencing
+    /// counts as successful only when each of them has sent one.
     Verify {
         since: Mono,
         unheard: BTreeSet<HostId>,
@@ -307,13 +308,14 @@ impl Fencing {
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
             }
-            // A timer that is already due would fire again in the same tick.
+            // Wait at least 1 ms, because a timer that is already due would fire again in the same tick.
             Step::Wait(until) => PowerStep::WaitUntil(until.max(now + Duration::from_millis(1))),
             Step::Over(verdict) => PowerStep::Over(verdict),
         })
     }
 
-    /// Registers the call for a [`PowerStep::Call`]. Returns its id and the intent that covers it.
+    /// Registers the call for a [`PowerStep::Call`]. Returns the id of the call, and the stored intent of the
+    /// attempt if there is one.
     pub(crate) fn begin_run_call(
         &mut self,
         host: &HostId,
@@ -359,17 +361,17 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Continues a fencing whose devices report success, until each of the `unheard` hosts has sent a
-    /// message.
+    /// Keeps a fencing open after its devices have reported success. The fencing now waits for a message from
+    /// each host in `unheard`, to show that it has not powered off one of them by mistake.
     pub(crate) fn verify(&mut self, host: HostId, mut run: PowerRun, unheard: BTreeSet<HostId>, now: Mono) {
         run.attempt.procedure = AttemptProcedure::Verify { since: now, unheard };
         self.runs.insert(host, run);
     }
 
-    /// Records a message from the host `heard`. Returns the hosts whose verification this completes.
+    /// Records a message from the host `heard`. Returns each fenced host whose verification is now complete.
     ///
-    /// A message that arrives within `tolerance` of the power-off may have been sent before it, and does not
-    /// count.
+    /// A message that arrives within `tolerance` of the power-off does not count, because it may have been
+    /// sent before the power-off.
     pub(crate) fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {

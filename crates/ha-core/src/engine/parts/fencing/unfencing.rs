@@ -12,7 +12,7 @@ use super::Fencing;
 /// Whether a fence agent must unfence a host that joins. The fence agent's metadata is queried only once.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum UnfencingNeed {
-    /// The fence agent's first call, which determines the need, is running.
+    /// The first call of the fence agent is running. Its answer will show whether the agent needs unfencing.
     Querying,
     Yes,
     No,
@@ -75,13 +75,14 @@ impl Fencing {
         devices.filter(|device| self.need_of(device) != Some(UnfencingNeed::No)).cloned().collect()
     }
 
-    /// Returns true if any device of an unfencing had something to undo.
+    /// Returns true if the fence agent of any device in `unfencing` requires unfencing.
     pub(crate) fn was_needed(&self, unfencing: &Unfencing) -> bool {
         unfencing.devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Yes))
     }
 
-    /// Reserves the first call of each fence agent. Returns false if another host's unfencing is already
-    /// making one, since its answer may make this unfencing unnecessary.
+    /// Reserves the first call of each fence agent, which shows whether that agent needs unfencing. Returns
+    /// false if such a call is already running for another host, because its answer may make this unfencing
+    /// unnecessary.
     pub(crate) fn try_reserve_first_calls(&mut self, devices: &[Arc<FenceDevice>]) -> bool {
         if devices.iter().any(|device| self.need_of(device) == Some(UnfencingNeed::Querying)) {
             return false;
@@ -92,12 +93,14 @@ impl Fencing {
         true
     }
 
-    /// Releases the reservations of an aborted unfencing, whose calls will not be answered.
+    /// Forgets the running calls that determine whether a fence agent needs unfencing. Call this when an
+    /// unfencing is aborted, because its calls will not be answered.
     pub(crate) fn clear_unfencing_queries(&mut self) {
         self.unfencing_needs.retain(|_, need| *need != UnfencingNeed::Querying);
     }
 
-    /// Discards the cached needs, because fence agents may have been replaced and must be queried again.
+    /// Forgets which fence agents need unfencing. The agents may have been replaced, so they must be queried
+    /// again.
     pub(crate) fn forget_agent_needs(&mut self) {
         self.unfencing_needs.retain(|_, need| *need == UnfencingNeed::Querying);
     }

@@ -14,7 +14,7 @@ use crate::engine::parts::fencing::PowerOutcome;
 #[derive(Debug, Clone, Copy)]
 pub(crate) struct RefutedOffProof {
     pub evidence: OffEvidence,
-    /// The host has not rebooted, so the evidence was false.
+    /// True if the host has not rebooted. In that case it was never off, and `evidence` was false.
     pub same_boot: bool,
 }
 
@@ -96,7 +96,8 @@ impl Hosts {
         }
     }
 
-    /// Replaces the detail that operators see, until the next assessment.
+    /// Replaces the text `detail` in a host's status. The next assessment of the host's liveness may replace
+    /// it again.
     pub(crate) fn set_detail(&mut self, id: &HostId, detail: String) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.detail = detail;

@@ -32,8 +32,8 @@ pub(crate) struct HostEntry {
     pub last_message_at: Option<Mono>,
     /// When a heartbeat was last acknowledged. Each acknowledgement extends the watchdog lease.
     pub last_acknowledged: Option<Mono>,
-    /// How long the agent feeds the watchdog without an acknowledgement. This is the longest lease sent to it
-    /// in this boot.
+    /// How long the agent feeds the watchdog without an acknowledgement. This is the longest lease that the
+    /// agent has been sent since the host booted.
     pub lease: Option<Duration>,
     /// This manager process has registered its epoch with the host at least once.
     pub was_registered: bool,

@@ -76,7 +76,8 @@ impl Hosts {
         &self.departing
     }
 
-    /// The last time at which too many hosts were lost to fence any of them.
+    /// The last time at which the manager may have been cut off from the network: so many hosts were lost
+    /// that it could fence none of them.
     pub(crate) fn cut_off_at(&self) -> Option<Mono> {
         self.cut_off_at
     }
@@ -121,7 +122,8 @@ impl Hosts {
         Some(link)
     }
 
-    /// Records that too many hosts are lost at this moment, so the manager itself may be cut off.
+    /// Records that too many hosts are lost at this moment. This suggests that the manager itself is cut off
+    /// from the network.
     pub(crate) fn note_cut_off(&mut self, now: Mono) {
         self.cut_off_at = Some(now);
     }

@@ -9,7 +9,7 @@ use super::{BOOT_TIMEOUT, Hosts, MustFence, OffEvidence, OffProof, Silence};
 use crate::engine::parts::fencing::PowerOutcome;
 use crate::engine::parts::resources::DefinitionId;
 
-/// Off-proofs. [`Hosts::boot_reported`] also ends one.
+/// Transitions that create and revoke off-proofs. [`Hosts::boot_reported`] also revokes an off-proof.
 impl Hosts {
     /// Creates an off-proof. No other transition does.
     pub(crate) fn record_off_proof(&mut self, id: &HostId, evidence: OffEvidence, obtained_at: Mono) {

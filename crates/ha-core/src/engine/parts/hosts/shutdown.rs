@@ -59,7 +59,8 @@ impl Hosts {
         self.advance_departure(id, DepartureStage::Left, DepartureStage::Silent);
     }
 
-    /// Returns true if the answer shows that a host which was shut down is booting.
+    /// Handles a response from a host's kernel. Returns true if the host had shut down and gone silent. The
+    /// host is then booting, and gets `BOOT_TIMEOUT` until its agent must respond.
     pub(crate) fn departed_kernel_answered(&mut self, id: &HostId, now: Mono) -> bool {
         let Some(host) = self.entries.get_mut(id) else { return false };
         let boots = host.departure.is_some_and(|departure| departure.stage == DepartureStage::Silent);

@@ -54,7 +54,8 @@ pub(crate) struct StateOnHost {
     pub since: Wall,
     /// The operation that is awaiting its result. There is at most one.
     pub pending: Option<(OperationId, Action)>,
-    /// Set until the host has answered a probe that was sent after the group became managed again.
+    /// Set when the group becomes managed again. Cleared when the host answers a probe that was sent after
+    /// that moment.
     pub reprobe: Option<Reprobe>,
     /// Operations from any manager that still have processes, each with its deadline.
     pub unfinished: BTreeMap<OperationId, Mono>,
@@ -83,7 +84,8 @@ pub(crate) struct StateOnHost {
     pub failed_stops: u32,
     /// The monitor interval that the resource agent's metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
-    /// The host is a candidate of an earlier configuration only.
+    /// True if the host is no longer a current candidate: the configuration no longer lists it for this
+    /// definition, or a floating group has chosen another host.
     pub is_former_candidate: bool,
 }
 
@@ -161,7 +163,7 @@ impl StateOnHost {
         matches!(self.state, ObservedState::Running { .. })
     }
 
-    /// Returns true if the resource is not running and needs no further stop to be certain of that.
+    /// Returns true if the resource was reported as not running, and does not need a stop.
     pub(crate) fn is_stopped(&self) -> bool {
         self.is_reported_not_running() && !self.needs_stop
     }

@@ -164,7 +164,8 @@ impl Resources {
         is_tolerated
     }
 
-    /// Keeps a resource as running, but degraded, although a monitor has `reported` another state.
+    /// Sets the state of a resource to running but degraded, although a monitor has reported another state
+    /// (`reported`).
     pub(crate) fn tolerate_failed_monitor(
         &mut self,
         sent: &PendingOperation,
@@ -212,7 +213,8 @@ impl Resources {
     }
 }
 
-/// Unfinished operations. Each blocks the stopped-proof of its host.
+/// Transitions for unfinished operations. While an operation is unfinished on a host, its resource cannot be
+/// proven stopped there.
 impl Resources {
     /// Records an unfinished operation that an agent reported during the epoch registration. It may have
     /// started the resource.
@@ -348,8 +350,9 @@ impl Resources {
 
 /// Transitions for shutdowns that an earlier manager process has observed.
 impl Resources {
-    /// Records that an earlier manager process saw the resources in `stopped` stopped during the host's
-    /// shutdown. That becomes a proof only once the resource is seen running on another host.
+    /// Records a shutdown of `host` that an earlier manager process observed. `stopped` lists the resources
+    /// that it saw stopped during the shutdown. The observation counts as a proof for a resource only once
+    /// the resource is seen running on another host.
     pub(crate) fn host_left_earlier(&mut self, host: &HostId, stopped: &BTreeSet<Identity>) {
         for definition in self.definitions.values_mut() {
             if let Some(observed) = definition.candidates.get_mut(host) {
@@ -367,9 +370,9 @@ impl Resources {
         }
     }
 
-    /// Stops counting stored shutdowns as proofs for the definitions that `affects` selects. Another manager
-    /// may have started these resources on the hosts that had shut down. The shutdowns count again once the
-    /// definition is seen running.
+    /// Withdraws the proofs that come from host shutdowns which an earlier manager process stored. This
+    /// applies to the definitions that `affects` selects. Another manager may have started these resources on
+    /// the hosts that had shut down. The shutdowns count as proofs again once the definition is seen running.
     pub(crate) fn withdraw_earlier_shutdowns(&mut self, affects: impl Fn(&Definition) -> bool) {
         for definition in self.definitions.values_mut().filter(|definition| affects(definition)) {
             for observed in
