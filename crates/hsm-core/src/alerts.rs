@@ -24,7 +24,8 @@ pub struct Facts<'a> {
     pub lock: Lock,
     /// The store is full.
     pub store_full: bool,
-    /// So many changes are waiting for the store that the daemon has stopped reading from movers and clients.
+    /// The daemon has stopped reading from movers and clients, because too many changes are waiting to be
+    /// stored.
     pub store_behind: bool,
     /// The current counters.
     pub counters: &'a Counters,

@@ -47,7 +47,7 @@ impl Bucket {
         Mono(self.next.0.saturating_sub(rate.interval().saturating_mul(rate.burst() - 1)))
     }
 
-    /// Returns when a whole burst may start again.
+    /// Returns the time from which the limit again allows as many requests at once as after an idle period.
     pub(super) fn full_at(self) -> Mono {
         self.next
     }

@@ -34,7 +34,8 @@ impl From<&mover_views::MoverView> for Mover {
             waiting: view.waiting,
             archive_ids: view.archive_ids.clone(),
             running: Counts::from(view.running.map(u64::from)),
-            // The limits that the mover itself has set. `limit` is the operator's.
+            // `most` has the limits that the mover itself has set. The operator's limit is in the field
+            // `limit`.
             most: view.most,
             done: Counts::from(view.done),
             failed: view.failed,

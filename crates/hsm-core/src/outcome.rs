@@ -41,7 +41,8 @@ pub(super) enum UntriedMover {
 pub(super) enum MoverSetChange {
     /// A mover has become available or unavailable. This never proves that a copy is lost.
     Availability,
-    /// A mover was removed for good. If it was the last untried one, the copy counts as lost.
+    /// A mover was removed for good. If it was the last mover that had not searched for a copy, the copy
+    /// counts as lost.
     Removal,
 }
 

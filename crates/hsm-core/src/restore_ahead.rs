@@ -15,7 +15,8 @@ use super::table::{hint_value, without_nuls};
 pub const HINT: &str = "ahead=1";
 /// The maximum number of files of one set that are considered each time the set is restored.
 pub const MAX_FILES: usize = 10_000;
-/// Reads of a set are counted together over this period, and the set is restored at most once in it.
+/// The period over which the reads of a set's files are counted. A set is restored at most once in this
+/// period.
 const READ_WINDOW: Duration = Duration::from_secs(3600);
 /// The maximum number of sets whose reads are counted. A new set evicts the oldest.
 const MAX_COUNTED_SETS: usize = 10_000;
@@ -25,7 +26,7 @@ const MAX_SETS: usize = 100;
 /// The trigger and the limits of restore-ahead.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Pace {
-    /// A set is restored once this many of its files have been read.
+    /// Restore-ahead starts for a set of files once this many files of the set have been read.
     pub after: usize,
     /// The maximum number of outstanding requests, across all sets.
     pub requests: usize,
@@ -104,8 +105,8 @@ impl Plan {
         reads.len() < self.pace.after && reads.insert(file) && reads.len() == self.pace.after
     }
 
-    /// Adds the ordered files of a set. Restores start after `last`, the most recently read file, and wrap
-    /// around.
+    /// Adds a set of files to restore ahead. `files` is in order. The restores start after `last`, the most
+    /// recently read file, and continue at the start of `files` when they reach its end.
     pub fn add(&mut self, set: &str, mut files: Vec<Fid>, last: Fid) {
         let at = files.iter().position(|file| *file == last).unwrap_or(0);
         files.rotate_left(at);
@@ -126,8 +127,9 @@ impl Plan {
         self.sets.front()?.files.front().copied()
     }
 
-    /// Takes the file that [`Self::candidate`] has returned out of its set. `released` is the file's size in
-    /// bytes, or `None` if the file needs no restore. Returns `true` if the caller should submit a restore.
+    /// Removes one file from its set: the file that [`Self::candidate`] has returned. `released` is the
+    /// file's size in bytes, or `None` if the file needs no restore. Returns `true` if the caller should
+    /// submit a restore.
     pub fn looked(&mut self, released: Option<u64>) -> bool {
         let Some(mut set) = self.sets.pop_front() else { return false };
         let file = set.files.pop_front().filter(|file| !self.under_way.contains(file));
@@ -142,8 +144,8 @@ impl Plan {
         wanted.is_some()
     }
 
-    /// Drops all sets if `percent`, the used space of the file system, has reached the limit. Returns whether
-    /// any were dropped.
+    /// Drops all sets of files that wait to be restored ahead if `percent`, the used space of the file
+    /// system, has reached the limit. Returns whether any were dropped.
     pub fn space_used(&mut self, percent: u8) -> bool {
         if percent < self.pace.full {
             return false;

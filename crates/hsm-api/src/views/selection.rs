@@ -67,8 +67,8 @@ pub enum RequestState {
     Doubtful,
     /// Waiting for the result of the pre-dispatch check with the MDT.
     Asking,
-    /// A restore that only one mover can finish, and that mover is gone. The restore is failed at its MDT and
-    /// resubmitted.
+    /// Only one mover can finish this restore, and that mover is gone. The coordinator fails the restore at
+    /// its MDT and resubmits it.
     Bound,
     /// Recovered from the store, and held back until movers have had time to claim it.
     Settling,

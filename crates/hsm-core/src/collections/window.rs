@@ -17,7 +17,7 @@ pub(crate) struct Window {
 impl Window {
     fn advance(&mut self, length: Duration, now: Mono) {
         let nanos = (u64::try_from(length.as_nanos()).unwrap_or(u64::MAX) / BUCKET_COUNT as u64).max(1);
-        // Fast path: the bucket is usually unchanged, which can be checked without a division.
+        // Fast path: `now` is usually still in the current time bucket. This check needs no division.
         let begun = self.current.saturating_mul(nanos);
         if now.0 >= begun && now.0 - begun < nanos {
             return;

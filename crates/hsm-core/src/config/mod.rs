@@ -37,8 +37,8 @@ pub struct HsmConfig {
     pub reporting_hint: Option<String>,
     /// `reporting_schedule_interval_ms`. Zero disables progress lines and the removal of reporting files.
     pub reporting_interval: Duration,
-    /// The delays by which removes and archives yield to restores. A request that has waited longer than its
-    /// delay overtakes new restores, which prevents starvation.
+    /// Removes and archives are queued as if they had arrived later, by these delays. A request that has
+    /// waited longer than its delay overtakes new restores, which prevents starvation.
     pub ageing: Ageing,
     /// How long a recovered request without an assigned mover is held back, so that a mover that runs it can
     /// claim it.
@@ -158,7 +158,7 @@ impl Default for HsmConfig {
             keepalive_running_max: Duration::from_secs(7 * 86_400),
             keepalive_rate: 2000,
 
-            // Movers.
+            // Settings for movers.
             client_grace: Duration::from_secs(600),
             lease: Duration::from_secs(60),
             // Recovered requests are dispatched at once, without time for movers to claim them.

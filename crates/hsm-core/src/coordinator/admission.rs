@@ -161,7 +161,8 @@ impl Coordinator {
         let request = self.cx.table.at(handle);
         let key = request.key();
         if request.state == State::Running {
-            // The MDT expects the request to run again if the current attempt fails.
+            // If the current attempt fails, the request must run again, because the MDT is waiting for the
+            // result of this second delivery.
             self.cx.table.set_flags(handle, REDELIVERED);
             self.cx.counts.redeliveries += 1;
             tracing::info!(%key, "received a duplicate of a running request");

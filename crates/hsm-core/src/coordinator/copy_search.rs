@@ -70,8 +70,8 @@ impl Coordinator {
         effects.reply(peer.conn, Reply::Done);
     }
 
-    /// Returns the request that `done` refers to if it is a restore that found no copy, unless an MDT has
-    /// given its cookie to another request.
+    /// Returns the request that `done` refers to, if that request is a restore that found no copy. Returns
+    /// `None` if an MDT has given the restore's cookie to another request.
     fn restore_without_copy(&self, mover: MoverId, done: Done) -> Option<Handle> {
         let handle = self.cx.table.find_running(done.cookie, done.dfid, mover)?;
         let is_restore = self.cx.table.at(handle).kind == Kind::Restore;
@@ -96,7 +96,8 @@ impl Coordinator {
                 %key, mover = %self.dispatch.movers.at(mover).id, status = done.status,
                 "mover found no usable copy; trying another mover"
             );
-            // Remember the movers without a copy, and direct the restore to another one.
+            // Record which movers have found no copy, and direct the restore to a mover that has not tried
+            // yet.
             self.mdt.record_tried_movers(&mut self.cx, search, effects);
             self.dispatch.redirect(&self.cx, handle, tried);
             // If the MDT has delivered the request twice, the next attempt handles both deliveries. No extra

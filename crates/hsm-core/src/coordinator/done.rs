@@ -158,13 +158,14 @@ impl Coordinator {
         // A restarted MDT has given the request's cookie to the restore of another file. The MDT may have
         // applied the mover's completion to that restore.
         if let Some(taken) = self.mdt.taken_cookie(handle) {
-            // If the mover reported success, the MDT swaps the data of the two files.
+            // If the mover has reported success, the MDT may have swapped the data of this request's file
+            // with that of the restore's file.
             if done.status == SUCCESS {
                 return self.fail_as_maybe_swapped(handle, taken, effects);
             }
-            // In two cases, the error does not mean that the request has failed: the coordinator has sent the
-            // mover a cancel because of the reused cookie, or the request is a restore that the MDT no longer
-            // had. The request may still be needed.
+            // The mover has reported an error, but the request may still be needed in two cases. The
+            // coordinator may have caused the error, by sending the mover a cancel because of the reused
+            // cookie. Or the request is a restore that the MDT no longer had.
             if taken.is_interrupted || kind == Kind::Restore {
                 return self.investigate_completion(handle, Investigation::forgotten(), effects);
             }
@@ -256,8 +257,9 @@ impl Coordinator {
         }
     }
 
-    /// Records the result of a request that was not cancelled in the health of its mover and its archive, and
-    /// in the list of failed requests. Returns the next step for the request, which is still on its mover.
+    /// Records the result of a request that was not cancelled. The result updates the health of the mover,
+    /// the health of the archive, and the list of failed requests. Returns the next step for the request,
+    /// which is still assigned to its mover.
     fn record_result_and_decide(
         &mut self,
         handle: Handle,
@@ -270,8 +272,8 @@ impl Coordinator {
         let acknowledgement = self.acknowledgement(mover, at_mdt);
 
         // An error is not final in two cases: a restart of the MDT may have caused it, or a REMOVE found no
-        // copy and another mover may find one. This also applies to a request that was delivered twice,
-        // because a restart makes the MDT forget both deliveries.
+        // copy and another mover may find one. Both cases are checked even if the request was delivered
+        // twice, because a restart makes the MDT forget both deliveries.
         let for_mdt_error = self.mdt.investigation_for_error(&self.cx, handle, status, acknowledgement);
         let for_missing_copy = self.repeat_remove_on_other_mover(handle, status, effects);
         if let Some(investigation) = for_missing_copy.or(for_mdt_error) {
@@ -293,8 +295,8 @@ impl Coordinator {
         };
         self.update_mover_health(handle, status, archive_at_fault);
         if status == SUCCESS {
-            // The copy exists, so this counts against the other movers that did not find it, if there were
-            // any.
+            // The success proves that the copy exists. Count a miss against each other mover that has
+            // reported the copy as missing.
             self.blame_for_missed_copy(handle, mover);
         }
 

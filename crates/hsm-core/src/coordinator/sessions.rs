@@ -143,8 +143,8 @@ impl Coordinator {
         Ok(())
     }
 
-    /// Handles the claim to a request that is not in the table, because it has completed or the store has
-    /// lost it. Returns whether the mover may continue it.
+    /// Handles a mover's claim that it is running a request which is not in the table. Such a request has
+    /// either completed, or the store has lost it. Returns whether the mover may continue the request.
     ///
     /// If the claim is accepted, the request is admitted and started on this mover. An invalid request is not
     /// admitted, but the mover may still continue it.

@@ -64,8 +64,8 @@ impl Coordinator {
         }
 
         // A mover with the C coordinatool's client library can only be sent a cancel. The mover then reports
-        // an error under the reused cookie. That error makes the other file's restore fail, but the MDT swaps
-        // no data.
+        // an error under the reused cookie. That error fails the restore that now has the cookie, but the MDT
+        // swaps no data.
         if request.has(CANCELLING) {
             return;
         }
@@ -82,7 +82,7 @@ impl Coordinator {
     }
 
     /// Returns whether the coordinator has sent the request's mover a cancel because an MDT has reused the
-    /// cookie. Such a request must still be carried out.
+    /// cookie. Nobody has withdrawn such a request, so its work must still be done.
     pub(super) fn is_interrupted(&self, handle: Handle) -> bool {
         self.mdt.taken_cookie(handle).is_some_and(|taken| taken.is_interrupted)
     }

@@ -69,7 +69,8 @@ impl Coordinator {
         self.listed_movers.store_is_suspect |= self.cx.leadership.is_some();
     }
 
-    /// Starts waiting for the listed movers, after the store has been read.
+    /// Starts to wait until the movers that the store lists have reconnected. Called after the store has been
+    /// read.
     pub(super) fn await_listed_movers(&mut self, effects: &mut Effects) {
         // The store may have lost not only assignments, but also requests. When those requests are adopted
         // from an MDT's listing, they must also wait for the movers' claims.

@@ -15,7 +15,7 @@ use crate::ids::{HostId, Id, MoverId, TagId, TapeId};
 /// Whether a mover whose grace period has expired can be removed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ExpiredMover {
-    /// Requests are still queued for the mover.
+    /// The mover must be kept, because requests are still queued for it.
     StillAwaited,
     /// The scheduler no longer refers to the mover.
     Unused,
@@ -199,7 +199,8 @@ impl Dispatch {
         self.reindex_mover(cx, mover);
     }
 
-    /// Reviews the tapes of a mover that may take no more requests, so that other movers can use those tapes.
+    /// If the mover is not allowed any further request, schedules a review of its tapes, so that other movers
+    /// can use those tapes.
     pub(super) fn review_if_exhausted(&mut self, mover: MoverId) {
         if self.movers.at(mover).allowance == Some(0) {
             self.review_tapes_of(mover);

@@ -56,8 +56,8 @@ impl Dispatch {
         cx.table.enter(handle, State::Queued);
         cx.table.link(&mut self.classes.at_mut(class).list, before, handle);
 
-        // Update the counts of its share, tag and tape, and the position of the class among the other
-        // classes.
+        // Update the request counts of the class's share, tag and tape. Also re-sort the class among the
+        // other classes.
         self.count_in_share(cx, class, 1);
         self.resort_class(cx, class);
         self.count_queued(cx, class, 1);
@@ -119,8 +119,8 @@ impl Dispatch {
         self.count_queued(cx, class, change);
     }
 
-    /// Sets aside a detached request that does not fit into a mover's buffer, to wait for a mover with a
-    /// larger one.
+    /// Sets aside a detached request that does not fit into a mover's receive buffer. The request then waits
+    /// for a mover with a larger buffer.
     pub(super) fn set_oversized(&mut self, cx: &mut Context, handle: Handle) {
         cx.table.enter(handle, State::Oversized);
         self.list_oversized(cx, handle, true);

@@ -106,7 +106,8 @@ impl Dispatch {
             *running += u32::from(request.state == State::Running);
         }
 
-        // Each class has these counts, and only its own queued requests in its list.
+        // The counters of each class must match the counts above. The list of a class must contain only
+        // queued requests of that class.
         let mut queued = BTreeSet::new();
         for id in self.classes.ids() {
             let class = self.classes.at(id);
@@ -228,7 +229,8 @@ impl Dispatch {
             }
         }
 
-        // The search for a free slot examines a limited number of movers, so it can miss one among many.
+        // The search for a free slot examines only a limited number of movers, and can miss a slot if there
+        // are many movers. This check therefore runs only with few movers.
         if entry.is_connected_mover() && self.has_free_slot(mover) && self.available.everyone.connected < 32 {
             let waiting = self.tags.ids().find(|&tag| self.is_waiting_for(tag, mover));
             assert_eq!(waiting, None, "mover {} has a free slot while a tag is waiting for it", entry.id);

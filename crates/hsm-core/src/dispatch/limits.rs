@@ -63,7 +63,7 @@ impl Usage {
     }
 }
 
-/// The limits and the bytes that a running request is charged to.
+/// The limits against which a running request counts, and the number of bytes that it counts for.
 #[derive(Debug, Default)]
 struct Charge {
     groups: Box<[LimitGroup]>,
@@ -228,8 +228,8 @@ impl Dispatch {
         self.limited.waiting.insert(handle, group.clone());
         match until {
             Some(until) => self.wake_limit_at(until, group),
-            // The limit has capacity again, so the group may have no running request. Then no completion
-            // would wake the group, so set a timer.
+            // The limit already has free capacity, so it is possible that the group has no running request.
+            // In that case no completion would wake the group. Set a timer instead.
             None if self.obstacle(cx, &group).is_none() && !self.limited.review_times.is_set(&group) => {
                 self.wake_limit_at(cx.now.mono + RECHECK_INTERVAL, group);
             }
@@ -270,8 +270,8 @@ impl Dispatch {
             return;
         }
 
-        // A group without a state may start a whole burst. So keep the state until the rate limit allows a
-        // whole burst anyway.
+        // Once its state is deleted, a group may start a full burst of requests at once. Keep the state until
+        // the rate limit would allow a full burst anyway.
         let has_rate = limit_of(cx, group).is_some_and(|limit| limit.rate.is_some());
         let full_at = usage.bucket.full_at();
         if has_rate && full_at > cx.now.mono {

@@ -79,7 +79,8 @@ pub(crate) struct Scan {
     step_end: ClassId,
     end: ClassId,
     failed_requests: u32,
-    /// Since when the current class has had no eligible mover, once that has been determined.
+    /// The time since which the current class has had no eligible mover. `None` until the scan has found that
+    /// the class has no such mover.
     without_mover_since: Option<Mono>,
 }
 
@@ -197,8 +198,8 @@ impl Dispatch {
         }
     }
 
-    /// Updates the state of a class and logs a warning if one is due. Returns since when the class has had no
-    /// eligible mover, or `None` if it has one.
+    /// Updates the state of a class and logs a warning if one is due. Returns the time since which the class
+    /// has had no eligible mover, or `None` if the class has such a mover.
     ///
     /// The time is that of the first scan that found the class without a mover. A class without queued
     /// requests also gives `None`.
@@ -209,7 +210,8 @@ impl Dispatch {
             return None;
         }
 
-        // Compare the key, because the id of a removed class may have been reused.
+        // The entry may belong to a removed class that had the same id. If its class key differs, replace the
+        // entry.
         let now = cx.now.mono;
         let entry = self.no_mover.by_class.entry(id).or_insert(Entry { key, since: now, last_warning: None });
         if entry.key != key {

@@ -40,7 +40,7 @@ pub(crate) struct Deficits {
 /// One request in the unit of deficits. A deficit is how far a priority class is behind its guaranteed
 /// percentage. A class that is at least one request behind goes first.
 const ONE_REQUEST: i64 = 100;
-/// The maximum deficit or surplus of a priority class.
+/// The maximum deficit or surplus of a priority class: 100 requests.
 const MAX_DEFICIT: i64 = 100 * ONE_REQUEST;
 
 impl Dispatch {
@@ -175,9 +175,9 @@ pub(super) const NO_TURN: u64 = 0;
 /// Orders the candidates of one priority class. The lowest goes first.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct CandidateOrder {
-    /// The virtual time of the next turn of the request's fair share.
+    /// The virtual time at which the request's share has its next turn under fair share.
     pub turn: u64,
-    /// Since when the request has been waiting, in nanoseconds on the monotonic clock.
+    /// The time at which the request began to wait, in nanoseconds on the monotonic clock.
     pub waiting_since: u64,
     /// The request's unique timestamp, which orders requests that were admitted in the same step.
     pub timestamp: i64,

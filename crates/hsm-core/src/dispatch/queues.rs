@@ -152,7 +152,7 @@ impl PriorityQueue {
         }
     }
 
-    /// Returns since when the oldest request of all classes has been waiting.
+    /// Returns the time at which the oldest request in this queue's classes began to wait.
     pub(super) fn oldest_since(&self) -> Option<u64> {
         let plain = self
             .by_turn

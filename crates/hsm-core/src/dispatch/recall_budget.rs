@@ -23,7 +23,7 @@ pub(super) struct Day(i64);
 #[derive(Debug, Default, Serialize, Deserialize)]
 struct DailyUsage {
     day: Day,
-    /// By the name of the destination.
+    /// The bytes that have been counted on that day, by the name of the destination.
     bytes: BTreeMap<String, u64>,
 }
 

@@ -22,8 +22,9 @@ use crate::effect::Effects;
 use crate::ids::Handle;
 use crate::recalls::{RecallStage, RecallSummary, RecallWait};
 
-/// The next check comes after this fraction of the time that the request has waited so far. Recalls take
-/// anything from a minute to two days, and each check costs a few requests to the archive.
+/// The delay until a restore's next check is the time that the restore has waited so far, divided by this
+/// number. Recalls take anything from a minute to two days, and each check costs a few requests to the
+/// archive.
 const CHECK_DELAY_DIVISOR: u32 = 4;
 const MIN_CHECK_DELAY: Duration = Duration::from_secs(2);
 const MAX_CHECK_DELAY: Duration = Duration::from_secs(15 * 60);
@@ -115,9 +116,10 @@ impl Dispatch {
             }
         }
 
-        // A permit allows one recall, and is used up once that recall is running. If the copy becomes cold
-        // again, its next recall must be counted too. If an archive server never reports a running recall,
-        // the mover repeats the recall request at each check, under the same permit.
+        // A permit allows one recall. Drop the permit once that recall is running, so that a second recall is
+        // counted too if the copy becomes cold again. If an archive server never reports that the recall is
+        // running, the permit stays. The mover then repeats the recall request at each check, under the same
+        // permit.
         if cause == DeferralCause::Recalling {
             recall.permitted_on = None;
         }
@@ -128,8 +130,8 @@ impl Dispatch {
         } else if matches!(cause, DeferralCause::RecallStarted | DeferralCause::Recalling) {
             RecallStage::Running
         } else if self.recall_permit(cx, handle).is_some() || cx.store_full {
-            // Issue no new permit: either the old permit is still valid, or the full store could not record a
-            // new one.
+            // Issue no new permit. Either the old permit is still valid, or the store is full and cannot
+            // record a new permit.
             RecallStage::Starting
         } else if self.recalls.permit(cx, handle) {
             return self.enqueue(cx, handle, QueuePosition::Front);

@@ -40,7 +40,8 @@ pub(crate) struct WorkListDraft {
     waiting_priorities: [bool; PRIORITIES],
     /// The class (queue) from which the reply must take its first request.
     first_class: Option<ClassId>,
-    /// The sources of the current kind, each with this mover's remaining quota.
+    /// The queues from which the mover may take requests of the kind that is being added. Each entry has the
+    /// number of requests that the mover may still take from it.
     sources: Vec<Source>,
     /// The class of the request that [`Dispatch::take_next_request`] returned last, and the entry of
     /// `sources` from which it came.
@@ -80,18 +81,19 @@ impl WorkListDraft {
         is_buffer_full || self.set_aside >= MAX_SET_ASIDE
     }
 
-    /// Records that the request which was taken last is set aside instead of dispatched.
+    /// Counts one more request that was taken for this reply, but was then set aside instead of dispatched.
     pub(crate) fn set_aside(&mut self) {
         self.set_aside += 1;
     }
 }
 
 impl Dispatch {
-    /// Finds the most urgent request for the mover of an empty draft, and gives the draft that request's
-    /// archive id and flags.
+    /// Starts a work list in `draft`, which must be empty. Finds the most urgent request that the mover may
+    /// take, and gives the list that request's archive id and flags.
     ///
-    /// Returns `None` if there is no work for the mover, or if the draft has set aside too many requests. If
-    /// the first request is on a tape that is waiting for a mover, the tape is assigned to this mover.
+    /// Returns `None` if there is no work for the mover, or if too many requests have been set aside for this
+    /// list. If the first request is on a tape that is waiting for a mover, the tape is assigned to this
+    /// mover.
     pub(crate) fn begin_work_list(
         &mut self,
         cx: &mut Context,
@@ -139,7 +141,8 @@ impl Dispatch {
         Some(WorkListStart { first_kind: key.kind, oversized })
     }
 
-    /// Starts to add requests of `kind`. Returns `false` if the draft cannot take more requests.
+    /// Prepares to add requests of `kind` to the work list in `draft`. Returns `false` if the list is full,
+    /// or if its mover does not serve its archive.
     pub(crate) fn begin_kind(&self, cx: &Context, draft: &mut WorkListDraft, kind: Kind) -> bool {
         let open = !draft.full && self.serves_archive(draft.mover, draft.archive_id);
         if open {
@@ -183,9 +186,9 @@ impl Dispatch {
     /// Detaches and returns the mover's next request of `kind`. The caller must dispatch it
     /// ([`Self::account_dispatch`]) or set it aside before the next call.
     ///
-    /// Returns `None` if no request is left for the mover, or if the mover or the draft can take no more. On
-    /// the way, it may assign a tape to the mover, and it sets aside requests that are too large for its
-    /// buffer.
+    /// Returns `None` if no request is left for the mover, or if the mover or the work list in `draft` can
+    /// take no more. This function may also assign a tape to the mover. It sets aside requests that are too
+    /// large for the mover's buffer.
     pub(crate) fn take_next_request(
         &mut self,
         cx: &mut Context,
@@ -295,7 +298,8 @@ impl Dispatch {
         draft.last_taken = Some(ClassOffer { source, class });
     }
 
-    /// Mounts the tape of `class` on the draft's mover. Returns the index of the new source for that tape.
+    /// Assigns the tape of `class` to the mover for which `draft` is being built. Adds the tape to
+    /// `draft.sources`, and returns its index there.
     fn mount_as_source(
         &mut self,
         cx: &Context,

@@ -123,7 +123,8 @@ impl Dispatch {
         !offer.has_binary_data || self.movers.at(mover).features.binary_data
     }
 
-    /// Returns whether a mover that is waiting for such requests can take this one.
+    /// Returns whether `mover` can take the offered request. The mover must already be waiting for requests
+    /// of that kind and archive id.
     fn accepts(&self, cx: &Context, mover: MoverId, offer: &Offer<'_>) -> bool {
         let key = offer.key;
         let can_read_tape = key.tape.is_none()

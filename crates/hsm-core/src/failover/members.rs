@@ -16,7 +16,8 @@ pub(super) struct Peer {
     pub record: Member,
     /// When the record was first read with its current content.
     pub changed_at: Mono,
-    /// Since when the daemon has been updating its record in time and has reported no problem.
+    /// The time since which this daemon has been healthy: it has updated its record in time, and has reported
+    /// no problem.
     healthy_since: Option<Mono>,
 }
 

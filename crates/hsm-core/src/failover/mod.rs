@@ -106,8 +106,8 @@ pub enum Finish {
     /// The lease was lost, or the store could not keep redis up to date. The daemon has saved its requests on
     /// its own disk, and takes the lease again unless another daemon has taken it.
     Interrupted,
-    /// The term could not start, because redis did not accept the queue for this reason. As after
-    /// `Interrupted`, the lease is not released: only this daemon's disk has all requests.
+    /// The term could not start, because redis did not accept the queue. The string gives the reason. As
+    /// after `Interrupted`, the lease is not released: only this daemon's disk has all requests.
     NotStored(String),
     /// The term could not start, for this reason. The lease is released, so that a standby can try.
     Failed(String),
@@ -139,8 +139,8 @@ pub struct Term {
     pub epoch: Epoch,
     /// No message may be sent after this time, unless [`Effect::Extend`] moves it.
     pub valid_until: Mono,
-    /// The redis master that granted the lease, as in [`Observation::process`]. The term must keep its queue
-    /// there.
+    /// The redis master that granted the lease, as in [`Observation::process`]. The term must store its queue
+    /// in that same redis process.
     pub redis_process: String,
     /// Whether redis is known to have every assignment that a mover has received.
     pub intact: bool,
@@ -153,9 +153,9 @@ pub struct Term {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Predecessor {
     pub name: String,
-    /// The UUID of its Lustre client mount.
+    /// The UUID of the predecessor's Lustre client mount.
     pub lustre_client: Option<String>,
-    /// One of the addresses on which that daemon was listening, as `HOST:PORT`.
+    /// One of the addresses on which the predecessor was listening, as `HOST:PORT`.
     pub address: Option<String>,
 }
 

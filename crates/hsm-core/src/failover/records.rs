@@ -27,8 +27,8 @@ pub struct Lease {
     pub mover_lease_ms: u64,
     /// The term has recovered the queue and is serving.
     pub serving: bool,
-    /// The next term can trust this redis process. Either it has every assignment that a mover has received,
-    /// or it has a record which states that assignments may be missing.
+    /// The next term can trust this redis process. Either redis has every assignment that a mover has
+    /// received, or a record in redis states that assignments may be missing.
     #[serde(rename = "complete")]
     pub has_all_assignments: bool,
     /// The term may dispatch removes: the store has an assignment for every remove that a mover is running.
@@ -52,7 +52,7 @@ pub struct Identity {
     pub tls_address: Option<String>,
     /// `HOST:PORT` of the API (`api_listen`).
     pub api_address: Option<String>,
-    /// The UUID of its Lustre client mount, under which the MDTs list its requests.
+    /// The UUID of the daemon's Lustre client mount. The MDTs list the daemon's requests under this UUID.
     pub lustre_client: Option<String>,
 }
 

@@ -59,7 +59,7 @@ pub(super) struct Bound {
     mover: Option<Box<str>>,
     /// The MDT delivered the restore again under the same cookie, and this delivery is not bound to a mover.
     was_redelivered_unbound: bool,
-    /// The MDT did not know the restore when it was failed.
+    /// When the coordinator sent the error completion for the restore, the MDT did not know the restore.
     was_unknown_when_failed: bool,
     tries: u32,
 }

@@ -196,8 +196,8 @@ impl Mdt {
             && cx.keepalive_interval().is_some()
             && !self.restart_checks.is_confirmed(request, cx.now.mono);
 
-        // Another request may have archived the file while this one waited. Changes from before the daemon's
-        // start are unknown, so they must be assumed.
+        // Another request may have archived the file while this one waited. The daemon has no record of
+        // changes from before its start, so it assumes a change if this request may be older than that start.
         let may_be_archived = is_archive
             && (request.has(MAY_PREDATE_DAEMON)
                 || self.recent_changes.may_have_changed(request.fid, request.queued));
@@ -230,8 +230,9 @@ impl Mdt {
     /// Returns `errno`, or EALREADY if failing the request with `errno` could damage its file.
     ///
     /// Failing an ARCHIVE marks the file dirty even if it has been archived in the meantime. If the file is
-    /// also released, it can never be restored (Lustre `hsm_cdt_request_completed`, since LU-19829). Another
-    /// ARCHIVE of the file counts too, because a mover may complete it before the error reaches the MDT.
+    /// also released, it can never be restored (Lustre `hsm_cdt_request_completed`, since LU-19829). The same
+    /// danger exists while a mover may be running another ARCHIVE of the file, because that ARCHIVE may
+    /// succeed before the error reaches the MDT.
     pub(super) fn harmless_error(&self, cx: &Context, handle: Handle, errno: i32) -> i32 {
         let request_facts = self.request_facts(cx, handle);
         let with_mover = request_facts.kind == Kind::Archive && cx.table.may_have_running_archive(handle);
@@ -415,8 +416,8 @@ impl Mdt {
 
         let handle = cx.table.find(key)?;
         let check = self.checks.by_request.answered_by(&handle, number)?;
-        // The periodic keepalives get the same kind of reply, so this reply may not be for a query of the
-        // check.
+        // The check may not be waiting for this reply. For example, the reply may belong to a periodic
+        // keepalive.
         let was_awaited = match *answer {
             LustreAnswer::KeptAlive { errno, .. } => check.keepalive.set_answer(errno),
             LustreAnswer::State { state, .. } => check.state.set_answer(state),
@@ -464,8 +465,8 @@ impl Mdt {
                     "the archived copy has already been removed; completing the REMOVE successfully without \
                      a mover"
                 );
-                // Nothing is in doubt here. An investigation is started only because it sends the success to
-                // the MDT, and repeats it until the MDT accepts it.
+                // The MDT need not be asked about this request. An investigation is used only to send the
+                // success to the MDT, because it repeats the call until the MDT accepts the success.
                 Decision::Investigate(handle, Investigation::new(InvestigationStage::ReportRemoval))
             }
 

@@ -119,7 +119,7 @@ impl RequestFacts {
         match state {
             None | Some(Err(ENOSYS)) => CheckResult::Dispatch,
             Some(Ok(state)) => self.evaluate_file_state(state),
-            // The file was deleted. A REMOVE whose copy is known to be gone too needs no mover. Every other
+            // The file was deleted. A REMOVE needs no mover if the copy is also known to be gone. Every other
             // request is dispatched.
             Some(Err(ENOENT)) if self.kind == Kind::Remove && self.is_copy_gone => {
                 CheckResult::CopyAlreadyGone

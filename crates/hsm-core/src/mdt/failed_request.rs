@@ -53,7 +53,7 @@ pub(crate) struct Failure {
     /// The errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
     pub stage: RetryStage,
-    /// Path of a released file of which the archive has no copy.
+    /// The path of the file, if the file is released and the archive has no copy of it.
     pub path_of_lost_copy: Option<String>,
     /// Path of a released file whose copy was not found, while some movers of the archive could not be tried.
     pub(super) path_of_unfound_copy: Option<String>,

@@ -17,8 +17,8 @@ use crate::table::State;
 
 /// The maximum number of unanswered queries about lost requests.
 const MAX_UNANSWERED: usize = 128;
-/// The delay before the MDT is queried again about an unknown request. If the MDT fails to deliver a list, it
-/// reports those requests as unknown until it sends them again.
+/// The delay before the MDT is queried again about an unknown request. If the MDT fails to deliver a list of
+/// requests, it reports the requests of that list as unknown until it sends them again.
 const CONFIRM_AFTER: Duration = Duration::from_secs(30);
 const FIRST_RETRY: Duration = Duration::from_secs(1);
 

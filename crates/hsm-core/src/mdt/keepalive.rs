@@ -56,8 +56,8 @@ pub(crate) struct KeepAlive {
     /// The requests with an unanswered keepalive.
     unanswered: BTreeSet<RequestKey>,
     by_sequence: BTreeMap<u64, u32>,
-    /// Samples of (time, sequence number). A request that was dispatched up to that sequence number has been
-    /// running since that time or longer.
+    /// Samples of (time, sequence number). If a running request was dispatched with a sequence number up to
+    /// that of a sample, it has been running at least since the time of that sample.
     marks: VecDeque<(Mono, u64)>,
     /// Requests dispatched up to this sequence number have exceeded `keepalive_running_max`.
     too_old: u64,
@@ -212,7 +212,8 @@ impl Mdt {
                 self.log_slow_round(cx, elapsed, interval);
                 now + THROTTLE_DELAY
             }
-            // A deadline just after now continues in a separate step, so that other events are not delayed.
+            // Set the deadline to just after now. The sweep then continues in a separate step, so that other
+            // events are not delayed.
             Sweep::Unfinished => Mono(now.0 + 1),
             Sweep::ReachedTarget => {
                 if target == capacity {

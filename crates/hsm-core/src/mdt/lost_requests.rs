@@ -75,10 +75,11 @@ pub(crate) struct Investigation {
     pub(super) status: i32,
     /// The mover that reported that error.
     pub(super) mover: String,
-    /// The MDT has rejected a completion of this request before. If the MDT still has the request, the
-    /// coordinator fails it there.
+    /// This is the second failed attempt at the restore. If the MDT still has the restore, the coordinator
+    /// itself reports the error to the MDT.
     pub(super) is_last_attempt: bool,
-    /// The MDT did not know the restore when its mover completed it, so `status` says nothing about its copy.
+    /// The MDT did not know the restore when its mover completed it, so `status` does not show whether the
+    /// file's copy exists.
     pub was_rejected: bool,
 }
 
@@ -113,7 +114,7 @@ pub(crate) struct Investigations {
     pub(super) second_copytool: SecondCopytoolDetector,
 }
 
-/// An error of a mover that has caused an investigation.
+/// An error that a mover has reported, and for which an investigation was started.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) struct InvestigatedError {
     pub fid: Fid,

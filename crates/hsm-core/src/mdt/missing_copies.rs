@@ -187,8 +187,8 @@ impl Mdt {
         }
     }
 
-    /// Handles the MDT's reply about a file without a copy. The reply has the file's path if the file is
-    /// released.
+    /// Handles the MDT's reply to the query whether a file is still released. That query is sent after a
+    /// restore has found no copy. The reply has the file's path if the file is released.
     pub(super) fn missing_copy_answered(
         &mut self,
         reply: MdtReply<Result<Option<String>, i32>>,
@@ -212,11 +212,12 @@ impl Mdt {
         Decision::NoAction
     }
 
-    /// Decides the next step for a released file of which the tried movers found no copy.
+    /// Decides the next step for a released file. None of the movers that have been tried has found its copy.
     ///
-    /// The restore is resubmitted for another mover, or the search stops until one is available, or the copy
-    /// is recorded as lost. `untried` gets the names of the tried movers, and returns whether the archive has
-    /// another mover. Does nothing if the request is no longer in the list of failed requests.
+    /// There are three outcomes: the restore is resubmitted for another mover, the search stops until another
+    /// mover is available, or the copy is recorded as lost. `untried` gets the names of the tried movers, and
+    /// returns whether the archive has another mover. Does nothing if the request is no longer in the list of
+    /// failed requests.
     pub(crate) fn decide_missing_copy(
         &mut self,
         cx: &Context,
@@ -236,8 +237,8 @@ impl Mdt {
                 self.retry_now(cx, target, effects);
             }
 
-            // This is no proof of a loss. `review_missing_copies` continues the search when a mover becomes
-            // available.
+            // Some movers have not been tried, so the copy does not count as lost. `review_missing_copies`
+            // continues the search when a mover becomes available.
             UntriedMover::Available | UntriedMover::Unavailable => {
                 tracing::warn!(
                     %fid, path, tried,

@@ -1,5 +1,5 @@
-//! Decides from the HSM state of its file whether a request under investigation (`restarts.rs`) still has to
-//! run.
+//! Decides whether a request under investigation (`restarts.rs`) still has to run. The decision depends on
+//! the HSM state of the request's file.
 
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::errno::{ENOENT, ENOSYS};
@@ -140,8 +140,8 @@ impl Mdt {
         let key = request.key();
 
         match stage {
-            // The MDT has reported the request as unknown once. A request from a saved list may never have
-            // been on this MDT, so query the MDT's log.
+            // So far, one reply of the MDT has reported the request as unknown. A request from a saved list
+            // may never have been on this MDT, so query the MDT's log.
             InvestigationStage::CheckFileBeforeConfirming if request.has(UNCONFIRMED_BY_MDT) => {
                 self.enter_stage(cx, handle, InvestigationStage::CheckLogForUnconfirmed)
             }
@@ -156,7 +156,8 @@ impl Mdt {
                     self.await_redelivery(cx, handle);
                 }
                 // With failover, the REMOVE may have completed under another daemon, and the file may have
-                // been archived again since. The MDT's log has the REMOVE only if it is still open.
+                // been archived again since. Query the MDT's log, which has the REMOVE only if the REMOVE has
+                // not completed.
                 Kind::Remove if cx.leadership.is_some() && !self.is_copy_gone(cx, handle) => {
                     self.enter_stage(cx, handle, InvestigationStage::CheckLogBeforeResubmit);
                 }

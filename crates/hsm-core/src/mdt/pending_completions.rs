@@ -83,8 +83,8 @@ impl PendingCompletions {
         self.by_key.contains_key(key)
     }
 
-    /// Returns whether this file has a pending completion that would damage the file if an ARCHIVE succeeded
-    /// before the MDT has accepted that completion.
+    /// Returns whether the file has a harmful pending completion. Such a completion damages the file if an
+    /// ARCHIVE succeeds before the MDT has accepted the completion.
     pub(super) fn would_harm(&self, fid: Fid) -> bool {
         !self.harmful.is_empty() && self.harmful.range((fid, 0)..=(fid, u64::MAX)).next().is_some()
     }
@@ -190,7 +190,8 @@ impl Mdt {
         }
     }
 
-    /// Fails a cancelled request at its MDT with the errno for a cancel of which the MDT has no record.
+    /// Fails a cancelled request at its MDT. The MDT has no record of the cancel, so the errno is the same as
+    /// for an operator's cancel.
     pub(crate) fn fail_without_cancel_record(&mut self, cx: &Context, handle: Handle, effects: &mut Effects) {
         let errno = self.cancel_error(cx, handle, CancelledBy::Operator);
         self.fail_at_mdt(cx, cx.table.item(handle), errno, effects);
@@ -251,8 +252,8 @@ impl Mdt {
         errno: i32,
         effects: &mut Effects,
     ) -> Decision {
-        // Only error completions are pending here. The coordinator reports a success only for a REMOVE whose
-        // copy was already gone.
+        // `pending_completions` holds only error completions. A reply without an entry may belong to the one
+        // success that the coordinator itself reports: that of a REMOVE whose copy was already gone.
         let Some(completion) = self.pending_completions.by_key.get(&key) else {
             return self.removal_report_answered(cx, key, errno, effects);
         };
@@ -275,8 +276,8 @@ impl Mdt {
             _ => tracing::error!(%key, errno, "MDT did not accept the completion of the request; giving up"),
         }
 
-        // A restore that was bound to a lost mover is failed only so that it can be resubmitted, which
-        // follows now.
+        // If the request is a restore that was bound to a lost mover, resubmit it now. The coordinator has
+        // failed such a restore only to make the resubmission possible.
         self.resubmit_if_bound(cx, key, errno, effects)
     }
 

@@ -22,7 +22,7 @@ struct Change {
 #[derive(Debug, Default)]
 pub(super) struct RecentChanges {
     files: Recent<Fid, Change>,
-    /// The time since which `files` is complete. Older entries have been evicted.
+    /// `files` has every change after this time. Older entries have been evicted.
     since: Mono,
 }
 

@@ -445,7 +445,8 @@ fn compare_known(cx: &Context, run: &mut Reconciliation, handle: Handle, record:
 /// Records a difference if the request should have been in the listing but was not.
 fn add_difference_if_unlisted(cx: &Context, run: &mut Reconciliation, handle: Handle) {
     let request = cx.table.at(handle);
-    // Lost and bound requests are already being handled with the MDT.
+    // Other code already queries the MDT about a request that is under investigation, and about a restore
+    // that is bound to a lost mover.
     if matches!(request.state, State::Investigating | State::BoundToLostMover)
         || request.timestamp >= run.started_at
         || run.is_listed(handle)

@@ -12,7 +12,8 @@ use coordinatool_base::time::Mono;
 use super::dispatch_checks::CHECK_LIFETIME;
 use crate::table::Request;
 
-/// The number of FID sequences above which expired entries are dropped.
+/// The maximum number of entries in `RestartChecks::uptimes`, which has one entry per FID sequence. When the
+/// map is full, its expired entries are dropped.
 const MAX_SEQUENCES: usize = 1024;
 
 /// A period during which an MDT did not restart.
@@ -27,7 +28,8 @@ struct Uptime {
 /// Evidence that the MDTs have not restarted.
 #[derive(Debug, Default)]
 pub(super) struct RestartChecks {
-    /// By FID sequence: all files of one sequence are on the same MDT.
+    /// For each FID sequence, a period during which its MDT did not restart. All files of one sequence are on
+    /// the same MDT.
     uptimes: BTreeMap<u64, Uptime>,
     /// When an MDT last rejected the completion of a request as unknown.
     suspected_at: Option<Mono>,

@@ -61,19 +61,20 @@ impl Mdt {
             return Decision::NoAction;
         }
 
-        // In most stages, the evidence ends the investigation.
+        // The MDT has shown that it knows the request. In most stages, that ends the investigation.
         let has_open_query = self.investigations.open_queries.get(&handle).is_some();
         let Some(investigation) = self.investigations.by_request.get_mut(&handle) else {
             return Decision::RequeueAtFront(handle);
         };
         match investigation.stage {
-            // A resubmission is in progress and may create a second request. The request is requeued after
-            // its reply.
+            // A resubmission is in progress and may create a second request. The original request is requeued
+            // once the MDT has replied to the resubmission.
             InvestigationStage::Resubmit if has_open_query => investigation.was_redelivered = true,
-            // This stage replaces a request that the MDT still has, so the evidence changes nothing.
+            // This stage replaces a request that the MDT still has. The MDT is therefore expected to know the
+            // request, and the investigation continues.
             InvestigationStage::ReplaceArchive => {}
-            // A mover has completed the request, so the evidence may predate that completion. Remember the
-            // evidence anyway, because the MDT may really have delivered the request again.
+            // A mover has completed the request, and the MDT's reply or delivery may be from before that
+            // completion. Set the mark anyway, because the MDT may really have delivered the request again.
             InvestigationStage::CheckFileAfterAttempt | InvestigationStage::ReportRemoval => {
                 investigation.was_redelivered = true
             }
@@ -183,8 +184,8 @@ impl Mdt {
 }
 
 /// Returns whether a request that the MDT does not know is a second delivery of completed work, which must
-/// not be resubmitted. A restore is exempt: a restarting MDT does not yet know the ones that it will deliver
-/// again.
+/// not be resubmitted. The result is always `false` for a restore, because a restarting MDT does not yet know
+/// the restores that it will deliver again.
 pub(super) fn is_duplicate_delivery(request: &Request) -> bool {
     request.has(MAY_BE_DUPLICATE) && request.kind != Kind::Restore
 }

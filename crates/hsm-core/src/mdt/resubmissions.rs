@@ -41,7 +41,8 @@ impl Mdt {
         };
         let action = cx.table.at(handle).kind.action();
         match logged {
-            // The request is real. Continue as for any request that the MDT has reported as unknown once.
+            // The log shows that the request exists on this MDT. Continue as for any other request after the
+            // MDT's first reply that the request is unknown.
             Ok(Some(logged)) if logged == action => {
                 cx.table.clear_flags(handle, UNCONFIRMED_BY_MDT);
                 self.confirm_loss_later(cx, handle);
@@ -60,7 +61,8 @@ impl Mdt {
         Decision::NoAction
     }
 
-    /// Resubmits a REMOVE that the MDT has forgotten but still logs, and drops one that has completed.
+    /// Handles a REMOVE that the MDT has forgotten. Resubmits the REMOVE if it is still in the MDT's log, and
+    /// drops it if it has completed.
     ///
     /// `logged` is the action that the log has for the file. After a transient error, the query is repeated.
     /// After any other error except ENOENT, the REMOVE is dropped too.
@@ -128,7 +130,7 @@ impl Mdt {
                 Decision::RequeueAtFront(handle)
             }
 
-            // The new request arrives with a cookie of its own.
+            // Drop the old request. The MDT will deliver the new request under a new cookie.
             SUCCESS => {
                 tracing::info!(%key, "resubmitted the forgotten request");
                 cx.counts.requested_again += 1;
@@ -151,7 +153,7 @@ impl Mdt {
                 Decision::Drop(handle)
             }
 
-            // Keep it as a failed request, so that an operator sees it and can retry it.
+            // Add the request to the list of failed requests, so that an operator sees it and can retry it.
             _ => {
                 tracing::error!(%key, errno, "MDT rejected the resubmitted request; dropping it");
                 cx.counts.given_up += 1;
@@ -161,13 +163,13 @@ impl Mdt {
         }
     }
 
-    /// Handles the MDT's reply to the new request that replaces an ARCHIVE which it still has.
+    /// Handles the MDT's reply to a resubmission that replaces an ARCHIVE. The MDT still has the old ARCHIVE.
     ///
     /// The replacement is needed because a REMOVE has cleared the file's flag `exists`. The MDT sets that
-    /// flag only when it sends a request, and never marks a file without it dirty.
+    /// flag only when it sends a request. A file that lacks the flag is never marked dirty.
     ///
-    /// The old request is failed with EALREADY even if the resubmission succeeded. Only a transient error
-    /// keeps it: the resubmission is then repeated for up to a week.
+    /// The old request is failed with EALREADY even if the resubmission succeeded. The old request stays only
+    /// after a transient error: the resubmission is then repeated for up to a week.
     fn replacement_answered(
         &mut self,
         cx: &mut Context,

@@ -51,7 +51,8 @@ pub(super) enum FollowUp {
     OtherMover,
     /// Resubmit the request, up to `retry_limit` times.
     Retry,
-    /// Like `Retry`, but the archive may be at fault, so ENOENT does not mean that the file was deleted.
+    /// Like `Retry`, but the archive may have caused the error. The error ENOENT then does not prove that the
+    /// file was deleted.
     RetryArchiveSuspected,
     /// Resubmit the request regardless of `retry_limit`, because its archive is at fault.
     RetryWithoutLimit,
@@ -284,8 +285,9 @@ impl Mdt {
         self.resubmit_due_failures(cx, effects);
     }
 
-    /// Corrects an entry that was wrongly marked as being retried. The retry had found the failed request
-    /// still in the table, and had mistaken it for a new attempt. That request has now ended.
+    /// Corrects an entry in the list of failed requests that is wrongly marked as `Retrying`. This happens if
+    /// the retry became due while the failed request was still in the table. The retry code then mistook that
+    /// request for a new attempt. Call this when that request has ended.
     pub(crate) fn retry_was_not_started(&mut self, cx: &Context, target: Target, effects: &mut Effects) {
         let limit = cx.config.retry_limit;
         let Some(failure) =
@@ -398,9 +400,9 @@ impl Mdt {
         self.schedule_retries(cx);
     }
 
-    /// Resubmits a failed request whose retry is due. Nothing is sent if the table already has a request for
-    /// the same file, action and archive, which then counts as the retry. The retry is given up if it would
-    /// undo a newer request for the file.
+    /// Resubmits a failed request whose retry is due. If the table already has a request for the same file,
+    /// action and archive, that request counts as the retry and nothing is sent. The retry is given up if it
+    /// would undo a newer request for the file.
     fn resubmit_failed(&mut self, cx: &mut Context, target: Target, effects: &mut Effects) {
         // Skip the resubmission if a request for the same action has arrived in the meantime.
         let (fid, _, _) = target;

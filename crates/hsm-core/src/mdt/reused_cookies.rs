@@ -1,13 +1,13 @@
 //! Stops a request from using its cookie once the MDT has given that cookie to another request.
 //!
 //! A restarted MDT continues after the highest cookie in its log (Lustre `hsm_restore_cb`), so it repeats the
-//! cookies of requests that were purged, have expired, or were not yet on its disk. It finds a request by the
-//! cookie alone, and takes the FID of a restore's first progress report for the file that holds the restored
-//! data (`mdt_hsm_update_request_state`). If a RESTORE has the cookie, a keepalive of the old request
-//! therefore succeeds, and its completion swaps the data of the two files.
+//! cookies of requests that were purged, have expired, or were not yet on its disk. The MDT finds a request
+//! by the cookie alone. It assumes that the FID in a restore's first progress report names the file that
+//! holds the restored data (`mdt_hsm_update_request_state`). If a RESTORE has the cookie, a keepalive of the
+//! old request therefore succeeds, and its completion swaps the data of the two files.
 //!
-//! The MDT delivers that RESTORE to the coordinator, which then knows that the old request's cookie is
-//! *taken*, and never names it again.
+//! The MDT delivers that RESTORE to the coordinator, which then marks the old request's cookie as *taken*.
+//! The coordinator never again sends that cookie for the old request.
 //!
 //! An outdated store can also return a request after another daemon has received the RESTORE. The first
 //! keepalive of such a request therefore names a *decoy*: a FID on the same MDT that belongs to no file.
@@ -47,7 +47,7 @@ enum Doubt {
     Taken(TakenCookie),
 }
 
-/// The cookie of a request belongs to a RESTORE by now.
+/// Records that the MDT has given a request's cookie to another request, which is a RESTORE.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) struct TakenCookie {
     /// The file of the RESTORE.
@@ -124,9 +124,9 @@ impl Mdt {
     /// Marks the cookie of a request as unverified, because the request comes from a store that may be
     /// outdated.
     ///
-    /// A RESTORE is not marked, because it is safe without a decoy. If its cookie now belongs to another
-    /// restore, the keepalive binds that other restore to this request's file. The MDT then rejects the FID
-    /// of the volatile file.
+    /// A RESTORE is not marked, because its keepalive can safely name the real file instead of a decoy (a FID
+    /// that belongs to no file). If its cookie now belongs to another restore, the keepalive binds that other
+    /// restore to this request's file. The MDT then rejects the FID of the volatile file.
     pub(crate) fn distrust_cookie(&mut self, cx: &Context, handle: Handle) {
         if cx.config.ask_lustre && cx.table.at(handle).kind != Kind::Restore {
             self.reused_cookies.doubts.insert(handle, Doubt::Unverified);
@@ -144,13 +144,13 @@ impl Mdt {
         self.reused_cookies.doubts.insert(handle, Doubt::Taken(taken));
     }
 
-    /// Corrects the reply to a keepalive whose cookie a restarted MDT may have given to another request: for
-    /// such a cookie, the result is ENOENT. Every reply must pass through here first, and those to other
-    /// calls are returned unchanged.
+    /// Changes the reply to a keepalive to ENOENT if a restarted MDT has given the keepalive's cookie to
+    /// another request. Every reply from an MDT must pass through this function first. Replies to other calls
+    /// are returned unchanged.
     ///
     /// A keepalive for a doubtful cookie names a decoy instead of the request's file, and the MDT's reply
-    /// reveals the action that has the cookie now. Returns `None` if that is the request's own action. The
-    /// keepalive is then sent again for the real file.
+    /// reveals the action that has the cookie now. Returns `None` if that action is the same as the request's
+    /// action. The keepalive is then sent again for the real file.
     pub(crate) fn verify_cookie(
         &mut self,
         cx: &Context,

@@ -1,11 +1,11 @@
-//! Decides whether a newer ARCHIVE of its file supersedes a REMOVE.
+//! Decides whether a REMOVE is superseded by a newer ARCHIVE of the same file.
 //!
 //! The user's last request was then to have a copy, and the REMOVE would delete it. Age is compared by
 //! cookie, which the file's MDT assigns in ascending order.
 //!
 //! A resubmitted REMOVE gets a new cookie, so it looks newer than an ARCHIVE that the MDT has accepted but
-//! not delivered yet. A store record therefore keeps its original cookie. The new request is marked, because
-//! it can arrive more than once, and before or after a REMOVE from a user.
+//! not delivered yet. A store record therefore keeps the REMOVE's original cookie. The new request is marked,
+//! because it can arrive more than once, and before or after a REMOVE from a user.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -138,8 +138,8 @@ pub(super) fn has_newer_remove(cx: &Context, archive: RequestKey) -> bool {
     cx.table.newer_requests(archive, Kind::Remove).next().is_some()
 }
 
-/// Returns whether a request that arrived later has a lower cookie because its MDT has started to count
-/// again.
+/// Returns whether the MDT's cookie counter has restarted from a lower value. The arguments are the cookies
+/// of two requests, and the request that arrived later has the lower cookie.
 ///
 /// A later request can also have a lower cookie because the MDT has delayed it to make room for a restore
 /// (`mdt_cdt_waiting_cb`). The two cookies are then close to each other. An MDT that starts with an empty log
@@ -193,9 +193,10 @@ impl Mdt {
     /// Keeps a REMOVE that is about to be resubmitted from deleting a newer copy. Other actions are left
     /// unchanged.
     ///
-    /// The requests of a file are ordered by cookie, and the resubmission gets a new one. A store record
-    /// therefore keeps the original cookie, and whether a newer ARCHIVE supersedes it. `item` gets a special
-    /// extent length, by which it is recognized when the MDT delivers it.
+    /// The requests of a file are ordered by cookie, and the resubmission gets a new cookie. A store record
+    /// therefore keeps the original cookie, and notes whether a newer ARCHIVE supersedes the REMOVE. `item`
+    /// gets a special extent length, so that the coordinator recognizes the resubmitted REMOVE when the MDT
+    /// delivers it.
     pub(super) fn prepare_resubmission(
         &mut self,
         cx: &Context,
@@ -220,7 +221,7 @@ impl Mdt {
         };
 
         // The newer ARCHIVE may have run already, or may still be in the table. Cookies show which request is
-        // newer only if the MDT has not started to count again.
+        // newer only if the MDT's cookie counter has not restarted from a lower value.
         let original = RequestKey { cookie: original_cookie, fid: item.fid };
         let has_newer_copy = self.recent_changes.last_archive(item.fid).is_some_and(|archive| {
             original_cookie < archive.cookie && !have_cookies_restarted(cx, archive.cookie, original_cookie)

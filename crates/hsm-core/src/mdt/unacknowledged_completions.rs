@@ -37,7 +37,7 @@ pub(crate) struct Completion<'a> {
     pub status: i32,
 }
 
-/// Whether the MDT rejected the completion of a copytool that had succeeded.
+/// Whether the MDT has rejected a mover's completion, as far as that mover can tell.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum Acknowledgement {
     /// The mover reported a rejection.
@@ -148,7 +148,7 @@ impl Mdt {
         // request, it has not received the mover's error, whatever that error is.
         let may_have_missed_mdt =
             status == ENOENT || may_be_evicted || (lost_at_mdt && ![SUCCESS, ECANCELED].contains(&status));
-        // Restores have their own rules, because the MDT delivers them again by itself.
+        // Restores have their own rules, because the MDT delivers restores again by itself.
         if kind == Kind::Restore || !may_have_missed_mdt || !self.can_investigate(cx) {
             return None;
         }
@@ -197,21 +197,21 @@ impl Mdt {
         }
 
         // If this attempt began before the daemon started, or before its mover claimed the request or
-        // reconnected, the coordinator has not seen all of it. The coordinator may then have missed that the
-        // MDT delivered the restore again.
+        // reconnected, the coordinator has not observed the attempt from start to end. The coordinator may
+        // then have missed that the MDT delivered the restore again.
         let request = cx.table.at(handle);
         let key = request.key();
         let may_have_missed_delivery = request.has(MAY_PREDATE_DAEMON | CLAIMED_BY_MOVER | MOVER_RECONNECTED);
 
-        // No query is needed for a restore that is rerun anyway because it was delivered again, or
-        // resubmitted because it is bound to another mover.
+        // No query is needed if the restore already has a next step. It runs again if the MDT has delivered
+        // it again, and it is resubmitted if it is bound to another mover.
         let has_next_step = request.has(REDELIVERED) || self.was_rejected_as_bound(cx, handle, status);
         if has_next_step && !may_have_missed_delivery {
             return None;
         }
 
-        // A restore gets two attempts. An attempt counts only if the coordinator has seen all of it.
-        // `MAY_PREDATE_DAEMON` is cleared, because the next attempt will start under this daemon.
+        // A restore gets two attempts. An attempt counts only if the coordinator has observed it from start
+        // to end. `MAY_PREDATE_DAEMON` is cleared, because the next attempt will start under this daemon.
         let is_second_attempt = !may_have_missed_delivery && request.has(FAILED_ONCE);
         cx.table.clear_flags(handle, MAY_PREDATE_DAEMON);
         if !may_have_missed_delivery {
@@ -256,7 +256,8 @@ impl Mdt {
         if !has_failed_twice {
             return self.mdt_knows_request(cx, handle);
         }
-        // The reply shows that the MDT has missed the error only if the keepalive was sent after the failure.
+        // If the keepalive was sent before the failure, its reply does not prove that the MDT has missed the
+        // error.
         if self
             .investigations
             .close_query(handle, number, &[InvestigationStage::ConfirmErrorArrived])
@@ -307,8 +308,8 @@ impl Mdt {
         if let Some(investigation) = self.investigations.by_request.get_mut(&handle)
             && !investigation.was_unknown_once
         {
-            // Require a second such reply: the first may belong to a query from before the MDT delivered the
-            // restore again.
+            // Wait for a second reply that the restore is unknown. The first reply may belong to a query that
+            // was sent before the MDT delivered the restore again.
             investigation.was_unknown_once = true;
             self.repeat_query_later(cx, handle);
             return Decision::NoAction;

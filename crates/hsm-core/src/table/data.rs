@@ -31,7 +31,7 @@ pub(crate) enum HostFilter {
 pub(crate) struct Data {
     /// The data. It is usually short enough to be stored inline.
     pub bytes: SmallVec<[u8; 16]>,
-    /// Only the start of the user's data is known.
+    /// `bytes` holds only the first part of the data that the user has passed.
     pub truncated: bool,
     refs: u32,
     /// The configuration version for which `host_filter`, `rewritten` and `label` were computed; 0 if they
@@ -44,8 +44,8 @@ pub(crate) struct Data {
     /// The batch tag: the data that movers receive, with trailing NULs removed. `NONE` if the tag equals
     /// `bytes`.
     pub label: DataId,
-    /// The reporting file, with its id in the upper 32 bits and its serial number in the lower 32 bits, or
-    /// [`NO_REPORT`].
+    /// Identifies the file to which progress is reported (`reporting_hint`), or is [`NO_REPORT`]. The upper
+    /// 32 bits are the file's id, and the lower 32 bits are its serial number.
     pub report: u64,
 }
 

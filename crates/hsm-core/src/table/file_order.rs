@@ -69,8 +69,8 @@ impl Table {
             || self.requests_of(fid, Kind::Archive, 0..=u64::MAX).any(|archive| archive != handle)
     }
 
-    /// Returns the running archives of a file that also has a RESTORE. They block when they read the released
-    /// file.
+    /// Returns the running ARCHIVEs of the file if the file also has a RESTORE. These ARCHIVEs block when
+    /// they read the released file.
     pub(crate) fn archives_awaiting_restore(&self, fid: Fid) -> Vec<Handle> {
         if !self.by_file.has_several(fid)
             || self.requests_of(fid, Kind::Restore, 0..=u64::MAX).next().is_none()

@@ -15,11 +15,12 @@ use crate::outcome::UntriedMover;
 /// miss can be caused by a stale cache on the mover's host.
 const DEFAULT_MAX_MISSES: u32 = 3;
 
-/// A mover's reports of missing copies since it last found one, or since its quarantine changed.
+/// Counts how often a mover has reported a copy as missing. The counts are reset when the mover finds a copy,
+/// and when its quarantine expires or ends.
 #[derive(Debug, Default, Clone, Copy)]
 pub(crate) struct CopyMisses {
     pub(super) reported: u32,
-    /// How many of these copies another mover found.
+    /// How many of the copies that are counted in `reported` were then found by another mover.
     found_by_others: u32,
 }
 
@@ -63,8 +64,8 @@ impl Movers {
 }
 
 impl Dispatch {
-    /// Counts a miss against `mover`, which reported a copy as missing that another mover then found. Too
-    /// many misses start a quarantine.
+    /// Counts a miss against `mover`: it has reported a copy as missing, and another mover has then found
+    /// that copy. Too many misses start a quarantine.
     ///
     /// The quarantine covers all actions: a mover whose archive is not mounted would write new copies to its
     /// local disk.
@@ -76,9 +77,9 @@ impl Dispatch {
         let policy = self.movers.policies.get_mut(&name);
         let misses = &mut policy.copy_misses;
 
-        // Both counts are reset when the mover succeeds, and when its quarantine expires or ends. If another
-        // mover has already found every copy in `reported`, this miss is from before the reset, and is
-        // ignored.
+        // `reported` and `found_by_others` are reset when the mover succeeds, and when its quarantine expires
+        // or ends. If `found_by_others` has already reached `reported`, this miss must be from before the
+        // reset. Ignore it.
         if misses.found_by_others >= misses.reported {
             return None;
         }

@@ -4,7 +4,7 @@ use super::Movers;
 use crate::context::Context;
 use crate::ids::{HostId, Id, MoverId};
 
-/// The size of the name table beyond which the locator cannot add names.
+/// Once the table of mover names has this many entries, new host names from the locator are not added.
 const MAX_HOST_NAMES: usize = 65_536;
 
 /// A mover name.

@@ -54,8 +54,8 @@ impl Movers {
         !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
     }
 
-    /// Stores whether the restores of a newly identified mover can be moved, so that this is known after a
-    /// restart.
+    /// Records in the store whether another mover can take over the restores of this mover, so that the
+    /// daemon still has this information after a restart. Called when a mover has identified itself.
     pub(super) fn store_whether_restores_can_move(
         &mut self,
         cx: &Context,

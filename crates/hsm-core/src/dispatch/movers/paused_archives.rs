@@ -1,11 +1,11 @@
-//! Pauses archives that movers cannot write to because they are full, read-only, not mounted or not
+//! Pauses an archive if movers cannot write to it because the archive is full, read-only, not mounted or not
 //! accessible.
 //!
 //! A copytool that cannot write fails every request, so a long queue would fail within seconds. A mover whose
-//! errors point to the archive therefore gets only single trial ARCHIVEs for it, after growing pauses. Movers
-//! that can write continue, since the fault may be local to one mover, such as a missing mount. If no mover
-//! can write, the whole archive is paused. The failed requests are resubmitted. Restores and removes are not
-//! affected.
+//! errors point to the archive therefore gets only single trial ARCHIVEs for that archive. The wait between
+//! the trials grows. Movers that can write continue, since the fault may be local to one mover, such as a
+//! missing mount. If no mover can write, the whole archive is paused. The failed requests are resubmitted.
+//! Restores and removes are not affected.
 //!
 //! Sources for the error codes: `lhsmtool_posix` fails an ARCHIVE with the errno of the first `open`, `write`
 //! or `fsync` that fails (lhsmtool_posix.c `ct_archive`). phobos returns ENOSPC when no medium has free space
@@ -55,9 +55,9 @@ pub(crate) fn is_archive_error(errno: i32) -> bool {
 /// A mover that failed to write to the archive.
 #[derive(Debug, Default)]
 struct PausedMover {
-    /// The sequence number of its last trial.
+    /// The sequence number of the last trial request that this mover has received.
     tried: u64,
-    /// Whether it may take one trial request now.
+    /// Whether this mover may take one trial request now.
     may_try: bool,
 }
 
@@ -69,12 +69,12 @@ struct Pause {
     /// after it are trials.
     failure_sequence: u64,
     failed_trials: u32,
-    /// When the next trial is allowed; `None` while every failed mover may start one.
+    /// When the next trial is allowed. `None` means that every mover in `movers` may start a trial now.
     next_trial_at: Option<Mono>,
     /// The trial request that is running, or `NONE`.
     trial: Handle,
     movers: BTreeMap<Box<str>, PausedMover>,
-    /// Whether a connected mover that has not failed serves the archive.
+    /// Whether the archive is served by a connected mover that has not failed to write to it.
     has_healthy_mover: bool,
 }
 
@@ -152,7 +152,7 @@ pub(crate) struct Pauses {
 
 /// The effect of a request's result on the movers that are paused for its archive.
 pub(crate) enum ArchiveHealth {
-    /// No mover was paused or resumed, although an existing pause may have been extended. The value tells
+    /// No mover was paused or resumed, although an existing pause may have been extended. The field tells
     /// whether the archive has caused the request's error.
     NeitherPausedNorResumed(ArchiveAtFault),
     /// The mover was paused. The listed requests are now known to have failed because of the archive.
@@ -232,8 +232,8 @@ impl Movers {
             self.pause_changed(archive_id);
         }
 
-        // An error such as EACCES can also be caused by a single file. On a mover that is already paused, it
-        // is attributed to the archive.
+        // An ambiguous error such as EACCES can come from the archive or from a single file. This mover is
+        // already paused, so the error is attributed to the archive.
         let points_to_archive = is_archive_error(errno) || AMBIGUOUS_ERRNOS.contains(&errno);
         ArchiveHealth::NeitherPausedNorResumed(if points_to_archive {
             ArchiveAtFault::Yes
@@ -306,7 +306,7 @@ impl Movers {
     }
 
     /// Recomputes whether healthy movers serve each paused archive, if a review is pending. Returns the
-    /// connected movers that have failed.
+    /// connected movers that have failed to write to a paused archive.
     pub(in crate::dispatch) fn review_pauses(&mut self, available: &AvailableMovers) -> Option<Vec<MoverId>> {
         if !std::mem::take(&mut self.pauses.review) || self.pauses.by_archive.is_empty() {
             return None;
@@ -376,7 +376,8 @@ impl Movers {
         let Some(failed) = pause.movers.get_mut(&*self.entries.at(mover).id) else { return };
         failed.tried = given;
         pause.trial = handle;
-        // Start the next pause now. The trial may take long, and other trials should not have to wait for it.
+        // Start the wait for the next trial now, not when this trial ends. This trial may take long, and
+        // should not delay the other trials.
         pause.block_until_next_trial(now, first);
         self.pause_changed(archive_id);
     }

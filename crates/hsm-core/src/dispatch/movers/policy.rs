@@ -47,8 +47,8 @@ pub(crate) struct Policy {
     pub bytes: u64,
 }
 
-/// The maximum number of distinct errnos, and of (kind, archive id) pairs, that are counted separately for
-/// one mover.
+/// The maximum number of keys in each of a mover's two maps of counters. One map is indexed by errno, and the
+/// other by (kind, archive id). Further keys are counted together under overflow keys.
 const MAX_COUNTED_KEYS: usize = 64;
 
 impl Policy {
@@ -103,7 +103,7 @@ fn allowance_under(limit: Limit, policy: Option<&Policy>, load: u32, now: Mono) 
     smaller(limit.max.map(|max| max.saturating_sub(load)), limit.rate.map(|rate| bucket.room(rate, now)))
 }
 
-/// Returns the stricter of two allowances, of which `None` means no limit.
+/// Returns the smaller of two allowances. `None` means no limit.
 fn smaller(one: Option<u32>, other: Option<u32>) -> Option<u32> {
     one.into_iter().chain(other).min()
 }

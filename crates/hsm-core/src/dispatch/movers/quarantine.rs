@@ -1,9 +1,9 @@
 //! Quarantine: a mover that fails too often gets no requests for a while, and then one trial request.
 //!
 //! A mover is quarantined if it has had `quarantine_errors` errors and more errors than successes within
-//! `quarantine_window_ms`, provided that other movers can do all its work. Errors that point to the file do
-//! not count, nor do errors of an archive that it cannot write to ([`super::paused_archives`]). A missing
-//! copy counts once another mover has found it ([`super::copy_search`]).
+//! `quarantine_window_ms`, provided that other movers can do all its work. An error does not count if it
+//! points to the file, or to an archive that the mover cannot write to ([`super::paused_archives`]). A
+//! missing copy counts once another mover has found it ([`super::copy_search`]).
 
 use std::time::Duration;
 
@@ -155,7 +155,7 @@ impl Dispatch {
         let policy = self.movers.policies.get_mut(&self.movers.entries.at(mover).id);
         policy.count(cx.table.target(handle), errno, size);
 
-        // A missing copy counts against the mover only once another mover has found it.
+        // A report of a missing copy counts against this mover only after another mover has found that copy.
         if cx.table.at(handle).kind != Kind::Archive {
             if NO_COPY.contains(&errno) {
                 policy.copy_misses.reported = policy.copy_misses.reported.saturating_add(1);

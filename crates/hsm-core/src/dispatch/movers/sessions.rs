@@ -210,8 +210,8 @@ impl Movers {
             && (entry.host.is_some() || !self.claims.values().any(|(conn, ..)| Some(*conn) == entry.conn))
     }
 
-    /// Replies to an `ehlo` with the requests that the mover must abandon. Its unclaimed requests up to the
-    /// sequence number `before` are requeued.
+    /// Replies to an `ehlo` with the requests that the mover must abandon. Also marks the requests that the
+    /// mover has not claimed for requeuing. These have sequence numbers up to `before`.
     pub(crate) fn finish_ehlo(
         &mut self,
         cx: &Context,

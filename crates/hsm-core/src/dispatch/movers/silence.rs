@@ -33,7 +33,7 @@ pub(crate) enum Liveness {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct UnresponsiveMover {
     pub id: String,
-    /// The number of removes that are still assigned to it.
+    /// The number of removes that are still assigned to this mover.
     pub removes: u32,
 }
 
@@ -91,8 +91,8 @@ impl Movers {
             "mover's lease has expired; requeuing its requests"
         );
 
-        // All requests up to a sequence number are marked for requeuing, so first give newer numbers to the
-        // REMOVEs that stay with the mover.
+        // `mark_for_requeue` marks all of the mover's requests up to a sequence number. The REMOVEs in `kept`
+        // must stay with the mover, so give them higher sequence numbers first.
         for handle in kept {
             self.confirm_still_running(cx, handle, mover);
         }

@@ -2,8 +2,9 @@
 //!
 //! Such a mover would receive the whole queue before its first error arrives, and every request would fail
 //! before the archive is paused. A mover without a recent successful ARCHIVE therefore starts with a small
-//! window. Its first success removes the limit. The window also doubles each second, because some copytools
-//! collect many requests before they complete any.
+//! *window*, a limit on the ARCHIVEs that it runs at the same time. The mover's first success removes this
+//! limit. The window also doubles each second, because some copytools collect many requests before they
+//! complete any.
 
 use std::time::Duration;
 
@@ -48,8 +49,8 @@ impl Movers {
             let is_unlimited = entry.recv.is_some_and(|recv| recv.max_archive.is_none());
             let is_unproven = state.last_success.is_none_or(|at| now.since(at) > SUCCESS_LIFETIME);
             let pauses = cx.config.ask_lustre && !cx.config.archive_pause.is_zero();
-            // Only a named mover gets a slow start, because the timer that widens the window finds the mover
-            // by its name.
+            // Only a named mover gets a slow start, because the timer that raises the limit on ARCHIVEs
+            // (`window`) finds the mover by its name.
             let is_named = entry.host.is_some();
             state.window = (is_unlimited && is_unproven && pauses && is_named).then_some(INITIAL_WINDOW);
             state.grows_at = None;
@@ -61,12 +62,13 @@ impl Movers {
         }
     }
 
-    /// Returns when the window of a mover grows, if it is full.
+    /// Returns when slow start will raise the mover's limit on concurrent ARCHIVEs. Returns `None` if the
+    /// mover has not reached that limit.
     pub(crate) fn slow_start_widens_at(&self, mover: MoverId) -> Option<Mono> {
         self.entries.at(mover).slow_start.grows_at
     }
 
-    /// Doubles the window of a mover if that is due.
+    /// Doubles the mover's slow-start limit on concurrent ARCHIVEs, if the time for that has come.
     pub(super) fn widen_archive_window(&mut self, cx: &Context, name: &str) {
         let Some(mover) = self.mover_named(name) else { return };
         let entry = self.entries.at_mut(mover);

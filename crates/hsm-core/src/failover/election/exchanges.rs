@@ -137,9 +137,9 @@ impl Election {
         }
     }
 
-    /// Updates what this daemon knows about the lease, the highest epoch and the other daemons from a
-    /// successful exchange that was sent at `sent`. It does not change the daemon's role, but may bring a
-    /// standby's next exchange forward.
+    /// Records the result of a successful exchange with redis: the lease, the highest epoch and the records
+    /// of the other daemons. `sent` is the time at which the exchange was sent. This function does not change
+    /// the daemon's role, but may bring a standby's next exchange forward.
     fn record_observation(&mut self, now: Mono, sent: Mono, observation: Observation) {
         let Observation { process, lease, members, generation, .. } = observation;
         self.redis_error = None;
@@ -153,8 +153,8 @@ impl Election {
 
         let seen = SeenLease::update(self.seen_lease.take(), process, lease, sent, now);
         if let Some(lease) = &seen.lease {
-            // The distrust of this redis also ends when its lease has the highest known epoch. An invalid
-            // epoch does not replace `highest_epoch`.
+            // The wait (`distrust_redis_until`) also ends when the lease in this redis has the highest known
+            // epoch. An invalid epoch does not replace `highest_epoch`.
             if lease.epoch >= self.highest_epoch {
                 self.highest_epoch = Epoch::checked(lease.epoch.0).unwrap_or(self.highest_epoch);
                 self.distrust_redis_until = None;

@@ -19,14 +19,14 @@ use super::records::Lease;
 use super::removes::{RemovePermit, Timing};
 use super::{Config, Effect, Event, Finish, Interruption, Term};
 
-/// A daemon that learns of an epoch that its redis does not have waits this many timeouts before it takes the
-/// lease. Its redis is probably a replaced master. Without the wait, two daemons would keep ending each
-/// other's terms.
+/// A wait before a daemon takes the lease, as a multiple of `failover_timeout_ms`. It applies when the daemon
+/// learns of an epoch that its redis does not have. That redis is probably a master that has been replaced.
+/// Without the wait, two daemons would keep ending each other's terms.
 const DISTRUST_REDIS_TIMEOUTS: u32 = 10;
-/// The active daemon hands over to a standby that can reach Lustre after it has itself failed to reach Lustre
-/// for this many times `failover_timeout_ms`.
+/// How long the active daemon may fail to reach Lustre, as a multiple of `failover_timeout_ms`. After that
+/// time, it hands over to a standby that can reach Lustre.
 const HAND_OVER_TIMEOUTS: u32 = 3;
-/// After a term has failed to start, the daemon reports itself as unhealthy for this many times
+/// How long the daemon reports itself as unhealthy after a term has failed to start, as a multiple of
 /// `failover_timeout_ms`.
 const FAILURE_TIMEOUTS: u32 = 5;
 
@@ -50,7 +50,8 @@ pub struct Election {
     last_own_epoch: Option<Epoch>,
     /// The `lease_ms` of the last other daemon that held the lease.
     other_mover_lease: Duration,
-    /// When the daemon may take the lease again, if redis lacks an epoch that another source has reported.
+    /// Set when a mover or Lustre reports an epoch that redis does not have. The daemon does not take the
+    /// lease before this time.
     distrust_redis_until: Option<Mono>,
     /// This daemon does not take the lease before this time.
     no_acquire_before: Mono,

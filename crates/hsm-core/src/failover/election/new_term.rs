@@ -9,8 +9,8 @@ use crate::failover::records::Lease;
 use crate::failover::removes::RemovePermit;
 use crate::failover::{Predecessor, Term};
 
-/// Two daemons can compute an epoch from the same values. To get different epochs, each adds its random id
-/// modulo this number.
+/// Two daemons can compute an epoch from the same values. Each daemon therefore adds `id % EPOCH_SPREAD`,
+/// where `id` is the random id of its process, so that the epochs rarely match.
 const EPOCH_SPREAD: u64 = 1000;
 
 impl Election {
@@ -56,9 +56,9 @@ impl Election {
 
         let epoch = self.new_epoch(now);
 
-        // Redis can lose writes in a restart or a failover. It is known to have every assignment of a request
-        // to a mover only if the latest term has written its lease to this same redis process, and that lease
-        // has `has_all_assignments`.
+        // Redis can lose writes in a restart or a failover, including the assignments of requests to movers.
+        // The assignments count as complete only under two conditions: the latest term has written its lease
+        // to this same redis process, and `has_all_assignments` is set in that lease.
         let intact_lease = seen
             .written_to_this_redis()
             .filter(|lease| lease.has_all_assignments && lease.epoch >= self.highest_epoch);
