@@ -38,7 +38,8 @@ enum Control {
 
 impl HaChild {
     /// Starts `coordinatool ha-manager` with these arguments. If a manager started by a previous daemon still
-    /// listens on `socket`, it keeps running and is replaced when it exits.
+    /// listens on `socket`, that manager keeps running, and the new manager starts only after the old one has
+    /// exited.
     ///
     /// # Errors
     /// Fails if the supervisor thread cannot be created.

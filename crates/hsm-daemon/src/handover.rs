@@ -134,7 +134,7 @@ impl Inherited {
             (1, 1) => pipes.pop().zip(roots.pop()).map(|(pipe, root)| Registration { pipe, root }),
             _ => None,
         };
-        // Close the unused pipes before their roots, to unblock the kernel.
+        // Close the unused pipes before the descriptors of the mount roots, to unblock the kernel.
         drop(pipes);
 
         // The service manager has its own copy of each socket. The port can therefore stay busy for a moment
@@ -184,9 +184,10 @@ pub fn possible() -> bool {
 
 /// Stores descriptors with the service manager for the next run.
 ///
-/// Pass a registration only if a restart follows, because closing it does not end it in Lustre up to 2.17.0.
-/// If the restart is cancelled, the service manager closes the descriptors in reverse order. The pipe is
-/// therefore stored last: closing it unblocks the kernel before a later Lustre ends the registration.
+/// Pass a registration only if a restart follows, because up to Lustre 2.17.0, closing its descriptors does
+/// not end the registration. If the restart is cancelled, the service manager closes the descriptors in
+/// reverse order. The pipe is therefore stored last, so that it is closed first. That unblocks the kernel
+/// before Lustre ends the registration, as versions after 2.17.0 do.
 pub fn keep(
     listeners: &[BorrowedFd<'_>],
     registration: Option<&Registration>,

@@ -35,7 +35,7 @@ pub struct Inputs {
 }
 
 impl Inputs {
-    /// Creates the accounting with a total limit of `limit` bytes.
+    /// `limit` is the number of bytes that the incomplete messages of all peers may use together.
     pub fn new(limit: usize) -> Self {
         Self {
             buffer: RefCell::new(vec![0; READ_BUFFER_BYTES]),

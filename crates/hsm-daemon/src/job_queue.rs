@@ -12,7 +12,7 @@ use rustix::event::{EventfdFlags, PollFd, PollFlags, Timespec};
 /// A job with this weight always wakes the reader.
 pub(super) const URGENT: usize = 1 << 40;
 
-/// Wakes the reader through an eventfd while it polls its descriptor.
+/// Wakes the reader through an eventfd while the reader is polling a file descriptor.
 #[derive(Debug)]
 struct Waker {
     /// The total weight at which the reader must be woken, or 0 if it is not polling. The writer resets this
@@ -77,7 +77,8 @@ pub(super) fn queue<J>() -> io::Result<(Writer<J>, Reader<J>)> {
 impl<J> Writer<J> {
     /// Queues a job with the given weight. The job is discarded if the reader was dropped.
     pub(super) fn send(&self, weight: usize, job: J) {
-        // `URGENT` already exceeds the weight of all jobs that fit in memory, so capping it changes nothing.
+        // `URGENT` already exceeds the weight of all jobs that fit in memory, so capping `weight` changes
+        // nothing.
         let weight = weight.min(URGENT);
         self.waker.waiting.fetch_add(weight, Ordering::Relaxed);
         if self.jobs.send((weight, job)).is_ok() {

@@ -290,8 +290,8 @@ async fn close_next(listener: &TcpListener) -> Option<SocketAddr> {
 }
 
 /// Returns whether the peer has already closed a connection that has waited in the listen queue. The `ehlo`
-/// on such a connection must be ignored: since the mover sent its claims, it may have received more requests
-/// from another daemon.
+/// on such a connection must be ignored, because its claims may be outdated. The mover may have received more
+/// requests from another daemon after it sent that `ehlo`.
 pub(crate) fn has_peer_closed(stream: &TcpStream) -> bool {
     let mut fds = [PollFd::new(stream, PollFlags::RDHUP)];
     poll(&mut fds, Some(&Timespec::default())).is_ok_and(|ready| ready > 0)

@@ -24,9 +24,10 @@ use parking_lot::Mutex;
 const MAX_QUEUED_ENTRIES: usize = 1 << 18;
 /// Entries that arrive within this interval are written together.
 const BATCH_INTERVAL: Duration = Duration::from_millis(100);
-/// A new file is started after one day, so that a day is easy to find and old days can be deleted.
+/// A new file is started after one day, so that the entries of one day are easy to find, and old entries can
+/// be deleted by day.
 const MAX_FILE_AGE_NS: i64 = 86_400 * 1_000_000_000;
-/// Maximum size of one file. A small `record_max_size` lowers it.
+/// Maximum size of one file. The actual limit is lower if `record_max_size` is small.
 const MAX_FILE_BYTES: u64 = 256 << 20;
 /// Minimum interval between log messages about lost entries.
 const ERROR_LOG_INTERVAL: Duration = Duration::from_secs(60);
@@ -80,7 +81,7 @@ impl Record {
         Ok(Self { queue, thread: Some(thread) })
     }
 
-    /// Moves completed requests from `ends` to the writer's queue. Never blocks on the disk.
+    /// Moves completed requests from `completions` to the writer's queue. Never blocks on the disk.
     pub fn add(&self, completions: &mut Vec<views::Ended>) {
         if completions.is_empty() {
             return;

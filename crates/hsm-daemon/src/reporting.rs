@@ -15,7 +15,7 @@ use rustix::fs::{AtFlags, Mode, OFlags};
 
 /// Maximum number of queued lines while the file system is blocked. Further lines are dropped and counted.
 const MAX_QUEUED_LINES: usize = 200_000;
-/// Lines are joined into one write until it has this size.
+/// Lines are joined into one write until the joined text has this size.
 const MAX_JOINED_BYTES: usize = 64 << 10;
 
 enum Job {
@@ -111,8 +111,9 @@ fn write_all(dir_fd: &OwnedFd, dir: &str, queue: &Receiver<Job>, waiting: &Atomi
     }
 }
 
-/// Moves the next queued lines for the file `name` to `text`, so that one write is enough for them. If this
-/// function takes any other job from the queue, it stops and returns that job, which the caller must run.
+/// Moves the next queued lines for the file `name` to `text`, so that one write is enough for them. Stops at
+/// the first job that is not a line for this file, and returns that job. The caller must run the returned
+/// job.
 fn join_queued_lines(
     name: &str,
     text: &mut String,

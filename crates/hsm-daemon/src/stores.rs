@@ -250,8 +250,8 @@ fn open_redis(
     let store = loop {
         match RedisStore::connect(endpoint.clone(), namespace, fsname, run, &spill)? {
             Ok(store) => break store,
-            // Wait for a new master only without failover. A failover term must not wait, because the
-            // election runs on this thread.
+            // Wait for a new redis master only if `failover` is off. With `failover on`, waiting would block
+            // the election, which runs on this thread.
             Err(error) if tenure.is_none() && wait.pause_for_retry(&endpoint, &error) => {}
             Err(error) => return Ok(Err(error)),
         }

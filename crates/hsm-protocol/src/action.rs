@@ -148,7 +148,8 @@ impl ActionItem {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash)]
 #[repr(u8)]
 pub enum Kind {
-    /// Copies a file back from the archive. A reader is usually blocked on it.
+    /// Copies a file back from the archive. Usually, a process that reads the file is blocked until the
+    /// restore completes.
     Restore,
     /// Deletes the archived copy.
     Remove,

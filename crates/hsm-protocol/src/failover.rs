@@ -54,7 +54,8 @@ pub struct Exchange {
     pub swap: Option<Swap>,
 }
 
-/// Replaces the lease record, provided that both it and the redis process are the expected ones.
+/// Replaces the lease record, but only if the current lease record is `expected` and the redis process is
+/// `process`.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Swap {
     /// See [`Observation::process`].

@@ -56,7 +56,7 @@ pub enum Message {
 pub struct Ehlo {
     /// Mover id. `None` for an anonymous peer, which loses its assigned requests when it disconnects.
     pub id: Option<String>,
-    /// File system name. It is not validated, as in the C coordinatool.
+    /// File system name. Like the C coordinatool, the daemon does not validate this name.
     pub fsname: Option<String>,
     /// Archive ids that the mover serves; empty means all.
     pub archive_ids: Vec<u32>,
@@ -74,7 +74,8 @@ pub struct Features {
     /// The peer holds a lease and stops its work when the lease expires. Such a peer also supports `refused`
     /// in the `ehlo` reply.
     pub lease: bool,
-    /// The peer knows other hosts, so a standby rejects its `ehlo` with EREMOTE instead of forwarding it.
+    /// The peer knows other hosts, so a standby rejects its `ehlo` with EREMOTE instead of forwarding the
+    /// connection.
     pub other_hosts: bool,
     /// The highest epoch that the peer has seen. A daemon with a lower one has been replaced.
     pub highest_epoch: Option<Epoch>,

@@ -22,7 +22,7 @@ const MAX_LOCATION_CHARS: usize = 2048;
 pub enum DeferralCause {
     /// The copy needs a recall, and the request needs a permit for that recall.
     Cold,
-    /// The mover has just used its permit to start the recall.
+    /// The daemon has permitted the recall, and the mover has just started it.
     RecallStarted,
     /// The destination shows the recall as running.
     Recalling,
@@ -41,7 +41,7 @@ pub struct DeferredRestore {
     pub cookie: u64,
     #[serde(with = "fid_as_text")]
     pub fid: Fid,
-    /// The destination against whose limit a recall counts.
+    /// The destination that holds the copy. A recall of the copy counts against this destination's limit.
     pub destination: String,
     pub daily_limit_bytes: u64,
     /// The URL of the copy.

@@ -60,15 +60,15 @@ pub struct Listed {
 /// The state of a request according to the MDT's listing.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum ListedStatus {
-    /// The MDT has not sent it to an HSM agent yet.
+    /// The MDT has not sent the request to an HSM agent yet.
     Waiting,
-    /// The MDT has sent it to an HSM agent.
+    /// The MDT has sent the request to an HSM agent.
     Started,
-    /// It was cancelled after the MDT sent it to an HSM agent.
+    /// The request was cancelled after the MDT sent it to an HSM agent.
     Cancelling,
-    /// It was cancelled by a user, a purge or a timeout.
+    /// The request was cancelled by a user, a purge or a timeout.
     Cancelled,
-    /// It succeeded or failed.
+    /// The request succeeded or failed.
     Ended,
 }
 
@@ -100,8 +100,8 @@ pub struct Reconciled {
     /// The coordinator's requests that are unlisted or listed as completed, but that the MDT confirms are
     /// still active.
     pub alive: u64,
-    /// The coordinator's requests that are unlisted and unknown to the MDT. They wait for the MDT to resend
-    /// them, or are resubmitted.
+    /// The coordinator's requests that are missing from the listing and that the MDT does not know. The
+    /// coordinator waits for the MDT to resend them, or resubmits them.
     pub forgotten: u64,
     /// Requests that the coordinator dropped, because they are listed as cancelled, or listed as completed
     /// and unknown to the MDT.

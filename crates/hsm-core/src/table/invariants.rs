@@ -1,8 +1,8 @@
 //! Checks the table's invariants, for tests and simulations.
 //!
-//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. Of the requests of one
-//! class that have waited for the same file, only one is back in the queue at a time. It has the flag
-//! `NEXT_FOR_FILE`.
+//! A *class* is a FIFO queue of requests that every scheduling decision treats alike. If several requests of
+//! one class have waited for the same file, they return to the queue one at a time. The request that has
+//! returned has the flag `NEXT_FOR_FILE`.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -57,7 +57,7 @@ impl Table {
         assert_eq!((before, len), (list.tail, list.len), "tail and length of a list");
     }
 
-    /// Checks the rules between the requests of each file, and the indexes that enforce them.
+    /// Checks the rules for requests that concern the same file, and the indexes that enforce these rules.
     fn check_files(&self) {
         // Collect the running requests of each file from scratch.
         let mut running_by_file: BTreeMap<_, Vec<Handle>> = BTreeMap::new();
@@ -71,7 +71,8 @@ impl Table {
             }
         }
 
-        // The index must have the same requests, and they must be allowed to run together.
+        // `self.running_by_file` must list the requests that were just collected. The running requests of one
+        // file must not conflict with each other.
         assert_eq!(running_by_file.len(), self.running_by_file.len());
         for (fid, running) in running_by_file {
             let mut indexed =

@@ -59,8 +59,8 @@ pub(super) struct Table {
     /// The running requests of each file.
     running_by_file: FxHashMap<Fid, HandleList>,
     file_waits: BTreeSet<FileWait>,
-    /// For each file and class, the request that was requeued after waiting for the file. The others of that
-    /// class wait behind it.
+    /// For each file and class, the request that was requeued after waiting for the file. The file's other
+    /// requests in that class wait behind this request.
     next_for_file: FxHashMap<(Fid, ClassId), Handle>,
     /// The recovered requests that are held back, because a mover may still report that it is running them.
     awaiting_claim: List,
@@ -151,7 +151,7 @@ impl Table {
         self.slab.at_mut(handle).set(bits, on);
     }
 
-    /// Moves a request that is in no queue to another class. Returns the old one.
+    /// Moves a request to another class, and returns its old class. The request must not be in a queue.
     pub(crate) fn set_class(&mut self, handle: Handle, class: ClassId) -> ClassId {
         let old = std::mem::replace(&mut self.slab.at_mut(handle).class, class);
         *self.headers.at_mut(class) = *self.headers.at(old);
@@ -178,8 +178,8 @@ impl Table {
         request.state_sequence = state_sequence;
     }
 
-    /// Marks a waiting request as detached. If another component has the request in a queue, that component
-    /// must remove it from the queue.
+    /// Marks a waiting request as detached (neither waiting nor running). If another component has the
+    /// request in a queue, that component must remove it from the queue.
     pub(crate) fn leave(&mut self, handle: Handle) {
         let request = self.slab.at_mut(handle);
         match std::mem::replace(&mut request.state, State::Detached) {
@@ -197,7 +197,7 @@ impl Table {
         }
     }
 
-    /// Holds a detached request back until movers have had time to claim it.
+    /// Holds a request back until movers have had time to claim it. The request must be in `State::Detached`.
     pub(crate) fn hold_for_claims(&mut self, handle: Handle) {
         self.enter(handle, State::AwaitingClaim);
         self.slab.insert_before(&mut self.awaiting_claim, Handle::NONE, handle);

@@ -29,7 +29,8 @@ pub(crate) enum State {
     AwaitingClaim,
     /// Waiting for the result of its pre-dispatch check.
     Checking,
-    /// A restore that is bound to a mover that is gone. It is being failed at its MDT and resubmitted.
+    /// Only the mover that began this restore may finish it, and that mover is gone. The coordinator reports
+    /// the restore to the MDT as failed, and resubmits it.
     BoundToLostMover,
     /// The MDT may have forgotten the request, so it is being investigated.
     Investigating,
@@ -57,8 +58,8 @@ pub(crate) const CANCELLING: u16 = 32;
 pub(crate) const NEXT_FOR_FILE: u16 = 64;
 /// A mover claimed the request, so the dispatch rules were not applied.
 pub(crate) const CLAIMED_BY_MOVER: u16 = 128;
-/// The request's mover reconnected while it ran. The next `done` may therefore be a repetition from an
-/// earlier attempt.
+/// The mover reconnected while this request was running. The next `done` may therefore repeat the result of
+/// an earlier attempt.
 pub(crate) const MOVER_RECONNECTED: u16 = 0x400;
 /// The request is counted in its reporting file.
 pub(crate) const HAS_REPORT_FILE: u16 = 256;
@@ -72,7 +73,7 @@ pub(crate) const UNCONFIRMED_BY_MDT: u16 = 0x8000;
 pub(crate) const MAY_PREDATE_DAEMON: u16 = 0x2000;
 /// The request has run on another mover before.
 pub(crate) const RAN_ON_OTHER_MOVER: u16 = 0x1000;
-/// A mover failed this restore, and it was rerun because its MDT still had it.
+/// This restore has failed once on a mover. The restore was run again, because the MDT still had the request.
 pub(crate) const FAILED_ONCE: u16 = 0x800;
 /// The request is running, but the MDT has reported it as unknown.
 pub(crate) const UNKNOWN_TO_MDT: u16 = 512;
@@ -93,7 +94,7 @@ pub(crate) struct Request {
     pub prev: Handle,
     /// For a running request, the time from admission to dispatch in milliseconds.
     pub waited_ms: u32,
-    /// Interned data.
+    /// The id of the request's user data in the `DataTable`.
     pub data: DataId,
     /// The mover that runs the request, or `NONE`.
     pub mover: MoverId,

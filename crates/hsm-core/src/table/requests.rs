@@ -23,7 +23,7 @@ impl Table {
         self.by_file.find(&self.slab, key.fid, key.cookie)
     }
 
-    /// Returns the request with this cookie that has had this data FID.
+    /// Returns the request that has this cookie, and that has or once had this data FID.
     pub(crate) fn find_alias(&self, cookie: u64, dfid: Fid) -> Option<Handle> {
         self.aliases.get(&(cookie, dfid)).copied()
     }
@@ -189,7 +189,7 @@ impl Table {
         self.running_by_file.entry(request.fid).or_default().push(handle);
     }
 
-    /// Takes a request from its mover and leaves it detached.
+    /// Takes a request from its mover. The request is then detached: neither waiting nor running.
     pub(crate) fn stop(&mut self, handle: Handle) {
         for fid in self.other_fids(handle) {
             remove_from(&mut self.running_by_data_fid, fid, handle);
@@ -201,7 +201,7 @@ impl Table {
         remove_from(&mut self.running_by_file, request.fid, handle);
     }
 
-    /// Removes a detached request.
+    /// Removes a request, which must be in `State::Detached`.
     pub(crate) fn remove(&mut self, handle: Handle) {
         assert_eq!(self.at(handle).state, State::Detached, "only a detached request can be removed");
         let cookie = self.at(handle).cookie;

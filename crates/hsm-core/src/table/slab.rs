@@ -138,7 +138,7 @@ impl RequestSlab {
     }
 }
 
-/// Returns an unused entry that `next` follows in the free list.
+/// Returns an unused entry. `next` is the following entry of the free list.
 fn free_entry(next: Handle) -> Request {
     Request {
         cookie: 0,

@@ -31,7 +31,8 @@ impl Inspector<'_> {
         handles.into_iter().map(|handle| self.explain_one(handle)).collect()
     }
 
-    /// Explains one request. It gets at least one reason, and a position only if it is in a queue.
+    /// Explains one request. The explanation has at least one reason. It has a position only if the request
+    /// is in a queue.
     fn explain_one(&self, handle: Handle) -> Explanation {
         let request = self.cx.table.at(handle);
         let batch_tag = self.queues.classes.at(request.class).key.tag;
@@ -110,10 +111,11 @@ impl Inspector<'_> {
             reasons.push(Reason::RemovesHeld);
         }
 
-        // In the first three states, the request is not yet waiting for its file or for a free mover.
+        // In the three states that return early, the request is not yet waiting for its file or for a free
+        // mover.
         match state {
-            // After a restart, a recovered request waits for up to `settle_ms`, in case a mover reconnects
-            // and reports that it is still running it. The API calls this state `Settling`.
+            // After a restart, a recovered request waits for up to `settle_ms`, because a mover that is still
+            // running the request may reconnect and claim it. The API calls this state `Settling`.
             State::AwaitingClaim => {
                 let until = self.wall_time(self.claim_period_end).unwrap_or(self.cx.now.wall);
                 return reasons.push(Reason::Settling { until });
@@ -123,7 +125,8 @@ impl Inspector<'_> {
             // The MDT lets only the mover that began this restore finish it, and that mover is gone. The
             // restore is being failed and resubmitted. The API calls this `Bound`.
             State::BoundToLostMover => return reasons.push(Reason::Bound),
-            // The MDT is being queried whether the request may still run. The API calls this `Asking`.
+            // The coordinator is asking the MDT whether the request may still run. The API calls this
+            // `Asking`.
             State::Checking => reasons.push(Reason::Asking),
             _ => {}
         }
@@ -144,8 +147,8 @@ impl Inspector<'_> {
             let until = self.wall_time(reached.until);
             reasons.push(Reason::Limit { name: reached.group.name(), running: reached.running, until });
         }
-        // A request that is set aside for a limit is offered to no mover, so no mover can be a reason for its
-        // wait.
+        // While a request waits because of a limit, it is not offered to any mover. The movers therefore
+        // cannot be the reason why it waits.
         if state != State::Limited {
             self.why_no_mover(handle, self.queues.classes.at(class).key, reasons);
         }
@@ -168,7 +171,8 @@ impl Inspector<'_> {
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 
-    /// Adds a reason for each running or older request that blocks this one's file.
+    /// Adds a reason for each running or older request that has the same file and blocks the request
+    /// `handle`.
     fn why_file(&self, handle: Handle, reasons: &mut Vec<Reason>) {
         let request = self.cx.table.at(handle);
         let mut older = self.cx.table.predecessors(handle).map(|other| self.cx.table.at(other));
@@ -276,8 +280,8 @@ impl Inspector<'_> {
         connected
     }
 
-    /// Adds the reason why each of these movers, which may all run the request, is not taking it now. Adds
-    /// none of these reasons if one of the movers can take it.
+    /// For each mover in `candidates`, adds the reason why that mover is not taking the request now. All
+    /// candidates are allowed to run the request. If one of them can take it, none of these reasons is added.
     fn add_obstacles(
         &self,
         handle: Handle,
@@ -291,8 +295,8 @@ impl Inspector<'_> {
             && largest < buffer_bytes
         {
             reasons.push(Reason::TooLarge { bytes: buffer_bytes, largest });
-            // Cap the size at the largest buffer, so that the reason `TooLarge` is not repeated for each
-            // mover.
+            // From here on, assume that the request fits the largest buffer, so that the reason `TooLarge` is
+            // not repeated for each mover.
             buffer_bytes = largest;
         }
 

@@ -17,7 +17,7 @@ use crate::outcome::Outcome;
 /// A change in the state of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum RequestChange {
-    /// The request arrived and was queued or set aside.
+    /// The request arrived. It is now waiting, in a queue or outside the queues.
     Admitted,
     /// The request was dispatched to a mover.
     Sent,

@@ -83,7 +83,8 @@ impl History {
         key_or_overflow(&self.flows, MAX_COUNTED_KEYS, (kind, archive_id), (kind, u32::MAX))
     }
 
-    /// Returns the pending result for this request, discarding one that belongs to another request.
+    /// Returns the pending outcome of this request. If the pending outcome belongs to another request, it is
+    /// first replaced with a default outcome.
     fn pending_outcome_of(&mut self, handle: Handle) -> &mut PendingOutcome {
         if self.pending_outcome.handle != handle {
             self.pending_outcome = PendingOutcome { handle, ..PendingOutcome::default() };
@@ -143,8 +144,8 @@ impl Views {
         flow.running += 1;
     }
 
-    /// Counts a request that is being taken from its mover. If it is removed in the same step, the history
-    /// names that mover.
+    /// Counts a request that is being taken from its mover. If the request is removed in the same step, its
+    /// history entry names that mover.
     pub(crate) fn stopped(&mut self, cx: &Context, movers: &Movers, handle: Handle) {
         let request = cx.table.at(handle);
         let since = request.queued + Duration::from_millis(u64::from(request.waited_ms));
@@ -235,8 +236,8 @@ impl Views {
         // `paces` has the recent rates of completion, and `flows` has the totals since the start.
         self.history.paces.entry(key).or_default().add(RATE_WINDOW, cx.now.mono, has_succeeded);
 
-        // Every request counts as waiting when it ends, because a running request is first taken from its
-        // mover.
+        // A running request is taken from its mover before it ends, which moves it from `running` to
+        // `waiting`. So it is always `waiting` that must be decremented here.
         let flow = self.history.flows.entry(key).or_default();
         flow.waiting = flow.waiting.saturating_sub(1);
         match (pending_outcome.outcome, pending_outcome.status) {

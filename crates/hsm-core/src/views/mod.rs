@@ -69,7 +69,7 @@ impl Views {
     }
 }
 
-/// Read-only access to all parts.
+/// Read-only access to all parts of the coordinator.
 pub(super) struct Inspector<'a> {
     pub cx: &'a Context,
     pub movers: &'a Movers,
@@ -80,7 +80,7 @@ pub(super) struct Inspector<'a> {
     pub views: &'a Views,
     /// The number of requests loaded so far, while the store is being read.
     pub read_so_far: Option<u64>,
-    /// When the recovered requests that no mover has claimed are put into their queues.
+    /// The time at which the coordinator queues the recovered requests that no mover has claimed.
     pub claim_period_end: Option<Mono>,
 }
 

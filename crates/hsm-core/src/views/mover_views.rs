@@ -27,7 +27,8 @@ pub struct MoverView {
     pub archive_ids: Vec<u32>,
     /// The numbers of running restores, removes and archives.
     pub running: [u32; 3],
-    /// The mover's own limit for each kind; `None` for no limit, or if it has not requested work yet.
+    /// The limits that the mover has set for its restores, removes and archives. `None` means that there is
+    /// no limit, or that the mover has not requested work yet.
     pub most: [Option<u32>; 3],
     /// The requests of each kind that the mover has completed since it first connected.
     pub done: [u64; 3],
@@ -68,7 +69,8 @@ pub struct Load {
     pub waiting: u64,
     /// Requests that are running on movers.
     pub running: u64,
-    /// The age of the oldest request at the head of a queue. Requests that are set aside are not considered.
+    /// The age of the oldest request at the head of a queue. Requests that wait outside the queues are not
+    /// considered.
     pub oldest: Option<Duration>,
     /// Requests that have succeeded since the daemon started.
     pub done: u64,
@@ -81,7 +83,7 @@ pub struct Load {
 /// A batch with queued or running requests.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]
 pub struct TagLoad {
-    /// The data that the batch's requests share.
+    /// The user data that the batch's requests share.
     pub tag: Box<[u8]>,
     /// Archive id.
     pub archive_id: u32,
@@ -112,7 +114,8 @@ pub struct OwnerLoad {
 pub struct Top {
     /// By action and archive id.
     pub classes: Vec<(Action, u32, Load)>,
-    /// By mover, without clients. `waiting` and `oldest` cover the requests that only this mover may take.
+    /// The load of each mover. Clients such as `ctool` are left out. `waiting` and `oldest` cover the
+    /// requests that only this mover may take.
     pub movers: Vec<(String, Load)>,
     /// By batch, busiest first.
     pub tags: Vec<TagLoad>,
@@ -120,7 +123,7 @@ pub struct Top {
     pub more_tags: usize,
     /// By owner if fair share is on, busiest first.
     pub owners: Vec<OwnerLoad>,
-    /// The number of owners with requests that are omitted from `owners`.
+    /// The number of owners that have requests but are omitted from `owners`.
     pub more_owners: usize,
 }
 

@@ -22,7 +22,7 @@ pub(crate) enum ReportLine {
     /// The request was queued. This is reported, as `assign`, only if the queue belongs to a single mover.
     Queued,
     /// The request was dispatched to this mover. If several movers of a mapping were eligible, an `assign`
-    /// line precedes it.
+    /// line is written before the `sent` line.
     Sent(MoverId),
     /// The request completed with this data FID and status.
     Done(Fid, i32),
@@ -132,10 +132,10 @@ impl Reports {
 }
 
 impl Views {
-    /// Counts a new request in its reporting file, in which its user can follow its progress.
+    /// Attaches a new request to its reporting file. The user can follow the request's progress in that file.
     ///
-    /// A request has such a file if its data contains `reporting_hint` with a valid name. This writes no
-    /// line, but keeps the file from being removed and starts the periodic reports.
+    /// A request has such a file if its data contains `reporting_hint` with a valid name. This function
+    /// writes no line, but keeps the file from being removed and starts the periodic reports.
     pub(super) fn join_report_file(&mut self, cx: &mut Context, handle: Handle) {
         let Some(prefix) = &cx.config.reporting_hint else {
             return;
@@ -157,7 +157,8 @@ impl Views {
             return;
         };
         file.refs += 1;
-        // A file that had no requests may have been waiting for its removal.
+        // If no other request uses this reporting file, the file may be scheduled for removal. Cancel that
+        // removal.
         if file.refs == 1 {
             self.reports.in_use += 1;
             self.reports.awaiting_removal.remove(&id);
@@ -225,7 +226,7 @@ impl Views {
             // Several movers are eligible, so no `assign` line can name the mover yet.
             (ReportLine::Queued, _) => {}
             (ReportLine::Sent(mover), host_filter) => {
-                // If a host mapping allows several movers, the mover is chosen only at dispatch. Write its
+                // If a host mapping allows several movers, the mover is chosen only at dispatch. So write the
                 // `assign` line now.
                 if let HostFilter::Set(_) = host_filter {
                     write(format!("assign {dfid} {}", movers.at(mover).id));

@@ -32,7 +32,7 @@ pub struct Ended {
     pub mover: Option<std::sync::Arc<str>>,
     /// When the request was admitted.
     pub queued: Wall,
-    /// When the request was dispatched to that mover.
+    /// When the request was dispatched to `mover`.
     pub sent: Option<Wall>,
     /// When the request completed.
     pub ended: Wall,

@@ -123,7 +123,7 @@ impl Inspector<'_> {
             StatusStep::Tag(tag) => self.status_tag(chunk, tag),
             StatusStep::Tags(host_filter, from) => self.status_next_tag(chunk, host_filter, from),
 
-            // Requests that are set aside. Each step resumes after the key in `from`.
+            // Requests that wait outside the queues. Each step resumes after the key in `from`.
             StatusStep::OversizedAt(host_filter, kind, from) => {
                 self.status_oversized(chunk, host_filter, kind, from)
             }
@@ -149,7 +149,8 @@ impl Inspector<'_> {
         }
     }
 
-    /// Returns a client unless it has been removed. The serial number reveals that its id was reused.
+    /// Returns a client unless it has been removed. If a new client has reused the id `mover`, its serial
+    /// number differs from `serial`.
     fn client(&self, mover: MoverId, serial: u64) -> Option<&Mover> {
         let entry = self.movers.at(mover);
         (entry.serial == serial).then_some(entry)
@@ -266,7 +267,8 @@ impl Inspector<'_> {
         self.status_set(chunk, kind, set);
     }
 
-    /// Writes the requests of an ordered set. Each comes with the step that resumes the scan after it.
+    /// Writes the requests of an ordered set. `set` pairs each request with the step that continues with the
+    /// next request.
     fn status_set(&self, chunk: &mut Chunk<'_>, kind: Kind, set: impl Iterator<Item = (Handle, StatusStep)>) {
         for (handle, rest) in set {
             chunk.scan_budget -= 1;
@@ -308,7 +310,8 @@ impl Inspector<'_> {
             object.int("recovering", requests as i64);
         }
 
-        // Connected clients come first, and within each group the newest.
+        // List the connected clients first, and then the disconnected clients. Each of the two groups starts
+        // with its newest client.
         next_steps.push(StatusStep::Array(", \"clients\""));
         let connected = self.movers_view.connected.values().rev();
         let clients = connected.chain(self.movers_view.absent.values().rev());
@@ -340,7 +343,7 @@ impl Inspector<'_> {
             }
         }
 
-        // The requests that are set aside.
+        // The requests that wait outside the queues.
         next_steps.push(StatusStep::WaitsForFile(kind, Unbounded));
         next_steps.push(StatusStep::AwaitingClaim(kind));
         next_steps.push(StatusStep::Checks(kind, Unbounded));
@@ -349,8 +352,9 @@ impl Inspector<'_> {
         next_steps.push(StatusStep::Investigated(kind, Unbounded));
     }
 
-    /// Adds the steps for the waiting requests that are listed under a host: those for it alone, and those of
-    /// the host sets that are shown under it. `started_at` is the sequence number at which the reply started.
+    /// Adds the steps for the waiting requests that are listed under a host. These are the requests that only
+    /// this host may run, and the requests of the host sets whose `shown_at` is this host. `started_at` is
+    /// the sequence number at which the reply started.
     fn add_steps_for_host(
         &self,
         host: HostId,
@@ -381,8 +385,8 @@ impl Inspector<'_> {
     /// Writes the state of a client in the format of the C coordinatool, and adds the steps for its requests
     /// and its batch slots.
     ///
-    /// Writes nothing if the client has been removed since the reply started, which `serial` reveals. The
-    /// requests are listed only in a verbose reply.
+    /// Writes nothing if the client has been removed since the reply started. The function detects that by
+    /// comparing `serial`. The requests are listed only in a verbose reply.
     fn status_client(&self, Chunk { run, next_steps, out, .. }: &mut Chunk<'_>, mover: MoverId, serial: u64) {
         let Some(entry) = self.client(mover, serial) else { return };
 
@@ -434,8 +438,8 @@ impl Inspector<'_> {
     /// Writes one batch slot of a client, in the format of the C coordinatool. The object is empty if the
     /// slot is free or the client is gone.
     ///
-    /// A slot whose tag has exceeded its idle time is not free in this sense, and still shows that tag. A
-    /// verbose reply adds the array of waiting requests even to an empty object.
+    /// A slot still shows its tag after the tag's idle time has expired. A verbose reply adds the array of
+    /// waiting requests even to an empty object.
     fn status_slot(&self, chunk: &mut Chunk<'_>, mover: MoverId, serial: u64, slot: usize) {
         if slot > 0 {
             chunk.out.extend_from_slice(b", ");
@@ -446,7 +450,8 @@ impl Inspector<'_> {
         let exists = self.client(mover, serial).is_some();
         let slot = capacity.slots.get(slot).filter(|slot| exists && slot.tag.is_some());
         if let Some(slot) = slot {
-            // The C coordinatool calls a batch's tag its hint, and omits empty and zero values.
+            // In the C coordinatool, the tag of a batch is called `hint`. That program omits empty and zero
+            // values.
             let label = self.label(slot.tag);
             if !label.is_empty() {
                 object.string("hint", until_nul(label));
@@ -463,7 +468,7 @@ impl Inspector<'_> {
             // The array needs no comma if it is the object's first member.
             let key = if chunk.out.ends_with(b"{") { "\"waiting_archive\"" } else { ", \"waiting_archive\"" };
             chunk.next_steps.push(StatusStep::Array(key));
-            // A tag that holds several slots lists its requests only in the first.
+            // If a batch holds several slots, its requests are listed only under the first slot.
             if let Some(slot) = slot
                 && self.queues.tags.at(slot.tag).slots.keys().next() == Some(&mover)
             {

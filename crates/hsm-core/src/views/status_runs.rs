@@ -37,7 +37,7 @@ pub(super) enum StatusStep {
     /// While the reply is suspended, a bookmark keeps its position valid.
     List(Handle),
     Class(ClassId),
-    /// The classes of a host filter, starting at this one.
+    /// The classes of a host filter, starting at this `ClassId`.
     Classes(HostFilter, Kind, ClassId),
     OversizedAt(HostFilter, Kind, Bound<OversizedKey>),
     OversizedOf(TagId, Bound<OversizedKey>),

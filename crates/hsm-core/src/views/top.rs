@@ -123,8 +123,8 @@ impl Inspector<'_> {
         false
     }
 
-    /// Scans some batches for the load table `top`, and keeps the busiest. After the last one, copies the
-    /// load of those that were kept.
+    /// Scans the next few batches, and keeps the busiest ones for `walk.top`. When all batches have been
+    /// scanned, copies the load of the kept batches.
     ///
     /// A batch's load is its number of queued and running requests, and `walk.max_lines` batches are kept.
     /// Returns the stage for the next step.
@@ -167,11 +167,11 @@ impl Inspector<'_> {
         ScanStage::Classes(ClassId::FIRST)
     }
 
-    /// Scans some classes (queues) for the load table `top`, and adds each to the lines of its archive,
+    /// Scans the next few classes (queues) for `walk.top`. Adds each class to the statistics of its archive,
     /// mover, batch and owner.
     ///
-    /// The lines of archives, movers and batches get only the age of their oldest queued request here. A
-    /// mover's line covers only the requests that are queued for it alone.
+    /// For archives, movers and batches, this function records only the age of the oldest queued request. For
+    /// a mover, it considers only the requests that no other mover may take.
     ///
     /// The scan starts at `from`. Returns the stage for the next step.
     fn walk_classes(&self, walk: &mut TopWalk, from: ClassId, now: Now) -> ScanStage {
@@ -191,7 +191,7 @@ impl Inspector<'_> {
                 *oldest = age.max(*oldest);
             }
 
-            // Compare the key: the id of a removed batch may have been reused.
+            // Compare the batch's key too, because a new batch may have reused the id of a removed batch.
             if let Some((tag_key, load)) = walk.tags.get_mut(&key.tag)
                 && *tag_key == self.queues.tags.at(key.tag).key
             {
@@ -216,8 +216,8 @@ impl Inspector<'_> {
 
     /// Copies the state of some connected or disconnected movers.
     ///
-    /// It takes up to `MAX_MOVERS_PER_STEP` of them, starting after the position `after`, and returns the
-    /// stage for the next step.
+    /// Copies up to `MAX_MOVERS_PER_STEP` movers, starting after the position `after`. Returns the stage for
+    /// the next step.
     fn walk_movers(&self, walk: &mut TopWalk, list: MoverList, after: Bound<u64>, now: Now) -> ScanStage {
         let movers = match list {
             MoverList::Connected => self.movers_view.connected,
@@ -236,7 +236,7 @@ impl Inspector<'_> {
                     waiting: view.own_queue,
                     running: entry.load(),
                     oldest: walk.oldest_by_host.get(&entry.host).copied().flatten(),
-                    // The mover's count includes its failed requests.
+                    // `entry.done` includes the failed requests, so subtract them.
                     done: entry.done.iter().sum::<u64>().saturating_sub(view.failed),
                     failed: view.failed,
                     rate: rate(entry.pace, now),
@@ -269,8 +269,7 @@ impl Inspector<'_> {
         if last.is_some() { ScanStage::RestrictedMovers(last) } else { ScanStage::Done }
     }
 
-    /// Builds `walk.top`, the load table, from the results of the scan and the statistics of completed
-    /// requests.
+    /// Builds `walk.top` from the results of the scan and the statistics of completed requests.
     fn finish_top(&self, walk: &mut TopWalk, now: Now) {
         // A class of `Top` is a pair of action and archive id, not a class of the scheduler.
         let classes = self.views.history.flows.iter().map(|(key @ &(kind, archive_id), flow)| {

@@ -55,9 +55,10 @@ impl Inspector<'_> {
         let pauses = self.movers_view.paused_archives(self.cx).into_iter().filter(|pause| pause.whole);
         let mut paused: BTreeSet<u32> = pauses.map(|pause| pause.archive_id).collect();
 
-        // A mover stops serving an archive id whose destination (a directory or a bucket) is unavailable, but
-        // reports only the destination. Every id without a usable mover then counts as paused. Without such a
-        // report, an id without a mover may just be a user's typing error.
+        // If a destination (a directory or a bucket) is unavailable, a mover stops serving the archive ids of
+        // that destination. The mover reports the destination, but not the ids. So after such a report, count
+        // every id without a usable mover as paused. Without such a report, an id that has no mover may just
+        // be a user's typing error.
         if has_unavailable_destination {
             let ids = self.views.history.flows.keys().map(|&(_, id)| id);
             paused.extend(ids.filter(|&id| !usable.iter().any(|mover| mover.serves(id))));

@@ -1,5 +1,5 @@
-//! Drains the daemon: suspends dispatch with a hold, and waits for the running requests. `ctool`, the web UI
-//! and the HA manager all use these handlers.
+//! Drains the daemon: sets a *hold*, which is a named suspension of dispatch, and waits for the running
+//! requests. `ctool`, the web UI and the HA manager all use these handlers.
 
 use std::time::Duration;
 
@@ -25,13 +25,13 @@ const POLL_INTERVAL: Duration = Duration::from_millis(50);
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct DrainBody {
-    /// The name of the hold.
+    /// The name of the hold to set. A hold suspends the dispatch of requests.
     name: String,
     /// If set, the request fails unless the daemon serves this file system.
     fsname: Option<String>,
     #[serde(default)]
     reason: String,
-    /// The hold expires after this time.
+    /// The hold (the suspension of dispatch) expires after this many seconds.
     seconds: Option<u64>,
     /// The number of seconds to wait for the running requests.
     #[serde(default)]
@@ -41,7 +41,7 @@ pub(super) struct DrainBody {
 #[derive(Debug, Deserialize, JsonSchema)]
 #[serde(deny_unknown_fields)]
 pub(super) struct UndrainBody {
-    /// The name of the hold.
+    /// The name of the hold to end. A hold suspends the dispatch of requests.
     name: String,
     /// If set, the request fails unless the daemon serves this file system.
     fsname: Option<String>,
@@ -74,11 +74,13 @@ pub(super) async fn drain((context, ConnectInfo(caller)): Operator, bytes: Bytes
     wait_for_running_requests(&context, &name, deadline).await
 }
 
-/// Responds when no request is running, or at the deadline. Fails if the hold `name` ends before that.
+/// Responds when no request is running, or at the deadline. Fails if the hold (suspension of dispatch) called
+/// `name` ends before that.
 async fn wait_for_running_requests(context: &Context, name: &str, deadline: Instant) -> ApiResult {
     loop {
         let drain = context.core.query(|core, _| core.drain()).await?;
-        // Without the hold, new requests could start at any time, so a count of zero would mean nothing.
+        // Once the hold has ended, new requests can start at any time. `running == 0` would then not prove
+        // that the daemon is drained.
         if !drain.holds.iter().any(|hold| hold.name == name) {
             let why = format!(
                 "the hold `{name}` expired or was ended during the drain, so it no longer suspends dispatch"
@@ -92,7 +94,8 @@ async fn wait_for_running_requests(context: &Context, name: &str, deadline: Inst
     }
 }
 
-/// `POST /api/v1/hsm/undrain`: `{"name": "upgrade"}`. Succeeds also if the hold does not exist.
+/// `POST /api/v1/hsm/undrain`: `{"name": "upgrade"}`. Ends the hold (suspension of dispatch) with this name.
+/// Succeeds even if there is no such hold.
 pub(super) async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Bytes) -> ApiResult {
     let UndrainBody { name, fsname } = body::parse(&bytes)?;
     check_hold_request(&context, &name, fsname.as_deref())?;
@@ -104,7 +107,8 @@ pub(super) async fn undrain((context, ConnectInfo(caller)): Operator, bytes: Byt
     Ok(success(StatusCode::OK, context.core.query(|core, _| core.drain()).await?))
 }
 
-/// Checks the name of a hold, and that the caller has reached the daemon of the file system that it expects.
+/// Checks that `name` is a valid name for a hold. If `fsname` is given, also checks that this daemon serves
+/// that file system.
 fn check_hold_request(context: &Context, name: &str, fsname: Option<&str>) -> Result<(), Problem> {
     let is_allowed = |byte: u8| byte.is_ascii_alphanumeric() || b"._-".contains(&byte);
     if !(1..=MAX_NAME_BYTES).contains(&name.len()) || !name.bytes().all(is_allowed) {

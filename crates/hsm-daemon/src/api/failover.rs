@@ -22,7 +22,8 @@ const STANDBY_PATHS: [&str; 3] = ["/api/v1/hsm/failover", "/metrics", "/api/v1/o
 /// How long a switchover waits for the next daemon to serve. This is shorter than the timeout of `ctool`.
 const SWITCHOVER_TIMEOUT: Duration = Duration::from_secs(20);
 
-/// Middleware that rejects the requests that need the queue, unless this daemon is serving it.
+/// Middleware that rejects an API request if the request needs the HSM queue and this daemon is not serving
+/// that queue.
 pub(super) async fn require_active(State(context): State<Context>, request: Request, next: Next) -> Response {
     let Some(view) = context.failover.as_ref().map(|handle| handle.view.borrow().clone()) else {
         return next.run(request).await;

@@ -516,7 +516,8 @@ fn queue_counters(page: &mut Page, counters: &Counters) {
     add_all(page, Kind::Counter, totals);
 }
 
-/// Adds the current numbers of requests that wait for a special reason, and of the core's other objects.
+/// Adds the gauges of the core, such as the numbers of stranded requests, pending cancels, connections and
+/// queues.
 fn queue_gauges(page: &mut Page, counters: &Counters) {
     let gauges = [
         (

@@ -144,8 +144,8 @@ pub(super) async fn movers(State(context): State<Context>) -> ApiResult {
     Ok(success(StatusCode::OK, movers))
 }
 
-/// Query parameters that filter failed requests, as in [`Select`]. `trying` includes requests that are being
-/// retried.
+/// Query parameters that filter failed requests, as in [`Select`]. If `trying` is true, the result also
+/// includes the requests that are being retried.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct DeadLetterParameters {

@@ -21,7 +21,8 @@ const REQUESTS_PER_STEP: usize = 512;
 /// The response is aborted if the client reads nothing for this long.
 const IDLE_TIMEOUT: Duration = Duration::from_secs(60);
 
-/// Query parameters that filter requests, as in [`Select`], plus the name of a `state`.
+/// Query parameters that filter requests, as in [`Select`]. In addition, `state` selects the requests that
+/// are in the named state.
 #[derive(Debug, Default, Deserialize)]
 #[serde(default, deny_unknown_fields)]
 pub(super) struct Parameters {

@@ -11,7 +11,8 @@ use coordinatool_tls::pki::{Peer, Role};
 use crate::security::policy::AccessDenied;
 use crate::security::{Credentials, Policy};
 
-/// The only requests that an HA manager's certificate allows, unless a `role` line names it.
+/// The only API paths that an HA manager's certificate may use. This restriction does not apply if a `role`
+/// line names the certificate.
 const MANAGER_PATHS: &[&str] = &["/api/v1/hsm/drain", "/api/v1/hsm/undrain", "/api/v1/hsm/reconcile/run"];
 
 /// The daemon's current policy, and the name of its file system.

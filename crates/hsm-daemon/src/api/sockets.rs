@@ -189,7 +189,7 @@ impl Api {
     }
 }
 
-/// Adds the setting that has caused an error to its message.
+/// Prefixes the message of `error` with the name of the setting that caused the error.
 fn for_setting(setting: &str, error: &io::Error) -> io::Error {
     io::Error::new(error.kind(), format!("{setting}: {error}"))
 }

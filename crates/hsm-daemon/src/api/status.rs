@@ -35,7 +35,7 @@ struct AlertInputs {
     missing_copies: MissingCopies,
     unconfirmed_copies: MissingCopies,
     waiting_at_mdts: u64,
-    /// The id and the address of each mover.
+    /// The id and the address of each refused mover.
     refused_movers: Vec<(String, String)>,
     unresponsive_movers: Vec<UnresponsiveMover>,
     over_recall_limit: u64,

@@ -142,7 +142,7 @@ fn look_up(mount: &Mount, uid: u32, command: &FileCommand) -> Result<Vec<FileRes
     let look_up_one = |path: &Vec<u8>| {
         let file = view.regular_file(path).map_err(file_error)?;
         // Lustre does not record who has requested a restore, and merges the requests of all users. So only
-        // the file's owner may cancel it: the owner can deny the others access to the file anyway.
+        // the file's owner may cancel a restore. The owner can deny other users access to the file anyway.
         if command.verb == FileVerb::Cancel && file.permissions.uid != uid {
             return Err(FileError::NotOwner);
         }

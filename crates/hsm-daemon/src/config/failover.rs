@@ -28,7 +28,8 @@ pub(super) fn check(settings: &Settings) -> FailoverFindings {
         );
     }
 
-    // A mover must notice a silent daemon and reach its successor before its lease expires.
+    // Before its lease expires, a mover must notice that the daemon is silent, and must reach the next active
+    // daemon.
     if settings.hsm.lease < settings.failover.timeout * MIN_TIMEOUTS_PER_LEASE {
         warnings.push(format!(
             "movers may stop their running requests during a takeover; set lease_ms and client_grace_ms to \

@@ -45,7 +45,7 @@ impl Loader {
             .or_if_unknown(|| self.settings.security.set_key(key, value, place))
     }
 
-    /// The keys for what the daemon serves, where it listens, and where it keeps its state.
+    /// Parses the keys that set what the daemon serves, where it listens, and where it keeps its state.
     fn set_service_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let settings = &mut self.settings;
         match key {
@@ -76,7 +76,7 @@ impl Loader {
         Ok(())
     }
 
-    /// The keys that decide which mover gets a request, and when.
+    /// Parses the keys that decide which mover gets a request, and when.
     fn set_routing_key(&mut self, key: &str, value: &str, place: &str) -> Result<(), ValueError> {
         let hsm = &mut self.settings.hsm;
         match key {
@@ -122,7 +122,7 @@ impl Loader {
         self.settings.hsm.host_mappings.push(mapping);
     }
 
-    /// The keys for the timeouts and the failures of requests.
+    /// Parses the keys for the timeouts and the failures of requests.
     fn set_request_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let hsm = &mut self.settings.hsm;
         match key {
@@ -146,7 +146,7 @@ impl Loader {
         Ok(())
     }
 
-    /// The keys for continuing after a daemon has failed.
+    /// Parses the keys for recovery after a daemon has failed: `settle_ms`, failover and reconciliation.
     fn set_recovery_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let settings = &mut self.settings;
         match key {
@@ -166,7 +166,7 @@ impl Loader {
         Ok(())
     }
 
-    /// The keys for the reporting files, the history and the request record.
+    /// Parses the keys for the reporting files, the history and the request record.
     fn set_output_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
         let hsm = &mut self.settings.hsm;
         match key {

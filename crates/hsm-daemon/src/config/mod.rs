@@ -47,7 +47,7 @@ pub enum Note {
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Loaded {
     pub settings: Settings,
-    /// In the order in which they occurred.
+    /// The messages, in the order in which they occurred.
     pub notes: Vec<Note>,
 }
 
@@ -64,7 +64,7 @@ pub trait Sources {
     fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
 }
 
-/// The place of an error that concerns several options.
+/// The location that an error message names if the error concerns several command line options.
 const COMMAND_LINE: &str = "command line";
 
 /// Maximum size of the configuration file. A larger file, or an endless device, is certainly a mistake.

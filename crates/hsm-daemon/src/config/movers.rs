@@ -4,10 +4,10 @@ use coordinatool_base::config::nodeset::NodeSet;
 
 use super::ValueError;
 
-/// Returns the expanded names in their original order.
+/// Returns the mover names in `text`, in their original order. Ranges are expanded.
 ///
 /// # Errors
-/// Names the word that cannot be parsed.
+/// Fails if a word cannot be parsed. The error names that word.
 pub(crate) fn names(text: &str) -> Result<Vec<String>, ValueError> {
     let mut names = Vec::new();
     let mut is_in_brackets = false;

@@ -167,9 +167,9 @@ impl Connection {
         self.wake.notify_one();
     }
 
-    /// Sends the output whose commits are durable. `at_once` is the number of calls that may still write to
-    /// their socket directly. If it is above 0, this call decrements it and writes. The connection's task
-    /// sends the remaining output.
+    /// Sends the output whose commits are durable. `at_once` limits how many connections are written to
+    /// directly. If `at_once` is above 0, this function decrements it and writes to the socket. The
+    /// connection's task sends the remaining output.
     pub fn send_soon(&self, durable: u64, at_once: &mut usize) {
         if *at_once > 0 && self.close_reason.get().is_none() {
             *at_once -= 1;

@@ -1,7 +1,7 @@
 //! The per-connection task that reads a peer's messages and writes its replies.
 //!
-//! The *shell* passes the messages to the coordinator's core, and puts its replies into the connection's
-//! *outbox*.
+//! The *shell* passes the messages to the coordinator's core, and puts the core's replies into the
+//! connection's *outbox*.
 
 use std::convert::Infallible;
 use std::io;
@@ -81,7 +81,8 @@ pub async fn serve(
     inputs: Rc<Inputs>,
 ) {
     let conn = connection.id;
-    // The connection was registered with the peer's address. Its host name needs a reverse DNS lookup.
+    // So far, the connection is labeled with the peer's address. Finding the host name needs a reverse DNS
+    // lookup.
     let name = match peer {
         Address::Inet(peer) => names.of(peer).await,
         Address::Local(name) => name,
@@ -280,8 +281,8 @@ impl Task {
                 Next::Write(bytes) => match connection.transport.try_write(bytes) {
                     Ok(written) => {
                         outbox.wrote(written);
-                        // Reading has stopped, but the peer still accepts output, so it gets more time for
-                        // the rest.
+                        // If the daemon has stopped reading, extend the deadline for the remaining output,
+                        // because the peer still accepts output.
                         if self.flush_deadline.is_some() {
                             self.flush_deadline = Some(Instant::now() + FLUSH_TIMEOUT);
                         }

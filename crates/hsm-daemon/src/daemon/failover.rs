@@ -1,8 +1,8 @@
 //! The life cycle with `failover on`: the daemon alternates between being a standby and serving a term.
 //!
-//! A *tenure* is a term's permission to act, which ends with its lease. A *predecessor* is an earlier daemon
-//! that did not stop cleanly. The *epoch locks* are locks on one file in Lustre, which the election calls the
-//! *witness*.
+//! A *tenure* is a term's permission to act. The tenure ends when the daemon's lease ends. A *predecessor* is
+//! an earlier daemon that did not stop cleanly. The *epoch locks* are locks on one file in Lustre. The
+//! election's code calls that file the *witness*.
 
 use std::time::Duration;
 
@@ -31,7 +31,8 @@ use crate::failover::{Handle, SwitchoverRequest, forward};
 use crate::reconcile::Reconciler;
 use crate::stores;
 
-/// How often a term checks whether the store or a mover has ended its tenure.
+/// How often a term checks whether its tenure (its permission to act) has ended. The store or a mover can end
+/// the tenure.
 const TENURE_CHECK_INTERVAL: Duration = Duration::from_millis(50);
 /// How often a new term checks whether the changes of its recovery are stored.
 const COMMIT_POLL_INTERVAL: Duration = Duration::from_millis(2);
@@ -108,7 +109,8 @@ impl Daemon<'_> {
         tracing::info!(target: NOTICE, "{summary}");
         supervisor::ready(&format!("standby for {}", self.fsname));
 
-        // The election keeps running while the daemon leaves, because leaving needs exchanges with redis.
+        // The election keeps running during `elector.leave()`, because leaving the election needs exchanges
+        // with redis.
         let mut participant = Participant { elector: &elector, decisions, switchovers };
         let participate = async {
             let result = self.stand_by_and_serve(&mut participant, resources, channel).await;
@@ -184,11 +186,11 @@ impl Daemon<'_> {
         Ok(())
     }
 
-    /// Waits until this daemon is elected. Returns `None` if it is stopped first.
+    /// Waits until this daemon is elected. Returns `None` if the daemon is stopped first.
     ///
-    /// Meanwhile it redirects or forwards peers to the active daemon. Whenever another daemon starts serving,
-    /// it deletes the queue changes that this host has buffered for redis, and ends the copytool
-    /// registrations of the previous run, including the one in `channel`.
+    /// Meanwhile this daemon redirects or forwards peers to the active daemon. Whenever another daemon starts
+    /// serving, this daemon deletes the queue changes that this host has buffered for redis, and ends the
+    /// copytool registrations of the previous run, including the one in `channel`.
     async fn stand_by(
         &mut self,
         participant: &mut Participant<'_>,
@@ -268,9 +270,9 @@ impl Daemon<'_> {
     /// Serves one term, and reports its end to the election.
     ///
     /// A term that fails to start or to stop cleanly is not an error: the daemon becomes a standby again, or
-    /// exits if it has got a stop signal. The errors are a second stop signal and a takeover by a daemon that
-    /// the election does not cover; neither is reported to the election. `tenure` is the term's permission to
-    /// act, which ends with the lease.
+    /// exits if it has received a stop signal. This function fails only after a second stop signal, or after
+    /// a takeover by a daemon that is not part of this election. Neither failure is reported to the election.
+    /// `tenure` is the term's permission to act, which ends with the lease.
     async fn serve_term(
         &mut self,
         participant: &mut Participant<'_>,
@@ -318,7 +320,8 @@ impl Daemon<'_> {
         Ok(if must_exit || signals.stop.was_received() { AfterTerm::Exit } else { AfterTerm::Standby })
     }
 
-    /// Starts `failover_evict_command` for the predecessors on other mounts whose host is silent.
+    /// Starts `failover_evict_command` for each predecessor that used another mount and whose host does not
+    /// respond.
     fn evict_silent_predecessors(&self, predecessors: &[Predecessor], own_client: Option<String>) {
         let template = &self.settings.failover.evict_command;
         if template.is_empty() {
@@ -344,8 +347,8 @@ impl Daemon<'_> {
         let listeners = resources.listeners.for_term(&self.settings, &self.fsname)?;
         let term = self.start_term(resources, listeners, outputs, channel, Some(tenure.clone())).await?;
 
-        // The recovered requests wait for the movers' claims. The store must have that state before the term
-        // reports itself as serving, because the next term relies on it.
+        // The recovered requests wait for the movers' claims. The store must record this fact before the term
+        // reports itself as serving, because the next term relies on that record.
         let recovery = term.shell.last_commit();
         while !term.shell.is_stored(recovery) && tenure.is_valid() {
             tokio::time::sleep(COMMIT_POLL_INTERVAL).await;
@@ -356,7 +359,7 @@ impl Daemon<'_> {
 }
 
 /// Ends a registration that a killed daemon has left on this mount. Up to Lustre 2.17.0, an MDT keeps such a
-/// registration and loses the requests that it sends there.
+/// registration and still sends requests to the mount. Those requests are lost.
 fn end_stale_registration(mount: &CurrentMount) {
     let mount = mount.clone();
     // This blocks while an MDT is unavailable.
@@ -364,7 +367,8 @@ fn end_stale_registration(mount: &CurrentMount) {
         if let Err(error) = mount.get().unregister() {
             tracing::debug!("cannot end an earlier copytool registration: {error}");
         }
-        // A term may have registered in the meantime, and the call above would have ended that registration.
+        // This daemon may have become active and registered as a copytool in the meantime. The call above
+        // would have ended that new registration.
         mount.request_registration_renewal();
     });
 }
@@ -393,8 +397,8 @@ fn failed_start(tenure: &Tenure, error: &DaemonError) -> Finish {
     }
 }
 
-/// Stops a term, ends its tenure, and tells the election whether it has ended cleanly. Fails only after a
-/// second stop signal.
+/// Stops a term, ends its tenure, and tells the election whether the term has ended cleanly. Fails only after
+/// a second stop signal.
 async fn stop_and_report(
     term: &mut Term,
     cause: StopCause,
@@ -410,7 +414,7 @@ async fn stop_and_report(
     let finish = match term.stop(AtStop::Unregister, signals).await {
         Err(error @ DaemonError::KilledTwice) => return Err(error),
         Ok(()) if tenure.is_valid() => Finish::Clean { successor },
-        // The tenure has ended before or during the stop, so redis lacks some changes.
+        // The term has lost its permission to act before or during the stop, so redis lacks some changes.
         Ok(()) => Finish::Interrupted,
         Err(error) => {
             tracing::error!("{error}");
@@ -478,7 +482,8 @@ fn switch_over(
     Some(StopCause::HandOver(standby))
 }
 
-/// Stops the term if the store or a mover has ended its tenure.
+/// Returns a cause for stopping the term if the term's tenure (its permission to act) has ended. The store or
+/// a mover can end the tenure.
 fn check_tenure(tenure: &Tenure, participant: &Participant<'_>) -> Option<StopCause> {
     if tenure.is_valid() {
         return None;

@@ -33,7 +33,7 @@ impl Daemon<'_> {
     /// registration for this mount, puts that registration into `channel`.
     ///
     /// Takes `self.mount`, so call it only once. An adopted registration starts sending requests to `channel`
-    /// at once. One for another mount is added to `stale_registrations`, to be ended later.
+    /// at once. A registration for another mount is added to `stale_registrations`, to be ended later.
     pub(super) fn adopt_registration(
         &mut self,
         channel: &mut InputChannel,
@@ -68,7 +68,7 @@ impl Daemon<'_> {
     /// Registers as a copytool unless the previous run's registration was adopted, and lets the shell call
     /// Lustre.
     ///
-    /// A new registration first ends those in `stale_registrations`. Also starts the threads for file
+    /// Before registering, ends the registrations in `stale_registrations`. Also starts the threads for file
     /// lookups. Without a mount, returns `None`, and every Lustre call of the shell fails.
     pub(super) async fn connect_lustre(
         &mut self,

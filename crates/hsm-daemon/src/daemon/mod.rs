@@ -224,8 +224,9 @@ enum Mode {
 }
 
 impl Daemon<'_> {
-    /// Binds the sockets, waits until no other daemon excludes this one, and serves with or without failover
-    /// until the daemon is stopped. Without Lustre, there is no check for a second daemon.
+    /// Binds the sockets, waits until the check for a second daemon allows this daemon to serve, and serves
+    /// with or without failover until the daemon is stopped. Without Lustre, there is no check for a second
+    /// daemon.
     async fn serve(&mut self) -> Result<(), DaemonError> {
         let mut signals = Signals::new()?;
         let clock = Clock::new();
@@ -292,9 +293,9 @@ impl Daemon<'_> {
 
     /// Serves one term until the daemon is stopped.
     ///
-    /// This is the life cycle without failover. After a clean stop, it passes the listening sockets to the
-    /// service manager, and at a restart also the copytool registration. If another daemon takes over, it
-    /// fails without closing the store.
+    /// This is the life cycle without failover. After a clean stop, this function passes the listening
+    /// sockets to the service manager. At a restart, it also passes the copytool registration. If another
+    /// daemon takes over, this function fails without closing the store.
     async fn serve_alone(
         &mut self,
         outputs: Outputs,
@@ -322,8 +323,8 @@ impl Daemon<'_> {
         }
         supervisor::stopping();
 
-        // Only a restart keeps the registration. After any other stop the service manager closes the
-        // descriptors, which does not end a registration in Lustre up to 2.17.0.
+        // Keep the copytool registration only for a restart. After any other stop, the service manager closes
+        // the descriptors. Up to Lustre 2.17.0, closing them does not end the registration.
         let keep_registration = handover::possible() && signals.stop.is_restart();
         let at_stop = if keep_registration { AtStop::KeepRegistration } else { AtStop::Unregister };
         let stopped = term.stop(at_stop, signals).await;
@@ -427,7 +428,8 @@ impl Daemon<'_> {
     }
 }
 
-/// Completes when the last running request has completed after `lock` 2. On a standby it never completes.
+/// Completes when the last running request has completed after the message `lock` with the value 2 (lock and
+/// quit). On a standby it never completes.
 async fn finished_after_lock_and_quit(shell: Option<&Rc<Shell>>) {
     match shell {
         Some(shell) => shell.terminate.notified().await,

@@ -16,8 +16,8 @@ impl Daemon<'_> {
     /// Applies the settings that can change at run time, and logs those that need a restart. A standby has no
     /// `shell`.
     ///
-    /// An invalid configuration changes nothing. An unusable certificate or key file keeps only the previous
-    /// roles, certificates and keys; the other settings are applied.
+    /// An invalid configuration changes nothing. If a certificate or key file is unusable, the daemon keeps
+    /// its previous roles, certificates and keys, but applies the other settings.
     pub(super) fn reload(&mut self, shell: Option<&Rc<Shell>>) {
         let loaded = match config::load(self.options, &System) {
             Ok(loaded) => loaded,

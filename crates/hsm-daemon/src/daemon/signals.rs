@@ -24,9 +24,9 @@ pub(super) struct StopSignals {
     term: Signal,
     int: Signal,
     quit: Signal,
-    /// Arrival time of the last stop signal that counted.
+    /// Arrival time of the last stop signal that was not a duplicate.
     last: Option<Instant>,
-    /// Whether that signal was [`RESTART_SIGNAL`].
+    /// Whether the last stop signal was [`RESTART_SIGNAL`].
     is_restart: bool,
 }
 

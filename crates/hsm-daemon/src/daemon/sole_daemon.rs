@@ -23,15 +23,16 @@ pub(super) struct SoleDaemon {
 }
 
 impl SoleDaemon {
-    /// Waits until this daemon may serve. Returns `None` if a signal stops it first.
+    /// Waits until this daemon may serve. Returns `None` if a stop signal arrives first.
     ///
     /// Daemons of the same failover `group` do not exclude each other.
     ///
-    /// `adopted_copytool` is the registration inherited from the previous run. It is ended when the wait gets
-    /// long, so that the MDTs do not send requests to a daemon that is not serving.
+    /// `adopted_copytool` is the registration inherited from the previous run. If the wait takes long, this
+    /// function ends that registration, so that the MDTs do not send requests to a daemon that is not
+    /// serving.
     ///
-    /// Fails with `SecondDaemon` if another daemon is serving. The wait is for a daemon that holds the lock
-    /// but does not respond, or for a slow Lustre, and has no time limit.
+    /// Fails with `SecondDaemon` if another daemon is serving. Waits without a time limit while Lustre is
+    /// slow, or while another daemon holds the lock but does not respond.
     pub(super) async fn acquire(
         mount: &CurrentMount,
         archive_ids: &[u32],
@@ -62,15 +63,15 @@ impl SoleDaemon {
 
             match outcome {
                 Some(ClaimOutcome::MayServe) => {
-                    // The previous run has handed over its pipe, so it has lost no requests, although it has
-                    // left its claim file behind.
+                    // The previous run has left its claim file behind. But that run has handed over its
+                    // kernel pipe, so no requests were lost.
                     if adopted_copytool.is_some() {
                         forget_previous_run(mount);
                     }
                     return Ok(Some(Self { guard, outcomes }));
                 }
                 Some(ClaimOutcome::HolderNotResponding(other)) => {
-                    // Dropping the registration ends it.
+                    // Dropping the `Copytool` ends its registration with the MDTs.
                     *adopted_copytool = None;
                     log_delay(
                         "lock_holder_silent",
@@ -87,7 +88,8 @@ impl SoleDaemon {
         }
     }
 
-    /// Tells the next daemon that this one exits while it is still registered.
+    /// Leaves the claim file behind. The file tells the next daemon that this daemon was still registered as
+    /// a copytool when it exited.
     pub(super) fn leave_claim(&self) {
         self.guard.leave_claim();
     }

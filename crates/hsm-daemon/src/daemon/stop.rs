@@ -13,8 +13,8 @@ use crate::committer::Committer;
 const LUSTRE_STOP_TIMEOUT: Duration = Duration::from_secs(2);
 /// How long the shutdown waits for the store.
 const STORE_STOP_TIMEOUT: Duration = Duration::from_secs(10);
-/// How long the shutdown waits for peers to read their replies, and for each writer of reporting files and
-/// the request record.
+/// How long the shutdown waits for peers to read their replies. The same timeout applies to the writer of the
+/// reporting files, and to the writer of the request record.
 const OUTPUT_FLUSH_TIMEOUT: Duration = Duration::from_secs(1);
 
 /// What a stop does with the copytool registration.

@@ -51,7 +51,8 @@ pub(super) struct Resources {
     pub api_calls: QueuedCalls,
 }
 
-/// The channel from a term's threads, and a copytool registration that already feeds it.
+/// The channel on which a term's threads send their messages. An inherited copytool registration may already
+/// be sending requests to this channel.
 pub(super) struct InputChannel {
     pub sender: UnboundedSender<Input>,
     receiver: UnboundedReceiver<Input>,
@@ -66,7 +67,8 @@ impl InputChannel {
     }
 }
 
-/// An empty coordinator, and the files and the store that its term writes.
+/// A coordinator that has no requests yet, together with the store, the reporting files and the request
+/// record for one term.
 pub(super) struct Outputs {
     pub core: Coordinator,
     store: Option<Opened>,
@@ -74,7 +76,7 @@ pub(super) struct Outputs {
     record: Option<Record>,
 }
 
-/// A term that is serving.
+/// A running term: a period in which this daemon serves the queue.
 pub(super) struct Term {
     pub shell: Rc<Shell>,
     /// `None` once the term is stopping.
@@ -82,8 +84,8 @@ pub(super) struct Term {
     pub copytool: Option<Copytool>,
     /// Whether [`Term::stop`] has ended the registration and read the pipe to its end.
     pub has_unregistered: bool,
-    /// Passes the messages of the Lustre, file and store threads to the shell. It ends with the result of
-    /// closing the store.
+    /// The task that passes the messages of the Lustre, file and store threads to the shell. The task returns
+    /// the result of closing the store.
     pub input_task: JoinHandle<Closed>,
     /// Description of the store, or empty if there is none.
     pub store_description: String,
@@ -119,11 +121,11 @@ impl Daemon<'_> {
     }
 
     /// Starts a term: accepts movers, waits until the store is recovered, connects to Lustre, and starts
-    /// reconciliation and the API's calls to the core. Its tasks run in the current `LocalSet`.
+    /// reconciliation and the API's calls to the core. The term's tasks run in the current `LocalSet`.
     ///
-    /// `tenure` limits a failover term, and is `None` without failover. Fails with `TermEnded` if it has
-    /// ended by the end of the recovery. A first stop signal does not interrupt the start, so the caller must
-    /// check for one.
+    /// `tenure` limits a failover term, and is `None` without failover. Fails with `TermEnded` if the tenure
+    /// has already ended when the recovery finishes. A first stop signal does not interrupt the start, so the
+    /// caller must check for one.
     pub(super) async fn start_term(
         &mut self,
         resources: &mut Resources,
@@ -176,8 +178,8 @@ impl Daemon<'_> {
         })
     }
 
-    /// Creates the shell with its timer, and starts reading the store if there is one. The second result then
-    /// delivers the stored requests, which the caller must pass to `recover`.
+    /// Creates the shell with its timer, and starts reading the store if there is one. The returned
+    /// `RecoveredParts` then delivers the stored requests. The caller must pass it to `recover`.
     fn start_shell(
         &self,
         Outputs { mut core, store, reporting, record }: Outputs,
@@ -187,7 +189,8 @@ impl Daemon<'_> {
     ) -> io::Result<(Rc<Shell>, Option<RecoveredParts>)> {
         let (committer, recovered_parts) = match store {
             Some(opened) => {
-                // This makes the core expect the stored requests, and defer most messages until it has them.
+                // This makes the core expect the stored requests, and defer most messages until those
+                // requests have arrived.
                 core.read_store_first();
                 let (committer, parts) = read_store(opened, inputs.clone())?;
                 (Some(committer), Some(parts))

@@ -1,8 +1,8 @@
-//! The shell of the election. It runs on the main thread, so a daemon whose event loop hangs stops renewing
-//! its lease. The calls to redis and to Lustre each have a thread, because they block.
+//! Performs the I/O of the election. This code runs on the main thread, so a daemon whose event loop hangs
+//! stops renewing its lease. The calls to redis and to Lustre each have a thread, because they block.
 //!
 //! An *exchange* is one call to redis, which reads the lease and may replace it. The *epoch locks* are locks
-//! on one file in Lustre, which the election calls the *witness*.
+//! on one file in Lustre. The election's code calls that file the *witness*.
 
 use std::cell::{Cell, RefCell};
 use std::convert::Infallible;
@@ -171,8 +171,8 @@ impl Elector {
     }
 
     fn interrupt_term(&self, reason: Interruption) {
-        // End the tenure here, so that the term stops writing and dispatching even before it receives the
-        // decision.
+        // End the term's permission to act here. The term then stops writing and dispatching even before it
+        // receives `Decision::Interrupt`.
         if let Some(tenure) = &*self.tenure.borrow() {
             tenure.end();
         }

@@ -42,8 +42,9 @@ impl Departures {
         old.map(|(uuid, _)| uuid.clone()).collect()
     }
 
-    /// Updates the departures from a listing that has just ended. Returns the copytools that the listing
-    /// shows as unregistered, but that did not count as departed yet. Their requests have not been adopted.
+    /// Records which copytools are no longer registered, according to a listing that has just ended. Returns
+    /// the copytools that the listing shows as unregistered, but that did not count as departed yet. Their
+    /// requests have not been adopted.
     pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
         let absent = rule.seen.other_copytools.iter().filter(|uuid| copytools.is_absent(uuid));
         self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
@@ -55,7 +56,8 @@ impl Departures {
 #[derive(Debug)]
 pub(super) struct Rule {
     pub scope: AdoptionScope,
-    /// `None` if it cannot be read, or if the daemon runs without Lustre.
+    /// The client UUID of this daemon's mount. `None` if the UUID cannot be read, or if the daemon runs
+    /// without Lustre.
     pub own_uuid: Option<Box<str>>,
     /// The archives that this daemon serves. Empty means all.
     pub archive_ids: Vec<u32>,
@@ -82,7 +84,8 @@ pub(super) struct Seen {
     /// The copytools that have requests for this daemon's archives. This daemon's mount and the predecessors
     /// are left out.
     other_copytools: BTreeSet<Box<str>>,
-    /// A record without a copytool was allowed, because no other copytool had been listed.
+    /// The adoption of a record that names no copytool was allowed, because the listing had shown no other
+    /// copytool so far.
     assumed_no_other_copytool: bool,
 }
 
@@ -116,7 +119,8 @@ impl Rule {
         }
     }
 
-    /// Rewrites the next records. `copytools` are those that the listing has shown so far.
+    /// Applies the rule to the next records: rewrites the `agent` of each active request to show the core
+    /// whether it may adopt the request. `copytools` are those that the listing has shown so far.
     pub(super) fn apply(&mut self, records: &mut Vec<Listed>, copytools: &Copytools) {
         if self.has_active_requests {
             records.retain(|record| !(is_active(record) && record.agent.is_empty()));

@@ -34,7 +34,8 @@ pub(super) struct KnownSettings {
     without_copytool: BTreeMap<String, RegistrationState>,
     /// The MDTs whose coordinator is not enabled, and when that was read.
     not_enabled: BTreeMap<String, Instant>,
-    /// When the latest request of each FID sequence arrived. It is kept only while `not_enabled` has an MDT.
+    /// When the latest request of each FID sequence arrived. These times are kept only while `not_enabled` is
+    /// not empty.
     last_requests: BTreeMap<u64, Instant>,
 }
 

@@ -207,7 +207,8 @@ impl Reconciler {
         uuid.ok()
     }
 
-    /// Adds a predecessor for each claim file that the guard against a second daemon has deleted.
+    /// Adds a predecessor for each claim file that the guard has deleted. The guard is the check that
+    /// excludes a second daemon.
     fn add_predecessors_from_claim_files(&self) {
         let Some(mount) = &self.mount else { return };
         let claims = std::mem::take(&mut mount.health().predecessors);

@@ -101,7 +101,7 @@ fn expand(word: &str) -> Result<Vec<String>, ValueError> {
     Ok(names)
 }
 
-/// A listing that an observer serves. Each one also has the settings and the registered copytools.
+/// A listing that an observer serves. Every listing also contains the settings and the registered copytools.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum List {
     Settings,

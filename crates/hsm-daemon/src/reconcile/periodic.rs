@@ -91,7 +91,7 @@ impl History {
         self.counts_before_listing = None;
     }
 
-    /// Returns whether the predecessors have got no request since a recent listing.
+    /// Returns whether the predecessors have received no request since a recent listing.
     fn may_skip_listing(&self, counts: Option<&Vec<u64>>) -> bool {
         self.counts_before_listing.as_ref().is_some_and(|before| {
             counts == Some(&before.counts) && before.recorded_at.elapsed() < MAX_COUNTER_AGE
@@ -244,8 +244,8 @@ impl Periodic {
         }
     }
 
-    /// Uses the observers, and `reconcile_command` if there are none or if they fail. Returns `None` if no
-    /// list needs to be read.
+    /// Reconciles with a listing from the observers. If there are no observers, or if they fail, uses
+    /// `reconcile_command` instead. Returns `None` if no list needs to be read.
     async fn reconcile_from_any_source(
         &self,
         round: &Round,
@@ -293,8 +293,8 @@ impl Periodic {
             Source::Observers { observers, survey: &survey, lists: &[List::ActiveRequests, List::Actions] };
         if round.is_urgent {
             // Up to Lustre 2.17.0, a dead predecessor stays registered until an MDT sends it a request. That
-            // can take days, and all rounds are urgent during that time. So if an administrator has requested
-            // this round, read all lists anyway.
+            // can take days, and during that time every round is urgent, which means that it reads only
+            // `active_requests`. So if an administrator has requested this round, read all lists anyway.
             let source = if is_requested { all } else { active };
             return self.reconcile_unless_unchanged(source, &survey, round, history).await;
         }
@@ -452,7 +452,7 @@ fn coordinator_settings(tunables: &Tunables) -> Vec<impl PartialEq + use<>> {
     tunables.mdts().values().map(|mdt| (mdt.control, mdt.max_requests)).collect()
 }
 
-/// Checks that the listing has each MDT that the observers had when they were surveyed.
+/// Checks that the listing includes every MDT that the observers reported in `survey`.
 fn check_all_mdts_listed(source: Source<'_>, session: &Session) -> Result<(), ListingError> {
     let Source::Observers { survey, .. } = source else { return Ok(()) };
     match survey.copytools.mdts().iter().find(|index| !session.has_mdt(**index)) {

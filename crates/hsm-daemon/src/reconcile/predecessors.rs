@@ -33,11 +33,11 @@ struct Shared {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Predecessor {
-    /// `None` if its claim file has no UUID.
+    /// The client UUID of the predecessor's mount. `None` if the predecessor's claim file has no UUID.
     pub uuid: Option<Box<str>>,
     pub host: String,
     pub registration: Registration,
-    /// Whether a reconciliation has been able to adopt its requests.
+    /// Whether a reconciliation has been able to adopt the predecessor's requests.
     pub is_reconciled: bool,
     store: StoreOf,
     /// When the predecessor was added, or when its registration was found to be gone.
@@ -64,7 +64,8 @@ pub(crate) enum Registration {
     /// Two listings in a row lacked the registration. From now on, a copytool on that mount counts as an
     /// unrelated copytool.
     Gone,
-    /// The mount has registered again. That can be the hung daemon after an eviction, or another copytool.
+    /// A copytool has registered on the predecessor's mount again. It may be the predecessor itself, if that
+    /// daemon hung and was evicted, or it may be another copytool.
     RegisteredAgain,
     /// The predecessor ran on this daemon's mount, so this daemon's registration has replaced the
     /// predecessor's.
@@ -86,7 +87,7 @@ pub(super) enum Watch {
 pub(super) struct Evidence<'a> {
     pub copytools: &'a Copytools,
     pub own_uuid: Option<&'a str>,
-    /// The listing has the copytools of every MDT.
+    /// Whether the listing shows the registered copytools of every MDT.
     pub covers_all_mdts: bool,
     /// The listing includes the MDTs' requests, and the decision about each request has been made: none was
     /// postponed or left undecided.
@@ -179,7 +180,8 @@ impl Predecessors {
     /// Returns the UUIDs whose requests may be adopted, each with the store that its daemon used.
     pub(super) fn adoptable(&self) -> BTreeMap<Box<str>, StoreOf> {
         let list = self.0.list.lock();
-        // The requests of this daemon's own mount are adopted in any case.
+        // Leave out a predecessor on this daemon's own mount, because the requests of that mount are adopted
+        // anyway.
         let current = list.iter().filter(|predecessor| {
             !predecessor.has_been_gone() && predecessor.registration != Registration::ReplacedByOwn
         });
@@ -190,7 +192,8 @@ impl Predecessors {
         self.0.list.lock().iter().map(|predecessor| predecessor.watch(now)).max().unwrap_or(Watch::None)
     }
 
-    /// Returns how many requests each predecessor has got, or `None` unless all of them are still registered.
+    /// Returns how many requests each predecessor has received. Returns `None` if one of the predecessors is
+    /// no longer registered.
     pub(super) fn request_counts(&self, copytools: &Copytools) -> Option<Vec<u64>> {
         self.adoptable().keys().map(|uuid| copytools.request_count_of(uuid)).collect()
     }
@@ -224,7 +227,7 @@ impl Predecessor {
     }
 
     fn watch(&self, now: Instant) -> Watch {
-        // No listing can show anything about a daemon whose UUID is unknown.
+        // Listings identify a daemon by its UUID, so reading them is useless if the UUID is unknown.
         if self.uuid.is_none() {
             return Watch::None;
         }
@@ -238,7 +241,8 @@ impl Predecessor {
         }
     }
 
-    /// Applies a reconciliation. Returns whether the predecessor must still be remembered.
+    /// Updates the predecessor with the result of a reconciliation. Returns whether the predecessor must
+    /// still be remembered.
     fn update(&mut self, evidence: &Evidence<'_>, now: Instant) -> bool {
         self.is_reconciled |= evidence.is_conclusive;
         if self.has_been_gone() {

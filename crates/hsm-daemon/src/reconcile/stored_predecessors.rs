@@ -40,7 +40,8 @@ async fn load_and_update(reconciler: &Reconciler, mount: &CurrentMount) -> io::R
     let mut stored =
         on_thread(mount, move |mount| StoredPredecessor::list(mount, &served_archive_ids)).await?;
 
-    // This daemon's registration has replaced any other on its own mount.
+    // Skip the predecessors that used this daemon's mount, because this daemon's registration has replaced
+    // theirs.
     let own_uuid = reconciler.client_uuid();
     let is_other_mount = |predecessor: &StoredPredecessor| Some(predecessor.uuid()) != own_uuid.as_deref();
     for predecessor in stored.iter().filter(|predecessor| is_other_mount(predecessor)) {

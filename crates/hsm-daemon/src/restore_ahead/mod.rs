@@ -121,8 +121,8 @@ impl Worker {
         }
         self.detect_finished_restores(mount);
 
-        // If the file system is too full, the plan drops all its files. The restores that were already
-        // requested continue.
+        // If the file system is too full, the plan forgets all files whose restore has not been requested
+        // yet. The restores that were already requested continue.
         let used_percent = space::used(mount)?;
         let has_dropped_files = self.plan.space_used(used_percent);
         if has_dropped_files {
@@ -136,8 +136,8 @@ impl Worker {
             // `None` stands for a file that is not released, was deleted or cannot be queried. It is not
             // restored.
             let released_size = mount.released_size(file).unwrap_or_default();
-            // `looked` removes the file from the files that wait for a restore. If it returns true, it has
-            // also counted the file's restore as running.
+            // `plan.looked` removes the file from the list of candidates. If the call returns true, the plan
+            // now counts the file's restore as running.
             let is_restore_wanted = self.plan.looked(released_size);
 
             // The hint marks the request, so that it does not count as a user's read.

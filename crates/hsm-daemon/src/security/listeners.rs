@@ -120,7 +120,7 @@ impl Listeners {
         } else {
             None
         };
-        // The remaining sockets of the previous run are no longer configured.
+        // The remaining sockets of the previous run match no configured address.
         listener::close_others(inherited);
 
         // A standby has no local socket, so that commands on its host use the ports, which lead to the active

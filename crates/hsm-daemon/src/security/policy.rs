@@ -162,8 +162,8 @@ pub(super) fn is_daemon_certificate(peer: &Peer, own: &Peer, hosts: &str) -> boo
         && (peer == own || shares_a_name || hosts.split(',').map(str::trim).any(is_listed))
 }
 
-/// Returns whether a mover may use this id. It must be a name in the certificate, or the part of such a name
-/// before the first dot, which is a mover's default id.
+/// Returns whether a mover may use this id. The id must be a name in the certificate, or the part of such a
+/// name before the first dot. A mover uses that short name as its default id.
 fn matches_certificate_name(peer: &Peer, id: &str) -> bool {
     let id = id.to_ascii_lowercase();
     peer.names.iter().any(|name| *name == id || short_name(name) == id)

@@ -223,7 +223,7 @@ async fn handshake(
     let after_hello = LazyConfigAcceptor::new(Acceptor::default(), stream).await?;
     let Some(config) = credentials.config(after_hello.client_hello().alpn()) else {
         let error = io::Error::other(unsupported_alpn_message(after_hello.client_hello().alpn()));
-        // Continue with any configuration, so that the handshake fails with the correct alert.
+        // Continue with an arbitrary TLS configuration, so that the handshake fails with the correct alert.
         let stream = match credentials.any_config() {
             Some(config) => {
                 after_hello.into_stream(config).into_fallible().await.err().map(|(_, stream)| stream)

@@ -84,7 +84,8 @@ pub struct Shell {
     /// changes could not be stored.
     are_outputs_taken: Cell<bool>,
     max_client_buffer: usize,
-    /// The time limit of a failover term. After it has ended, no effect reaches a peer or Lustre.
+    /// A failover term's permission to act. After this permission has ended, no effect reaches a peer or
+    /// Lustre.
     tenure: Option<Tenure>,
 }
 

@@ -211,7 +211,7 @@ impl InFlight {
         expired
     }
 
-    /// Returns the earliest begin deadline.
+    /// Returns the earliest time at which the `begin_timeout` of a request expires.
     pub(super) fn next_begin_deadline(&self) -> Option<Mono> {
         self.requests
             .values()

@@ -34,7 +34,7 @@ const MAX_REDIRECTS_PER_SERVER: usize = 4;
 enum ServerKind {
     Unknown,
     Single,
-    /// The active one of several failover peers, with this failover timeout.
+    /// The server is the active daemon of a failover group. The value is the group's failover timeout.
     Failover(Duration),
 }
 
@@ -64,7 +64,7 @@ pub(super) struct Link {
     current: usize,
     /// Number of failed attempts since the last successful one.
     failures: u32,
-    /// Number of those attempts that a standby has rejected.
+    /// How many of the attempts in `failures` a standby has rejected.
     redirects: usize,
     last_conn: u64,
     /// Per-mover extra delay, so that movers that lost the same server do not all reconnect simultaneously.
@@ -86,7 +86,7 @@ impl Link {
         }
     }
 
-    /// Starts an attempt if one is due.
+    /// Starts a connection attempt if one is due.
     pub(super) fn start_attempt_if_due(&mut self, now: Mono, timeout: Duration) -> Option<Effect> {
         let State::Idle { retry_at } = self.state else { return None };
         if retry_at > now {

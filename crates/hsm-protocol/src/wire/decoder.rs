@@ -104,7 +104,7 @@ enum State {
     AfterBackslash,
 }
 
-/// How far a step of the scanner has got.
+/// The position that the scanner has reached after one step.
 enum Scanned {
     /// The top-level object ends just before this offset.
     ObjectEnd(usize),
@@ -333,8 +333,9 @@ impl Decoder {
 
     /// Scans whole blocks until one needs byte-by-byte handling.
     ///
-    /// The scanner must be inside an object, and not directly after a backslash. It also stops at the end of
-    /// the object, and when less than a block is left before `limit_offset`, so it may make no progress.
+    /// The scanner must be inside an object, and not directly after a backslash. The scan also stops at the
+    /// end of the object, and when less than a block is left before `limit_offset`, so it may make no
+    /// progress.
     ///
     /// A block is `BLOCK_BYTES` bytes that are examined together. Returns the end of the top-level object if
     /// it was found, and otherwise the offset at which to continue.
@@ -369,7 +370,7 @@ impl Decoder {
                 }
             }
 
-            // The last byte of the block determines the state for the next one.
+            // The last byte of the block determines the state for the next block.
             self.after_open_brace = open_braces >> (BLOCK_BYTES - 1) != 0;
             self.state =
                 if strings >> (BLOCK_BYTES - 1) != 0 { State::InString } else { State::OutsideString };

@@ -58,7 +58,7 @@ pub struct ItemStyle {
 }
 
 impl ItemStyle {
-    /// For a peer that may not support our extensions.
+    /// The style for a peer that may not support our extensions.
     pub const WIRE: Self = Self { spaced: true, binary_data: false };
     /// For messages between our own programs. It is also safe with the C server, which preserves and echoes
     /// unknown members.

@@ -110,7 +110,8 @@ impl Shim {
 
             Event::WorkWanted => self.is_work_wanted = true,
             Event::Begun { key } => self.in_flight.mark_begun(&key),
-            // The request was stopped before this completion was processed, so the daemon does not expect it.
+            // The request was stopped before this completion was processed, so the daemon does not expect the
+            // completion.
             Event::Ended(completion) | Event::Withheld(completion)
                 if self.stopped_requests.contains(&completion.key) => {}
             Event::Ended(completion) => self.completed(completion, effects),

@@ -1,4 +1,4 @@
-//! The requests of a mover: passes them to the copytool, and stops or fails those that it must not run.
+//! Passes a mover's requests to the copytool, and stops or fails the requests that the copytool must not run.
 
 use coordinatool_base::time::Mono;
 use lustreapi_sys::hal::{Item, ListBuilder};
@@ -98,8 +98,8 @@ impl Shim {
             self.stopped_requests.insert(key);
             effects.push(Effect::Refused { key });
         } else {
-            // Before the library acknowledged the cancel, it blocked new attempts at this request. No attempt
-            // is waiting to begin, so the block is not needed any more.
+            // Before the library acknowledged the cancel, it forbade the copytool to begin this request. The
+            // copytool is not waiting to begin the request, so allow it again.
             effects.push(Effect::Revived { key });
         }
     }
@@ -155,13 +155,14 @@ impl Shim {
             || self.in_flight.idle_timeouts(key) >= MAX_IDLE_TIMEOUTS
     }
 
-    /// Reports a request that the copytool has dropped as failed. Otherwise the request would never complete.
+    /// Reports a failure for a request that the copytool has dropped. Otherwise the request would never
+    /// complete.
     pub(super) fn fail_dropped(&mut self, key: &RequestKey, is_file_gone: bool, effects: &mut Vec<Effect>) {
         let Some(item) = self.in_flight.read_but_not_begun(key) else { return };
         let item = Box::new(item.clone());
         let status = if is_file_gone && item.action != Action::Remove { ENOENT } else { EIO };
-        // If another request has archived the file in the meantime, the error of this ARCHIVE can mark the
-        // file dirty. EALREADY avoids that.
+        // If another request has archived the file in the meantime, failing this ARCHIVE with EIO can mark
+        // the file dirty. EALREADY does not mark it dirty.
         let errno = if status == EIO && item.action == Action::Archive { EALREADY } else { status };
 
         let why = if status == ENOENT { "its file no longer exists" } else { "the copytool is idle" };

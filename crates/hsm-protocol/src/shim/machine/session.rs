@@ -63,8 +63,8 @@ impl Shim {
         }
         self.decoder = Decoder::new(Self::limits(&self.config));
 
-        // With `failover on`, another mover may have received our removes after the lease expired, and a remove
-        // that runs twice can destroy data.
+        // With `failover on`, the daemon may have given this mover's REMOVE requests to another mover after
+        // the lease expired. A REMOVE that runs twice can destroy data.
         self.drop_expired_removes(now, effects);
 
         // Claim the requests that this mover still has, so that the daemon does not give them to another
@@ -82,7 +82,7 @@ impl Shim {
         client::write_ehlo(&self.ehlo(claims), &mut bytes);
         effects.push(Effect::Send { conn, bytes });
 
-        // This `ehlo` has returned the abandoned and the deferred requests by not claiming them.
+        // This `ehlo` does not claim the abandoned and the deferred requests, so the daemon takes them back.
         self.reconnect_at = None;
         self.deferrals = Deferrals::default();
         let deadline = now + self.link.timeout(self.config.handshake_timeout);
