@@ -24,7 +24,8 @@ use crate::tls::TlsError;
 use crate::versions::{self, Versions};
 use crate::{credentials, keys, tls};
 
-/// The first retry is immediate, because its usual cause is an idle connection that the server has closed.
+/// The delay before the second retry. The first retry has no delay, because the first failure is usually
+/// caused by an idle connection that the server has closed.
 const SECOND_RETRY_DELAY: Duration = Duration::from_millis(100);
 const MAX_RETRY_DELAY: Duration = Duration::from_secs(5);
 const BRIEF_RETRY_TIME: Duration = Duration::from_secs(2);

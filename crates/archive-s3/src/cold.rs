@@ -28,7 +28,7 @@ pub(crate) struct StorageState {
     pub readiness: Readiness,
     /// The object is in an archive tier of the class `INTELLIGENT_TIERING`.
     is_tiered: bool,
-    /// The object is in the deeper of the two kinds of cold storage.
+    /// The object is in the class `DEEP_ARCHIVE` or in the archive tier `DEEP_ARCHIVE_ACCESS`.
     is_deep: bool,
 }
 
@@ -61,7 +61,8 @@ impl StorageState {
     /// Returns the body of a `RestoreObject` request.
     fn restore_request(self, tier: RecallTier) -> String {
         let tier = if self.is_deep && tier == RecallTier::Expedited { RecallTier::Standard } else { tier };
-        // An object in Intelligent-Tiering moves back to a warm tier, so the request must name no period.
+        // A recall moves an object in Intelligent-Tiering back to a warm tier. The recall does not expire, so
+        // the request must not contain `<Days>`.
         let days = if self.is_tiered { String::new() } else { format!("<Days>{RECALLED_DAYS}</Days>") };
         format!(
             "<RestoreRequest xmlns=\"http://s3.amazonaws.com/doc/2006-03-01/\">{days}\

@@ -62,8 +62,8 @@ pub enum VariableError {
     InvalidCharacter(&'static str),
 }
 
-/// Returns the source of the keys for each request. A file is read at once, so that a mover with a wrong one
-/// does not start.
+/// Returns the provider of the credentials that sign each request. A credentials file is read immediately, so
+/// that the mover does not start if the file is invalid.
 pub(crate) fn provider(
     settings: &Settings,
     tls: &Arc<ClientConfig>,
@@ -76,7 +76,8 @@ pub(crate) fn provider(
         }))),
         Source::File { path, profile } => Ok(Arc::new(ReloadedFile::open(path, profile)?)),
         Source::InstanceMetadata(url) => {
-            // object_store creates its provider for instance metadata only for a store without credentials.
+            // Build a store without credentials, and take its provider. Only for such a store does
+            // object_store create the provider that uses the instance metadata service.
             let builder = store_builder(settings, Transport::to_instance_metadata(url, tls));
             let store = builder.with_metadata_endpoint(url).build()?;
             Ok(Arc::clone(store.credentials()))

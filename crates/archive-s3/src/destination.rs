@@ -87,7 +87,8 @@ impl S3 {
         result
     }
 
-    /// Returns the objects of a file, the oldest first. An empty result is confirmed by a probe.
+    /// Returns the objects of a file, the oldest first. If there are none, this probes that the destination
+    /// is available, unless a recent probe has succeeded.
     fn objects(&self, fid: Fid) -> Result<Vec<Listed>> {
         let objects = self.one_at_a_time_if_down(|| objects_of(&self.client, fid))?;
         let probed_at = *self.probed_at.lock();
@@ -109,9 +110,9 @@ impl S3 {
     /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there
     /// was one.
     fn move_to_trash(&self, fid: Fid, generations: Range<Generation>) -> Result<bool> {
-        // List the trash before the objects. The `displaced` marks are written before the copy of a first
-        // archive request goes to the trash. So if the first listing shows that copy in the trash, the second
-        // listing includes the marks.
+        // List the trash first, and the objects second. Another mover may be moving the copy of a first
+        // archive request to the trash. That mover marks the older copies as displaced before it moves the
+        // copy. So if the first listing shows the copy in the trash, the second listing includes those marks.
         let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.client, fid))?;
         let copies = outside_trash(&self.objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
@@ -163,7 +164,8 @@ impl S3 {
         let mut copy = self.describe(key, &object);
         let packed_file_size = download::packed_file_size(&self.client, key, object.size, &object.headers);
         let file_size = match (packed_file_size, expected_size) {
-            // The read after the recall verifies this size.
+            // The object is in cold storage, so its header cannot be read. Use the expected size. The restore
+            // verifies that size when it reads the object after the recall.
             (Err(error), ExpectedSize::OfFile(size)) if cold::is_refusal(&error) => Some(size),
             (result, _) => result.map_err(|error| cold::explain_refusal(&self.client, key, error))?,
         };
@@ -208,9 +210,9 @@ impl S3 {
         prefetched.remove(index).map(|(_, object)| object)
     }
 
-    /// Returns up to `limit` FIDs that follow `after` in the order of the keys, each once. A file is omitted
-    /// if all its copies are in the trash or displaced, which means marked as those of an earlier file with
-    /// its FID.
+    /// Returns up to `limit` FIDs that follow `after` in the order of the keys, each once. A FID is omitted
+    /// if each of its copies is in the trash or is displaced. A *displaced* copy belongs to an earlier file
+    /// with the same FID.
     fn list_fids(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
         // A copy in the trash stays at its key, and has an entry under another prefix. Both listings have the
         // same order, so they are merged in one pass. `z` sorts after the name of every copy of `after`.
@@ -316,8 +318,9 @@ impl Destination for S3 {
         self.find(fid, None, Purpose::Inspect)
     }
 
-    /// Returns the copy that `reference` names, whose key is known without a listing. If there is none, this
-    /// lists the copies of the file, and prefers one with the referenced content to the current one.
+    /// Returns the copy that `reference` names. Its key can be derived from `reference`, so no listing is
+    /// needed. If no object has that key, this lists the copies of the file. It then returns a copy with the
+    /// checksum of `reference` if there is one, and otherwise the current copy.
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
         // An object that was prefetched for an earlier request can be outdated.
         self.prefetched.lock().retain(|(key, _)| key.fid != fid);

@@ -27,7 +27,8 @@ pub(crate) struct Download<'a> {
 }
 
 impl<'a> Download<'a> {
-    /// `size` is that of the file. An object of another length is packed or damaged.
+    /// `size` is the size of the Lustre file. An object of another length either omits the file's holes, or
+    /// is damaged.
     pub(crate) fn new(size: u64, target: Option<&'a File>, control: &'a Control) -> Self {
         Self::with_packing(Packing::plain(size), target, control)
     }

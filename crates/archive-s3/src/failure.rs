@@ -100,7 +100,8 @@ impl Failure {
         }
     }
 
-    /// `operation` completes the sentence "cannot ...". No failed request is evidence of a lost copy.
+    /// Converts the failure to an [`Error`]. `operation` completes the sentence "cannot ...". A failed
+    /// request is never reported as a lost copy.
     pub(crate) fn into_error(self, operation: &str) -> Error {
         let (status, code) = match &self {
             Self::Local(error) => return error.clone(),
@@ -128,7 +129,7 @@ impl Failure {
         }
 
         match (status, code) {
-            // If the object is a copy, `cold::explain_refusal` replaces this error.
+            // If the object holds the copy of a file, `cold::explain_refusal` later replaces this error.
             (_, "InvalidObjectState") => (
                 ErrorClass::Refused { errno: libc::ENOMEDIUM },
                 Some("the object is in cold storage; run `aws s3api restore-object` and retry"),

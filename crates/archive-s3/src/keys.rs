@@ -28,8 +28,9 @@ pub struct Key {
     pub fid: Fid,
     pub generation: Generation,
     pub checksum: Checksum,
-    /// An archive request uses zero, so that the whole key can be derived from the file's reference. Rebinds,
-    /// and older movers that store no references, use a random number.
+    /// Distinguishes keys that are otherwise equal. An archive request sets it to zero, so that the whole key
+    /// can be derived from the file's reference. Rebinds, and older movers that store no references, use a
+    /// random number.
     nonce: u32,
 }
 

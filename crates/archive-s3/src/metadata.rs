@@ -15,7 +15,8 @@ pub(crate) const LAYOUT: &str = "layout";
 pub(crate) const PATH: &str = "path";
 /// The field with the size of a sparse file whose object omits the holes.
 const SPARSE_SIZE: &str = "sparse-size";
-/// Present if the file had never been archived, so that older objects of its FID belong to another file.
+/// The field that marks the object of a file's first archive request. Older objects with the same FID belong
+/// to another file.
 const FIRST_ARCHIVE: &str = "first";
 /// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
 const MAX_FIELD_BYTES: usize = 800;
@@ -54,14 +55,14 @@ pub(crate) fn encode(
     if packing.is_packed() {
         fields.push((SPARSE_SIZE, size.to_string()));
     }
-    // If the file was never archived, older objects with this FID belong to another file. This field keeps
-    // them out of the trash.
+    // If the file was never archived, older objects with this FID belong to another file. The field
+    // `FIRST_ARCHIVE` prevents movers from moving those objects to the trash.
     if metadata.is_first_archive() {
         fields.push((FIRST_ARCHIVE, "1".to_owned()));
     }
 
-    // S3 limits the size of the headers. A longer value goes into an object of its own, and its header says
-    // so.
+    // S3 limits the size of the headers. A value that is too long is stored in a separate object, and its
+    // header gets the value `IN_SIDE_OBJECT`.
     let path = metadata.path.as_ref().map(|path| path.as_os_str().as_bytes());
     let path = path.map(|bytes| (PATH, bytes, percent_encode(bytes, PATH_ESCAPES).to_string()));
     let layout = metadata.layout.as_deref().map(|bytes| (LAYOUT, bytes, BASE64_STANDARD.encode(bytes)));
@@ -83,8 +84,9 @@ pub(crate) fn encode(
     Encoded { headers, side_objects }
 }
 
-/// Describes the copy in an object of `size` bytes. Its checksum and generation are part of its key, so it
-/// can be verified even if it has lost its headers. It then appears as a file that only root can access.
+/// Describes the copy in an object of `size` bytes. The checksum and the generation are part of the key, so
+/// the copy can be verified even if the object has lost its headers. Without headers, the copy is described
+/// as a file that only root can access.
 pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -> CopyInfo {
     let mode = field(headers, "mode").and_then(|text| u32::from_str_radix(text, 8).ok());
     let attributes = Attributes {

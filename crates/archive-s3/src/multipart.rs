@@ -30,8 +30,8 @@ use crate::xml;
 
 /// The record of an active upload is written again at this interval, so that it does not appear abandoned.
 const RECORD_INTERVAL: Duration = Duration::from_secs(600);
-/// The mover waits for the server to assemble the parts for this number times the option `timeout`. It adds
-/// the time that copying the parts takes at `COMPLETION_BYTES_PER_SECOND`.
+/// A factor for the option `timeout`. The product is how long the mover waits for the server to assemble the
+/// parts. The mover adds the time that copying the parts takes at `COMPLETION_BYTES_PER_SECOND`.
 const COMPLETION_TIMEOUTS: u32 = 20;
 const COMPLETION_BYTES_PER_SECOND: u64 = 100 << 20;
 
@@ -132,7 +132,7 @@ impl<'a> Upload<'a> {
                     StreamBody::new(futures_util::stream::poll_fn(move |task| receiver.poll_recv(task)));
                 let request = request.sign(session).await?.map(|_| body);
 
-                // Reading the file blocks, and runs alongside the request.
+                // Read the file while the request is being sent. Each read is a blocking call.
                 let mut chunks = read_chunks();
                 let feed_body = async move {
                     while let Some(chunk) = session.blocking(|| chunks.next()) {
@@ -183,7 +183,7 @@ impl<'a> Upload<'a> {
     }
 
     /// Asks the server to assemble the parts, which makes the object visible. Succeeds only if the server's
-    /// receipt or a download shows that it is the intended one.
+    /// receipt or a download shows that the object has the intended content.
     ///
     /// A server can be silent for minutes while it assembles the parts, and reject a second request
     /// meanwhile. So the mover waits for the object as long as the server responds to lookups.

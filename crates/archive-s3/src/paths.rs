@@ -13,7 +13,8 @@ use crate::keys::{COPIES, Key};
 use crate::metadata::{self, PATH};
 
 const PARALLEL_REQUESTS: usize = 16;
-/// A failure of the server ends the search after this many objects at the latest.
+/// The number of objects that are read between two checks for errors. If the server fails, the search ends
+/// with the current batch.
 const OBJECTS_PER_BATCH: usize = 256;
 
 /// Returns the path in the newest object of each FID. This takes one request per FID.

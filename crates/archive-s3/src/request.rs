@@ -1,5 +1,5 @@
-//! Builds and signs the requests that object_store cannot send: it sets no `Content-MD5`, holds each part in
-//! memory, and hides the headers of responses.
+//! Builds and signs the requests that object_store cannot send. object_store sets no `Content-MD5`, holds
+//! each part in memory, and hides the headers of responses.
 
 use base64::prelude::{BASE64_STANDARD, Engine};
 use http_body_util::{BodyExt, Limited};
@@ -64,8 +64,8 @@ impl<'a> S3Request<'a> {
         }
     }
 
-    /// Announces a body, so that the server can reject one that was damaged on the way. A bucket with Object
-    /// Lock accepts no data without `Content-MD5`.
+    /// Sets the length and the digests of the request's body, so that the server can reject a body that was
+    /// damaged on the way. A bucket with Object Lock accepts no data without `Content-MD5`.
     pub(crate) fn with_body(mut self, length: u64, digests: &Digests) -> Self {
         self.body_length = length;
         self.body_sha256 = Some(digests.sha256);

@@ -67,7 +67,8 @@ pub(crate) enum Encryption {
 /// What a delete does in a versioned bucket.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum OldVersions {
-    /// The default, because a site may rely on the versions to undo a delete.
+    /// Keeps the old versions of a deleted object. This is the default, because a site may rely on them to
+    /// undo a delete.
     Keep,
     Delete,
 }
@@ -170,9 +171,9 @@ pub enum SettingsError {
 impl Settings {
     /// Parses `s3://BUCKET/PREFIX?OPTIONS`.
     ///
-    /// An option in the URL overrides its environment variables, and an empty variable counts as unset.
-    /// `fsname` ends the prefix of all keys, unless the URL has the option `fsname`. Without an endpoint, the
-    /// server is that of AWS in the given region.
+    /// An option in the URL overrides its environment variables, and an empty variable counts as unset. All
+    /// keys start with `PREFIX/FSNAME/`. `FSNAME` is the URL's option `fsname`, or else the argument
+    /// `fsname`. Without an endpoint, the server is that of AWS in the given region.
     pub fn parse(url: &str, fsname: &str, environment: Environment<'_>) -> Result<Self, SettingsError> {
         let variable = |name: &str| environment(name).filter(|value| !value.is_empty());
         let url = url.strip_prefix("s3://").ok_or(SettingsError::Scheme)?;
@@ -244,8 +245,9 @@ impl Settings {
         }
     }
 
-    /// With a KMS key, the ETag is not the MD5 of the data. Other uploads do not ask for the SHA-256, because
-    /// older servers reject that header.
+    /// Returns whether uploads must request the SHA-256 of the stored data. They must with a KMS key, because
+    /// the ETag is then not the MD5 of the data. Without a KMS key they do not request it, because older
+    /// servers reject that header.
     pub(crate) fn needs_sha256_receipts(&self) -> bool {
         matches!(self.encryption, Encryption::Kms { .. })
     }
@@ -303,7 +305,8 @@ fn parse_addressing(options: &Options<'_>) -> Result<Addressing, SettingsError> 
 }
 
 fn virtual_host(endpoint: &str, bucket: &str) -> Result<String, SettingsError> {
-    // Parsing changes upper case to lower case, which would select another bucket.
+    // Reject the bucket name if `parse_origin` changes it. That function converts the host name to lower
+    // case, which would select another bucket.
     let origin = endpoint.replacen("://", &format!("://{bucket}."), 1);
     if parse_origin("endpoint", &origin).is_ok_and(|parsed| parsed == origin) {
         return Ok(origin);
@@ -381,7 +384,8 @@ fn credential_source(options: &Options<'_>, variable: Environment<'_>) -> Result
         return parse_origin("instance_metadata", url).map(Source::InstanceMetadata);
     }
 
-    // The options of the URL override keys in the environment.
+    // Use the access keys in the environment only if the URL selects neither a credentials file nor a
+    // profile.
     if !selects_file && credentials::VARIABLES.into_iter().any(|name| variable(name).is_some()) {
         return Ok(Source::Keys(credentials::from_variables(variable)?));
     }

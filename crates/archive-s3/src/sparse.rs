@@ -19,7 +19,7 @@ const MIN_HOLE_BYTES: u64 = 64 << 10;
 /// file's size. Otherwise a plain object is better, because any tool can read it.
 pub const MIN_SAVED_BYTES: u64 = 1 << 20;
 
-/// The start of a packed object.
+/// The first fields in the header of a *packed* object, which is an object that omits the holes of its file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Summary {
     /// The generation of the copy. It distinguishes a real packed object from a plain object whose file

@@ -218,7 +218,8 @@ fn host_and_port(origin: &str) -> io::Result<(ServerName<'static>, u16)> {
 #[async_trait::async_trait]
 impl HttpService for Transport {
     async fn call(&self, mut request: HttpRequest) -> Result<HttpResponse, HttpError> {
-        // S3 rejects chunked bodies, and `observe` hides the length from hyper.
+        // Set `Content-Length` explicitly. `observe` hides the length from hyper, which would then send a
+        // chunked body, and S3 rejects chunked bodies.
         if !request.method().is_safe() {
             let length = request.body().content_length();
             request.headers_mut().insert("content-length", length.into());

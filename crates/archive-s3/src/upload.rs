@@ -136,7 +136,8 @@ fn read_verified(client: &Client, source: Key, file_size: u64, control: &Control
     Ok(content)
 }
 
-/// Calls `read` a second time if its checksum is wrong, because only the download may have been damaged.
+/// Checks that `read` returns the checksum of `source`. After a mismatch, this calls `read` once more,
+/// because the data may have been damaged only during the download.
 fn verify_source(client: &Client, source: Key, mut read: impl FnMut() -> Result<Checksum>) -> Result<()> {
     for _ in 0..2 {
         match read() {

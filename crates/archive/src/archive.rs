@@ -126,8 +126,8 @@ impl Archive {
         self.ownership[index].verify(destination, &*self.files, when)
     }
 
-    /// Gives a destination without an owner to the file system, whatever it holds. Only an administrator's
-    /// command may cause this.
+    /// Records this file system as the owner of a destination that has no owner. The copies in the
+    /// destination are not checked. Only an administrator's command may call this.
     pub fn adopt_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
         let destination = &*self.destinations[index];
         destination.probe(adopt)?;
@@ -289,7 +289,7 @@ impl Archive {
         Ok(found)
     }
 
-    /// Deletes the copies that have been in the trash of a destination for `trash_period`, unless a living
+    /// Deletes the copies that have been in the trash of a destination for `trash_period`, unless an existing
     /// file needs them. Returns what was done, also after an error.
     pub fn empty_trash(&self, index: usize, trash_period: Duration) -> (Emptied, Result<()>) {
         let mut trash = self.trash(index, trash_period);
@@ -352,7 +352,8 @@ impl Archive {
     }
 
     pub(crate) fn find_all(&self, fid: Fid, expected: &Expected, purpose: Purpose) -> Vec<Result<CopyInfo>> {
-        // A restore reads the second copy only if the first one is bad.
+        // A restore reads the second copy only if the first copy is bad. So only inspect the second copy, and
+        // do not fetch its data early.
         let purposes = [purpose, Purpose::Inspect];
         let mut copies = Vec::new();
         for index in self.indexes() {

@@ -7,8 +7,9 @@ use crate::{Error, Result};
 /// The largest file that [`CatalogFiles::get_file`] returns.
 pub const MAX_CATALOG_FILE_BYTES: u64 = 64 << 20;
 
-/// Names are relative paths. No call checks which file system owns the destination, so that the catalogs of a
-/// lost one can be read. A destination that is unreachable or has no marker is [`Error::Unavailable`].
+/// Stores and reads catalog files, whose names are relative paths. No call checks which file system owns the
+/// destination, so that the catalogs of a lost file system can be read. Calls fail with
+/// [`Error::Unavailable`] if the destination is unreachable or has no marker.
 pub trait CatalogFiles: Send + Sync {
     /// Stores a file durably. It appears whole or not at all.
     fn put_file(&self, name: &str, content: &[u8]) -> Result<()>;

@@ -17,7 +17,7 @@ const CANCEL_POLL_INTERVAL: Duration = Duration::from_millis(100);
 /// unused.
 const SLICES_PER_SECOND: u64 = 20;
 
-/// The limits of a process.
+/// The memory and bandwidth limits that all requests of a process share.
 #[derive(Debug)]
 pub struct Limits {
     memory_bytes: usize,
@@ -170,8 +170,8 @@ impl Control {
         Some(self.take_memory(&mut memory, bytes))
     }
 
-    /// Returns all memory that this request has reserved to the budget, even if its buffers are still
-    /// allocated. This keeps a stuck request from blocking the others.
+    /// Releases all memory reservations of this request, even if its buffers are still allocated. This keeps
+    /// a stuck request from blocking other requests.
     pub fn write_off_memory(&self) {
         self.release_memory(usize::MAX);
     }

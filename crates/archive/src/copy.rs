@@ -12,8 +12,9 @@ use lustreapi_sys::ParseFidError;
 use crate::checksum::{InvalidChecksum, parse_hex};
 use crate::{Checksum, Fid, Origin, RangeHasher, Readiness};
 
-/// Orders the copies of one file: nanoseconds since 1970 at the start of the archive, raised above every
-/// known generation. Written as 16 hexadecimal digits, which sort like the number.
+/// A number that orders the copies of one file. It is based on the start time of the archive request, in
+/// nanoseconds since 1970. If necessary, it is raised above every known generation of the file. It is written
+/// as 16 hexadecimal digits, which sort like the number.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub struct Generation(pub u64);
 
@@ -149,7 +150,7 @@ impl Metadata {
     }
 }
 
-/// A copy as it is now.
+/// Describes the present state of a copy in a destination.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct CopyInfo {
     pub fid: Fid,
@@ -165,7 +166,8 @@ pub struct CopyInfo {
     /// The copy's mtime has the fraction of a second with which our mover marks its copies. Older movers,
     /// which store no references, do not set it.
     pub has_mover_mtime_mark: bool,
-    /// The reference that the Lustre file had when another tool copied it with all its extended attributes.
+    /// The reference xattr that is stored on the copy. Another tool that copies all xattrs of the Lustre file
+    /// also copies the reference that the file has at that time.
     pub copied_reference: Option<Version>,
     pub readiness: Readiness,
 }
@@ -196,7 +198,7 @@ impl Expected {
 }
 
 /// The xattr that older movers use in place of the reference. They set it on the Lustre file when they
-/// archive it again.
+/// archive a file that was archived before.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Stamp {
     pub generation: Generation,
@@ -222,7 +224,8 @@ impl Stamp {
         format!("1 {fid} {} {}", self.generation, self.checksum)
     }
 
-    /// Returns `None` for the stamp of another file, which `cp -a` has copied along.
+    /// Parses the value of the xattr. Returns `None` if the value contains another FID than `fid`. That
+    /// happens after `cp -a`, which copies all xattrs of the source file.
     pub fn decode(fid: Fid, value: &[u8]) -> Result<Option<Self>, InvalidStamp> {
         let text = String::from_utf8_lossy(value);
         let ["1", owner, generation, checksum] = text.split(' ').collect::<Vec<_>>()[..] else {

@@ -114,8 +114,9 @@ pub trait Destination: Send + Sync {
         Ok(BTreeMap::new())
     }
 
-    /// Reads the whole copy and returns the checksum of the bytes read. `target` is empty, so zeros need not
-    /// be written. The caller sets its length and compares the checksum.
+    /// Reads the whole copy, writes it to `target` if there is one, and returns the checksum of the bytes
+    /// read. `target` is empty, so zeros need not be written. The caller sets the length of `target`, and
+    /// compares the checksum.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
 
     /// Fails with [`crate::Error::Cold`] if [`Self::read`] would, but does not read the whole copy.

@@ -39,7 +39,8 @@ const TEMPORARY_ERRNOS: &[Errno] = &[
     Errno::TIMEDOUT,
 ];
 
-/// Each text is a complete message with the operation, the object and the cause.
+/// An error of an archive operation. The text in each variant is a complete message with the operation, the
+/// object and the cause.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub enum Error {
     /// The destination is not mounted or not reachable, or has a temporary fault. Its copies may be intact,
@@ -81,7 +82,7 @@ impl Error {
         let message = format!("cannot {operation}: {error}");
         match Errno::from_io_error(&error) {
             Some(Errno::NOSPC | Errno::DQUOT) => Self::Full(message),
-            // A name that vanishes during an operation does not prove that a copy is lost.
+            // A file or directory that vanishes during an operation does not prove that a copy is lost.
             _ if error.kind() == io::ErrorKind::NotFound => Self::Unavailable(message),
             Some(errno) if TEMPORARY_ERRNOS.contains(&errno) => Self::Unavailable(message),
             errno => Self::other(errno.unwrap_or(Errno::IO), message),

@@ -54,7 +54,7 @@ pub struct LivingFile {
     pub expected: Expected,
 }
 
-/// Where the data of a living file is.
+/// The state of an existing file's data in Lustre.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Residence {
     pub is_released: bool,
@@ -73,8 +73,8 @@ pub trait FileSystem: Send + Sync {
     /// Returns `None` if the file is deleted.
     fn residence(&self, fid: Fid) -> Result<Option<Residence>>;
 
-    /// Returns whether the MDT has a waiting or running request for a file. It searches its whole log for
-    /// that.
+    /// Returns whether the MDT has a waiting or running request for a file. To find out, the MDT searches its
+    /// whole request log.
     fn has_request(&self, fid: Fid) -> Result<bool>;
 
     /// Stores `version` as the file's reference, or removes the reference for `None`. Also removes the stamp,

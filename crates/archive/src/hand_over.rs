@@ -18,8 +18,8 @@ impl Archive {
         // whether the destination has an owner, so that must not change.
         self.probe_destination(index, Adopt::Never)?;
 
-        // A directory stores the hand-over mark inside `.coordinatool`. The archive of another copytool lacks
-        // that directory, so create it first.
+        // A POSIX destination stores the hand-over mark in the directory `.coordinatool`. The archive of
+        // another copytool lacks `.coordinatool`, so let the probe create it first.
         let destination = &self.destinations()[index];
         destination.probe(Adopt::IfItHoldsCopies)?;
         destination.mark_handed_over()

@@ -1,5 +1,5 @@
-//! Remembers the damaged copies of the restores that wait for the recall of their other copy. Such a restore
-//! is tried many times, and would otherwise download the damaged copy each time.
+//! Remembers which copy of a file is damaged, while the restore waits for the recall of the file's other
+//! copy. Such a restore is tried many times, and would otherwise download the damaged copy each time.
 
 use std::collections::BTreeMap;
 
@@ -8,8 +8,8 @@ use parking_lot::Mutex;
 use crate::selection::Candidate;
 use crate::{CopyInfo, Error, Fid, Result};
 
-/// The limit on remembered files. It is needed because an entry is never removed if its restore is cancelled,
-/// or completed by another mover.
+/// The maximum number of files for which a damaged copy is remembered. The limit is needed because an entry
+/// is never removed if its restore is cancelled, or is completed by another mover.
 const MAX_FILES: usize = 10_000;
 
 #[derive(Debug, Default)]

@@ -150,7 +150,9 @@ fn first_usable(candidates: &[Result<Candidate>]) -> Result<Option<CopyInfo>> {
     }
 }
 
-/// The copy is not lost, so a request can succeed after the configuration has been corrected.
+/// Returns the error for a recovered file whose old destination is not configured. The error is
+/// `Unavailable`, because the copy is not lost: a request can succeed after the configuration has been
+/// corrected.
 pub(crate) fn not_configured(file_system: Option<FileSystemId>) -> Error {
     let archive = match file_system {
         Some(id) => format!("the archive of the file system {id}"),

@@ -1,7 +1,8 @@
-//! The origin, with which a recovered file names its copy in the archive of an earlier file system.
+//! The *origin* is an xattr of a recovered file. It identifies the file's copy in the archive of an earlier
+//! file system.
 //!
 //! That copy is stored under another FID, and usually in another destination. Requests for the recovered file
-//! only read it: an archive and a remove work on the file's own FID, as for any other file.
+//! never change that copy. Archive and remove requests use the file's own FID, as for any other file.
 
 use std::fmt;
 

@@ -19,7 +19,8 @@ pub(crate) enum RecordOwner {
     /// Record no owner. The caller only reads, and reading needs no owner.
     Never,
     IfCopiesMatch,
-    /// Record the owner whatever the destination holds, because an administrator has requested it.
+    /// Record the owner without checking the copies in the destination, because an administrator has
+    /// requested it.
     Always,
 }
 
@@ -80,8 +81,8 @@ impl Ownership {
                  read the file system's id; run as root",
                 destination.name()
             ))),
-            // The caller has no permission to read the file system's id. So it is not root, and cannot record
-            // an owner.
+            // The caller has no permission to read the file system's id. So the caller is not root, and
+            // cannot record an owner.
             (None, None) => Ok(()),
         };
 
@@ -137,7 +138,7 @@ fn record_owner(
             None => Ok(()),
         },
         Err(error) if when == RecordOwner::Always => Err(error),
-        // A full or read-only archive can still serve restores.
+        // Ignore the failure, because a full or read-only archive can still serve restores.
         Err(error) => {
             tracing::debug!("{error}");
             Ok(())
@@ -145,7 +146,7 @@ fn record_owner(
     }
 }
 
-/// Returns whether the destination has copies, and none of them matches a living file of this file system.
+/// Returns whether the destination has copies, and none of them matches an existing file of this file system.
 ///
 /// Only the first `MAX_SAMPLED_COPIES` are examined. The result is also true if all of these belong to
 /// deleted files: they look the same as the copies of another file system, so an administrator must decide.

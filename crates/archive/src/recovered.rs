@@ -33,9 +33,10 @@ impl Archive {
         Ok(Some(origin))
     }
 
-    /// Returns whether a destination has a copy that was made for the recovered file `fid`. One that is left
-    /// over from an earlier file with this FID must not be restored in place of the origin. Fails if nothing
-    /// shows which of the two a copy is.
+    /// Returns whether a destination has a copy that was made for the recovered file `fid`.
+    ///
+    /// A copy under this FID can also be left over from an earlier file. Such a copy must not be restored in
+    /// place of the origin. Fails if it is unclear which file a copy belongs to.
     fn has_own_copy_in(&self, index: usize, fid: Fid, origin: &Origin, expected: &Expected) -> Result<bool> {
         let is_unchanged = expected.mtime == Some(origin.mtime);
         let mut unclear = None;
@@ -80,7 +81,8 @@ impl Archive {
         Err(Error::other(Errno::NOTUNIQ, message))
     }
 
-    /// `lhsmtool_posix` gives a copy all xattrs of its file.
+    /// Returns whether `copy` has the origin xattr of the recovered file. `lhsmtool_posix` copies all xattrs
+    /// of a file, so such a copy was made from the recovered file.
     fn has_copied_origin(&self, index: usize, copy: &CopyInfo, origin: &Origin) -> Result<bool> {
         let xattrs = self.destinations()[index].xattrs(copy)?;
         Ok(xattrs.iter().any(|(name, value)| name == Origin::XATTR && Origin::parse(value) == Some(*origin)))

@@ -1,4 +1,5 @@
-//! The reference, with which a Lustre file names the version that its archive must hold.
+//! The *reference* is an xattr of a Lustre file. It identifies the version of the file that the archive must
+//! hold.
 //!
 //! A mover can freeze at any point, and write its reference long after other movers have written theirs.
 //! References are therefore never overwritten. Each has its own extended attribute with a number, and the
@@ -46,7 +47,7 @@ pub trait Xattrs {
 /// The references that a file had at one moment.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct References {
-    /// In ascending order.
+    /// The numbers of the file's reference xattrs, in ascending order.
     numbers: Vec<u64>,
     current: Option<Version>,
 }
@@ -56,17 +57,18 @@ pub struct References {
 #[must_use]
 pub enum Replacement {
     Done,
-    /// Another mover has written a reference since these were read.
+    /// Another mover has written a reference since `References::read` was called.
     Overtaken,
     /// The file is immutable or append-only, or the caller is not root.
     NotPermitted,
 }
 
 impl References {
-    /// Reads the file's references, which are numbered extended attributes that each name an archived
-    /// version. The current one has the highest number among those that name `fid`. Starts again if another
-    /// mover replaces a reference meanwhile. Fails if it meets a value that it cannot parse before it has
-    /// found the current one.
+    /// Reads the file's references. Each is a numbered extended attribute that identifies an archived
+    /// version. Of the references that contain `fid`, the one with the highest number is current.
+    ///
+    /// Starts again if another mover replaces a reference meanwhile. Fails if a value cannot be parsed before
+    /// the current reference is found.
     pub fn read(file: &(impl Xattrs + ?Sized), fid: Fid) -> Result<Self> {
         let failed = |error| Error::lustre("read the file's reference", error);
         let mut previous_numbers = None;
@@ -75,8 +77,9 @@ impl References {
 
             for number in numbers.iter().rev() {
                 let Some(value) = file.get(&xattr_name(*number)).map_err(failed)? else {
-                    // Another mover has just replaced this reference, so list them again. If the new list is
-                    // the same, the attribute is unreadable, and a further try would loop forever.
+                    // Another mover has just replaced this reference, so list the references again. If the
+                    // new list is the same, the attribute is unreadable, and a further try would loop
+                    // forever.
                     if previous_numbers.as_ref() == Some(&numbers) {
                         return Err(failed(Errno::NODATA.into()));
                     }
@@ -84,7 +87,8 @@ impl References {
                     continue 'list;
                 };
 
-                // Skip the references of another file, which `cp -a` copies along.
+                // Skip references that contain another FID. `cp -a` copies them from the source file, with
+                // all other xattrs.
                 let (described_fid, version) = decode(&value).map_err(|_| unparsable(fid, *number))?;
                 if described_fid == fid {
                     return Ok(Self { numbers, current: Some(version) });
@@ -118,8 +122,9 @@ impl References {
         Ok(Replacement::Done)
     }
 
-    /// Like `replace`, but fails if the new reference is not permitted and the file would keep one with
-    /// another checksum. Any other `NotPermitted` is returned, and logged once per process.
+    /// Like `replace`, but handles `NotPermitted`. In that case, this fails if the file's current reference
+    /// has another checksum than `version`. Otherwise it returns `NotPermitted`, and logs a warning once per
+    /// process.
     pub fn replace_or_fail_if_conflicting(
         &self,
         file: &(impl Xattrs + ?Sized),
@@ -161,8 +166,8 @@ impl References {
 }
 
 /// Archives a file by calling `store`, saves the resulting version as the file's reference, and returns that
-/// version. `store` gets the current reference. It must check that the file still holds the version that it
-/// returns.
+/// version. `store` gets the current reference. Before `store` returns a version, it must check that the file
+/// still holds that version.
 pub fn store_and_refer(
     file: &(impl Xattrs + ?Sized),
     fid: Fid,
@@ -208,7 +213,7 @@ fn number_of(name: &str) -> Option<u64> {
     if xattr_name(number) == name { Some(number) } else { None }
 }
 
-/// The value is the file's FID, and the checksum record of its copy.
+/// Returns the value of a reference xattr: the file's FID, followed by the checksum record of its copy.
 pub fn encode(fid: Fid, version: Version) -> String {
     format!("{fid} {}", Record { version, identity: None })
 }
@@ -238,7 +243,8 @@ impl Xattrs for File {
     }
 }
 
-/// For copies, which must not be opened just to inspect them. Symbolic links are not followed.
+/// Accesses xattrs by path. This is used for copies, which must not be opened just to inspect them. Symbolic
+/// links are not followed.
 impl Xattrs for Path {
     fn names(&self) -> io::Result<Vec<OsString>> {
         list_with(|buffer| rustix::fs::llistxattr(self, buffer))

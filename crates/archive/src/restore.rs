@@ -95,7 +95,7 @@ impl<'a> RestoreSources<'a> {
 
             match candidate.read(&**destination, Some(target), control) {
                 Ok(checksum) => {
-                    // Zeros at the end were not written.
+                    // Set the length of the file, because the read does not write zeros at the end.
                     resize(target, candidate.copy.attributes.size)?;
                     self.archive.known_damage.forget(candidate.copy.fid);
                     let (copy, verified) = (candidate.copy.clone(), candidate.version);
@@ -119,7 +119,7 @@ impl<'a> RestoreSources<'a> {
             resize(target, 0)?;
         }
 
-        // The caller gets only the error about the cold copy, so log the damaged one here.
+        // The caller gets only the error about the cold copy, so log the error about the damaged copy here.
         if let Some(damaged) = damage
             && matches!(overall_error(&self.candidates), Error::Cold(_))
         {
@@ -248,9 +248,10 @@ impl Restored<'_> {
         self.sources.may_repair && self.fault_of_other_copy().is_some_and(Error::is_missing_or_damaged)
     }
 
-    /// Returns the reference that the file should get, if it has none or an outdated one.
+    /// Returns the reference that the file should get, if the file has no reference or an outdated one.
     ///
-    /// A file that only other tools have archived gets none, because their next archive would outdate it.
+    /// A file that only other tools have archived gets no reference. The reference would become outdated when
+    /// such a tool archives the file again.
     pub fn new_reference(&self, metadata: &Metadata) -> Option<Version> {
         match (self.verified, metadata.reference) {
             (None, None) => None,
@@ -303,9 +304,9 @@ impl Restored<'_> {
             return Ok(());
         };
 
-        // An S3 destination finds a copy by the generation in the file's reference, so the new copy needs
-        // that generation. If the file has no reference, the destination uses the copy with the highest
-        // generation. The new copy then needs a higher generation than the bad copy.
+        // Choose the generation of the new copy so that an S3 destination will find it. If the file has a
+        // reference, the destination looks for the generation in that reference. Otherwise it uses the copy
+        // with the highest generation, so the new copy needs a higher generation than the bad copy.
         let version = self.version(metadata);
         let generation = match metadata.reference {
             Some(_) => version.generation,

@@ -1,7 +1,8 @@
 //! Decides which copies hold a file's current version. Pure: no I/O.
 //!
 //! A file's reference names that version, unless there is evidence that another tool has archived the file
-//! since. Without a reference, the copies' own records, the stamp and the mtimes decide.
+//! since. Without a reference, the decision is based on the records of the copies, the file's stamp and the
+//! mtimes.
 //!
 //! A copy's *record* holds the generation and checksum with which our mover wrote it, and is
 //! `CopyInfo::version`. The *generation* grows with each archive request. The *stamp* is an xattr that older
@@ -17,7 +18,8 @@ use crate::{Attributes, Checksum, CopyInfo, Error, Expected, Result, Trashed, Ve
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub(crate) struct Candidate {
     pub copy: CopyInfo,
-    /// From the file's reference, or else from the copy's record.
+    /// The version that the copy must hold. It comes from the file's reference, or else from the copy's
+    /// record.
     pub version: Option<Version>,
     /// The checksum of the other destination's copy, if it is unknown which of the two is current.
     pub other_copy_checksum: Option<Checksum>,
@@ -71,7 +73,7 @@ pub(crate) fn may_be_in_trash(current: Option<&CopyInfo>, expected: &Expected) -
     let Some(current) = current else { return true };
 
     // Skip the trash if another tool may have written the current copy. Such a copy is newer than all copies
-    // in the trash, even if nothing proves that it belongs to this file.
+    // in the trash. So skip the trash even without proof that the current copy belongs to this file.
     let may_be_later = expected.reference.is_some_and(|reference| {
         may_be_later_version(current, reference) || is_newer_than_reference(current, expected)
     });
@@ -90,8 +92,8 @@ pub(crate) struct TrashCandidates<'a> {
 /// Returns the copies in the trash that may hold the file's current version, judged without reading their
 /// data. Call it only if `may_be_in_trash` is true.
 ///
-/// The times at which the copies entered the trash decide nothing. They come from different clocks, and a
-/// late request keeps an early time.
+/// The times at which the copies entered the trash are not used. They come from different clocks, and a
+/// delayed request can record a time long before it moves the copy.
 pub(crate) fn candidates_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> TrashCandidates<'a> {
     // The file's reference names its version, unless a copy shows that another tool has archived the file
     // since.
@@ -115,8 +117,8 @@ pub(crate) fn candidates_in_trash<'a>(trashed: &'a [Trashed], expected: &Expecte
         rules.narrow_by_mtime(&mut possible);
     }
 
-    // The restore checks only the first copy again. If a copy shows that the reference is outdated, put that
-    // copy first. Otherwise put the copy with the highest generation first.
+    // The order matters, because the restore uses the first copy. If a copy shows that the reference is
+    // outdated, put that copy first. Otherwise put the copy with the highest generation first.
     possible.sort_by_key(|copy| {
         Reverse((is_newer_than_reference(copy, expected), copy.version.map(|record| record.generation)))
     });
@@ -169,9 +171,10 @@ fn may_be_later_version(copy: &CopyInfo, reference: Version) -> bool {
     may_differ && copy.attributes.size == reference.size && may_be_from_later_tool(copy, reference)
 }
 
-/// Returns whether a tool that stores no references can have written `copy` after `reference`. Our own copies
-/// are never evidence against a reference: a later copy of ours comes from a request that failed, or whose
-/// result the MDT has lost.
+/// Returns whether a tool that stores no references may have written `copy` after `reference` was stored.
+///
+/// A copy from a mover that stores references never shows that the reference is outdated. If such a copy is
+/// newer than the reference, its request has failed, or the MDT has lost the result of the request.
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     match copy.version {
         Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),
@@ -179,9 +182,9 @@ fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     }
 }
 
-/// Drops the checksum record of a copy that another tool has rewritten in place. Such a copy has the present
-/// mtime or size of the Lustre file, and differs from its record in that value. Damage does not cause such a
-/// match.
+/// Drops the checksum record of a copy that another tool has rewritten in place. A copy counts as rewritten
+/// if its mtime or size differs from its record, and equals the present value of the Lustre file. Damage
+/// would not make the copy match the Lustre file.
 fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
     let Attributes { size, mtime, .. } = copy.attributes;
     let resized = copy.version.is_some_and(|version| version.size != size);
@@ -257,8 +260,9 @@ impl Rules<'_> {
         }
     }
 
-    /// Returns whether the file's xattrs show that `version` is outdated. Uses the stamp of an older mover or
-    /// the outdated reference, whichever has the higher generation.
+    /// Returns whether the file's xattrs show that `version` is outdated. The file can have a stamp (the
+    /// xattr of older movers), and a reference that is itself outdated. If it has both, the xattr with the
+    /// higher generation decides.
     fn is_known_to_be_old(&self, version: Version) -> bool {
         let Expected { stamp, reference, .. } = *self.expected;
         match (stamp, reference) {
@@ -277,8 +281,10 @@ impl Rules<'_> {
             || reference.is_some_and(|own| self.expected.mtime == Some(own.mtime))
     }
 
-    /// Keeps the copies that have the file's mtime. Users can set the mtime back, so this also keeps a copy
-    /// whose record shows that an older mover wrote it after those copies, with other content.
+    /// Removes from `copies` those that do not have the file's mtime.
+    ///
+    /// There is one exception, because users can set the mtime back. A copy stays if its record shows that an
+    /// older mover wrote it after the matching copies, and with other content.
     fn narrow_by_mtime(&self, copies: &mut Vec<&CopyInfo>) {
         let with_mtime = copies.iter().filter(|copy| self.has_mtime_of_file(copy));
         let latest = with_mtime.filter_map(|copy| copy.version).max_by_key(|record| record.generation);
@@ -343,8 +349,8 @@ impl Rules<'_> {
         }
 
         match self.reference {
-            // Neither copy has a checksum record. `copy` is right if its data has the checksum of the
-            // reference.
+            // Neither copy has a checksum record. `copy` may be restored if its data has the checksum that is
+            // stored in the file's reference.
             Some(reference) if other_is_usable => Ok(Usable::IfChecksumIs(reference.checksum)),
             _ => Err(conflict(copy)),
         }

@@ -16,7 +16,8 @@ const LOCAL_DISK_MAGICS: [u32; 2] = [0xef53, 0x5846_5342];
 /// `LL_SUPER_MAGIC` of lustre_user.h.
 const LUSTRE_MAGIC: u32 = 0x0bd0_0bd0;
 
-/// What is known about the cost and the strength of a file system's syncs.
+/// The kind of a file system. It determines which sync calls are needed to make data durable, and how much
+/// they cost.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) enum FileSystemKind {
     /// A local disk. Direct I/O is fast here, and `syncfs` makes data as durable as `fsync` does. Not all

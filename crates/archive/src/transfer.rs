@@ -203,8 +203,8 @@ impl Source<'_> {
     /// Passes the data to `consume`, in any order and from several threads. Each thread reads, hashes and
     /// consumes a chunk while it is in the processor's cache.
     ///
-    /// With `Holes::Skip`, `consume` may not get the holes, which count as zeros in the checksum. The call
-    /// can block until the memory budget has room for one buffer.
+    /// With `Holes::Skip`, holes can be skipped instead of being passed to `consume`. They count as zeros in
+    /// the checksum. The call can block until the memory budget has room for one buffer.
     fn for_each_chunk(&self, holes: Holes, control: &Control, consume: Consumer<'_>) -> Result<Pass> {
         let chunk_bytes = self.aligned_chunk_bytes(control);
         let buffer_bytes = self.buffer_bytes(chunk_bytes);
@@ -227,7 +227,8 @@ impl Source<'_> {
             control.check()?;
             let data = reader.read(&range, buffer).map_err(self.read_error)?;
             read_bytes.fetch_add(data.len() as u64, Ordering::Relaxed);
-            // Zeros are not written, so the caller must know whether writing gave the copy its full length.
+            // Record whether the file ends with data. Blocks of zeros are not written, so the caller must set
+            // the length of the copy if the last byte is zero.
             if range.end == self.size {
                 ends_with_data.store(!data.ends_with(&[0]), Ordering::Relaxed);
             }
@@ -269,8 +270,8 @@ fn in_parallel(
 ) -> Result<()> {
     let pass = SharedPass { chunks, buffer_bytes, process, failure: OnceLock::new() };
 
-    // The calling thread works too. It waits for its memory, while further threads start only if some is
-    // free.
+    // The calling thread processes chunks too, and waits until there is memory for its buffer. Additional
+    // threads start only if memory is free.
     let memory = control.reserve(buffer_bytes)?;
     thread::scope(|scope| {
         // Other requests can free memory at any time, so try to add threads before every chunk. If a thread

@@ -21,7 +21,7 @@ pub struct Emptied {
     pub reinstated: u64,
 }
 
-/// What the trash of one destination means for a restore.
+/// The result of searching the trash of one destination for the copy that a restore must use.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum InTrash<'a> {
     NothingBetter,
@@ -84,13 +84,15 @@ struct NeededCopy {
     needed: selection::Candidate,
     was_found_in_trash: bool,
     /// Whether the needed copy may be moved out of the trash. This is true only if no other copy is current.
-    /// In a bucket, the reference can name a damaged current copy. Restores would then no longer find the
-    /// needed copy outside the trash.
+    ///
+    /// The reason is that in a bucket, the reference can name a current copy that is damaged. A restore then
+    /// looks for another copy only in the trash, so the needed copy must stay there.
     may_leave_trash: bool,
 }
 
 impl Trash<'_> {
-    /// Continues after an error that affects one file, such as a locked object, and returns the first one.
+    /// Deletes the expired copies that no file needs. Continues after an error that affects only one file,
+    /// such as a locked object, and returns the first such error at the end.
     pub(crate) fn empty(&mut self) -> Result<()> {
         check_not_handed_over(self.destination)?;
 
@@ -122,8 +124,8 @@ impl Trash<'_> {
         let Some(file) = self.files.inspect(fid)? else { return self.delete_all(&expired) };
 
         // No request can need a copy that is older than the file's reference and has other content. This is
-        // the common case. Delete these copies first, so that the MDT usually need not search for requests
-        // below.
+        // the common case. Delete these copies first. Then the call of `has_request` below, which makes the
+        // MDT search its log, is usually not needed.
         if let Some(reference) = file.expected.reference {
             let (superseded, others) =
                 expired.into_iter().partition(|entry| is_superseded(&entry.copy, reference));
@@ -203,7 +205,7 @@ impl Trash<'_> {
         let current = self.destination.find(fid, expected.reference_unless_outdated(), Purpose::Inspect)?;
         let listed_again;
         let in_trash = if selection::may_be_in_trash(current.as_ref(), expected) {
-            // The current copy can have reached the trash after the caller's listing.
+            // List the trash again. The current copy may have been moved there since the caller listed it.
             listed_again = self.destination.trashed(fid)?;
             search(self.destination, &listed_again, expected)?
         } else {
@@ -230,8 +232,8 @@ impl Trash<'_> {
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
         // Check for a hand-over only now, after the file's state was read. The successor file system needs
-        // the copies even if the files are deleted or changed after the hand-over. With this order, such a
-        // change never leads to the deletion of a copy.
+        // the copies even if the files are deleted or changed after the hand-over. If the state already
+        // showed such a change, this check finds the hand-over, and no copy is deleted.
         if !copies.is_empty() {
             check_not_handed_over(self.destination)?;
         }
@@ -262,8 +264,8 @@ fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
 fn is_superseded(copy: &CopyInfo, reference: Version) -> bool {
     let Some(own) = copy.version else { return false };
 
-    // Earlier versions of the mover do not read the reference, so their later copies can have a lower
-    // generation.
+    // Trust the generation only if its mover uses references. Older movers do not read the reference, so a
+    // copy that they write later can have a lower generation than the reference.
     let is_older = own.generation.is_from_mover_with_references() && own.generation < reference.generation;
     is_older && own.checksum != reference.checksum
 }

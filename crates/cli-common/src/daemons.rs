@@ -80,7 +80,8 @@ pub fn enabled_instances(enabled: &Path) -> Vec<String> {
     enabled_units(enabled, |name| name.starts_with("coordinatool@") && name.ends_with(".service"))
 }
 
-/// Returns the sorted names of the units in the directory `enabled` that `wanted` accepts.
+/// Returns the sorted names of the units in the directory `enabled`. Includes only the names for which
+/// `wanted` returns true.
 pub fn enabled_units(enabled: &Path, wanted: impl Fn(&str) -> bool) -> Vec<String> {
     let entries = std::fs::read_dir(enabled).into_iter().flatten().flatten();
     let names = entries.filter_map(|entry| entry.file_name().into_string().ok());

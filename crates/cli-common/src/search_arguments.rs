@@ -13,7 +13,7 @@ pub fn is_condition(argument: &Path, is_valid_condition: impl FnOnce(&str) -> bo
         && (has_operator || is_valid_condition(text))
 }
 
-/// Returns the path relative to `mount`, or `None` if it is not below `mount`. It need not exist.
+/// Returns `path` relative to `mount`, or `None` if `path` is not below `mount`. `path` need not exist.
 ///
 /// Like `find`, this follows a symbolic link in the file system only if a slash comes after its name.
 pub fn relative_to(mount: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
@@ -21,14 +21,14 @@ pub fn relative_to(mount: &Path, path: &Path) -> io::Result<Option<Vec<u8>>> {
     let absolute = std::path::absolute(path)
         .map_err(|error| io::Error::new(error.kind(), format!("{error}; give an absolute path")))?;
 
-    // A symbolic link outside the Lustre file system is followed even without a slash, because it can lead
-    // into Lustre.
+    // A symbolic link outside the Lustre file system is followed even if the path does not end with a slash,
+    // because it can lead into Lustre.
     let kept_names = if path.as_os_str().as_bytes().ends_with(b"/") { 0 } else { 1 };
     Ok(resolve_below(&root, &absolute, kept_names).or_else(|| resolve_below(&root, &absolute, 0)))
 }
 
-/// Follows the links in the part of `absolute` that exists, except in its last `kept_names` names. Returns
-/// `None` if the result is not below `root`.
+/// Resolves the symbolic links in the existing part of the path `absolute`. Links in the last `kept_names`
+/// components are not resolved. Returns `None` if the result is not below `root`.
 fn resolve_below(root: &Path, absolute: &Path, kept_names: usize) -> Option<Vec<u8>> {
     let mut ancestors = absolute.ancestors().skip(kept_names);
     let (existing, mut resolved) =

@@ -59,7 +59,7 @@ pub fn path() -> PathBuf {
 }
 
 impl Services {
-    /// Reads the file. Returns `None` if it lists no service, or if the default file does not exist.
+    /// Reads `services.conf`. Returns `None` if it lists no service, or if the default file does not exist.
     ///
     /// # Errors
     /// Fails if the file cannot be read or has an invalid line.

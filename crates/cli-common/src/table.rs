@@ -159,7 +159,7 @@ impl Table {
     fn layout(&self, terminal_width: usize) -> Layout {
         let mut beside = self.filled_columns();
 
-        // The first column always stays in its row.
+        // The first column is never moved below its row, even if it is too wide.
         let mut used_width = beside.first().map_or(0, |column| column.width);
         let mut fitting_count = 1;
         for column in beside.iter().skip(1) {

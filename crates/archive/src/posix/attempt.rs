@@ -88,13 +88,14 @@ impl<'a> Attempt<'a> {
     fn make_current(&mut self, version: Version, metadata: &Metadata) -> io::Result<()> {
         let Self { posix, fid, .. } = *self;
 
-        // Read the format only once. If it changed in between, the new copy would be mistaken for an obsolete
-        // copy in the other format.
+        // Read the format only once, because a probe can change it at any time. After a change, the new copy
+        // would be mistaken for an obsolete copy in the other format.
         let format = posix.format();
         let [path, other_format] = [format, format.other()].map(|format| posix.root.join(format.path(fid)));
         self.publish(&path, version, metadata)?;
 
-        // Like `lhsmtool_posix`, link the file's Lustre path in the directory `shadow` to the copy.
+        // Create a symbolic link to the copy, as `lhsmtool_posix` does. The link is at the file's Lustre path
+        // below the directory `shadow`.
         if posix.options.shadow
             && let Some(lustre_path) = &metadata.path
         {
@@ -145,7 +146,8 @@ impl<'a> Attempt<'a> {
         self.posix.shared.syncer.sync_files(&files)
     }
 
-    /// A restore does not need these attributes, so a failure does not fail the archive.
+    /// Gives the copy the attributes of its file, as far as the options request that. A restore does not need
+    /// these attributes, so an error here does not fail the archive request.
     fn copy_attributes(&self, data: &File, metadata: &Metadata, mtime_nanos: i64) {
         if self.posix.options.xattrs {
             self.copy_xattrs(data, metadata);
@@ -187,8 +189,8 @@ impl<'a> Attempt<'a> {
         self.posix.warn_on_error(operation, self.fid, result);
     }
 
-    /// Moves the staged parts to `path`, after saving the earlier copy there with `set_aside`. Fails if
-    /// another attempt has aborted this one. The caller syncs the directories of `path` afterwards.
+    /// Sets aside the earlier copy at `path`, and then moves the staged files to `path`. Fails if another
+    /// attempt has aborted this attempt. The caller syncs the parent directories of `path` afterwards.
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
         // Another attempt aborts this attempt by deleting its staged files. This attempt may have staged the
         // layout or the checksum record after that deletion. They must not be published without the data.
@@ -202,9 +204,9 @@ impl<'a> Attempt<'a> {
         let is_replacement = self.set_aside(path, version, metadata, OldName::KeepUntilReplaced)?;
         let is_local = *self.posix.shared.syncer.kind.lock() == FileSystemKind::LocalDisk;
 
-        // Move the checksum record after the data. In the opposite order, a crash during a repair could leave
-        // the old, damaged data without its own record. A restore would treat that data as another tool's
-        // copy, and would not verify it.
+        // Move the data first, and then the checksum record. In the opposite order, a crash during a repair
+        // could leave the old, damaged data without its own record. A restore would treat that data as
+        // another tool's copy, and would not verify it.
         for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.staged_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(path, part);
@@ -220,9 +222,11 @@ impl<'a> Attempt<'a> {
         Ok(())
     }
 
-    /// Puts the earlier copy at `path` into the trash, and returns whether there was one. If the file was
-    /// never archived, that copy belongs to an earlier file with the same FID. It then goes to
-    /// `Bin::Displaced`, which is never emptied automatically, unless it has the checksum of `new`.
+    /// Puts the earlier copy at `path` into the trash, and returns whether there was one.
+    ///
+    /// If the file was never archived and that copy does not have the checksum of `new`, the copy belongs to
+    /// an earlier file with the same FID. It then goes to `Bin::Displaced` instead, which is never emptied
+    /// automatically.
     fn set_aside(
         &self,
         path: &Path,
@@ -238,8 +242,8 @@ impl<'a> Attempt<'a> {
             Err(_) => None,
         };
 
-        // If the earlier copy has the same content, an interrupted attempt wrote it. It does not belong to an
-        // earlier file with this FID.
+        // If the earlier copy has the same content as the new copy, an interrupted attempt wrote it for this
+        // file. So do not treat it as the copy of an earlier file with this FID.
         let has_same_content = earlier_version.is_some_and(|earlier| earlier.checksum == new.checksum);
         let bin = if metadata.is_first_archive() && !has_same_content { Bin::Displaced } else { Bin::Trash };
 
@@ -280,8 +284,9 @@ pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io
     Ok(())
 }
 
-/// Deletes the staged files of one attempt, its new copy first. An attempt that has lost its new copy can no
-/// longer publish it, and so never needs the earlier copy for a rollback.
+/// Deletes the staged files of one attempt: first the new copy, and then the earlier copy that an older mover
+/// keeps for a rollback. Without its new copy, the attempt cannot publish anything, and so never needs a
+/// rollback.
 fn delete_staged(name_prefix: &Path) -> io::Result<()> {
     [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(name_prefix, role)))
 }

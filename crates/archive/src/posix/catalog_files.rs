@@ -27,7 +27,8 @@ impl Posix {
     fn write_catalog_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
         let staged = self.staging_directory(0).join(format!("catalog_{:016x}.new", tree::random()?));
         let write = || {
-            // Neither call creates the marker, so nothing is written to an archive that is not mounted.
+            // The next two calls do not create the marker directory. So nothing is written if the archive is
+            // not mounted.
             tree::create_directory(&self.staging_directory(0))?;
             tree::create_parents(&self.root.join(MARKER), path)?;
 
@@ -82,7 +83,7 @@ fn cannot(verb: &str, path: &Path) -> impl FnOnce(io::Error) -> Error {
     move |error| Error::destination(format_args!("{verb} {}", path.display()), error)
 }
 
-/// Neither follows a symbolic link nor waits for the writer of a FIFO.
+/// Reads a regular file. Does not follow a symbolic link, and does not block if `path` is a FIFO.
 fn read_regular_file(path: &Path) -> io::Result<Vec<u8>> {
     let file = File::options().read(true).custom_flags(libc::O_NOFOLLOW | libc::O_NONBLOCK).open(path)?;
     let stat = file.metadata()?;

@@ -19,7 +19,7 @@ use crate::{CopyInfo, Error, Fid, Result};
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum DamagedRecord {
     Fail,
-    /// The copy counts as one without a record, because the file's reference can verify its data.
+    /// Treat the copy as if it had no record. The file's reference can still be used to verify the data.
     Ignore,
 }
 

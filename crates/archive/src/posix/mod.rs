@@ -39,9 +39,9 @@ use crate::{
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
 /// written without it.
 pub const MARKER: &str = ".coordinatool";
-/// A file in the marker whose content means nothing.
+/// The file in [`MARKER`] that is used to test writes. The content of the file is irrelevant.
 const WRITE_TEST_FILE: &str = "write-test";
-/// The file in the marker that names the Lustre file system.
+/// The file in [`MARKER`] that holds the name of the Lustre file system.
 const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
@@ -126,7 +126,8 @@ impl Posix {
         }
     }
 
-    /// Rejects a root that belongs to another file system. Both would use the same FIDs for different files.
+    /// Makes the destination reject a root that belongs to another file system than `fsname`. Two file
+    /// systems cannot share a root, because they use the same FIDs for different files.
     #[must_use]
     pub fn for_file_system(self, fsname: &str) -> Self {
         Self { fsname: Some(fsname.to_owned()), shared: Arc::default(), ..self }
@@ -153,7 +154,8 @@ impl Posix {
 
     /// Reads what every later call needs to know about a root with a marker.
     fn load_properties(&self) -> io::Result<()> {
-        // `statfs` also exposes an NFS server that is down. The client can answer other calls from its cache.
+        // This calls `statfs`, which also detects that an NFS server is down. Other calls may not detect
+        // that, because the NFS client can answer them from its cache.
         let kind = FileSystemKind::at(&self.root)?;
         *self.shared.syncer.kind.lock() = kind;
 
@@ -184,7 +186,8 @@ impl Posix {
 
         let Err(error) = self.create_marker(is_empty) else { return self.check_or_record_name() };
 
-        // A full or read-only archive can still serve restores.
+        // The marker could not be created. Only warn if the archive is available without it, because a full
+        // or read-only archive can still serve restores.
         if self.probe(Adopt::Never).is_ok() {
             self.warn_on_error("create the marker", "the archive", Err(error));
             return Ok(());
@@ -201,7 +204,8 @@ impl Posix {
         tree::create_directory(&marker)?;
         self.sync_parents(&marker)?;
 
-        // v1 needs six new directories for each copy, and v2 at most one.
+        // Prefer the format v2 for an empty archive. v1 needs six new directories for each copy, and v2 needs
+        // at most one.
         if is_empty && self.options.format != Some(Format::V1) {
             self.record_format(Format::V2)?;
         }
@@ -261,7 +265,8 @@ impl Posix {
             }
         }
 
-        // An archive of another tool has no marker.
+        // Ignore "not found". The format is recorded in the marker directory, and the archive of another tool
+        // has no such directory.
         if_exists(self.record_format(self.format()))
             .map_err(|error| Error::destination(format_args!("record the format of {}", self.name), error))?;
         Ok(moved)
@@ -270,7 +275,8 @@ impl Posix {
     /// Returns whether the copy was in the other format.
     fn move_to_configured_format(&self, fid: Fid) -> Result<bool> {
         let [new, old] = self.paths(fid);
-        // A damaged record moves with its copy, which the file's reference can still verify.
+        // Move the copy even if its checksum record is damaged. The file's reference can still be used to
+        // verify the data.
         let copy = self.current_copy(fid, DamagedRecord::Ignore)?;
         if copy.is_none_or(|copy| self.path_of(&copy) != old) {
             return Ok(false);
@@ -305,7 +311,7 @@ impl Posix {
 
         let file = File::options().create(true).append(true).open(self.name_path());
         let written = file.and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
-        // A full or read-only archive can still serve restores.
+        // Only warn if the write fails, because a full or read-only archive can still serve restores.
         self.warn_on_error("record the name", fsname, written);
 
         // Check again, because another mover may have appended another name at the same time. Only the first
@@ -448,7 +454,8 @@ impl Posix {
     /// The data moves last, so that repeating an interrupted move completes it.
     fn move_copy(&self, old: &Path, new: &Path) -> io::Result<()> {
         self.create_parents(new)?;
-        // Otherwise a power loss could leave the copy in an unreachable directory.
+        // Sync the new directories before moving the copy. Otherwise a power loss could leave the copy in an
+        // unreachable directory.
         self.sync_parents(new)?;
         for part in PARTS {
             if_exists(fs::rename(with_suffix(old, part), with_suffix(new, part)))?;
@@ -577,9 +584,10 @@ impl Destination for Posix {
         let Some(reference) = reference else { return self.stat(fid) };
         let current = self.current_copy(fid, DamagedRecord::Ignore)?;
 
-        // The referenced copy can be among the displaced copies. This happens if a mover freezes during the
-        // first archive request of a file, and resumes after a later request has written a copy. The mover
-        // then displaces that copy, as if it belonged to an earlier file with this FID.
+        // The copy that the reference names may have been *displaced*: set aside as the copy of an earlier
+        // file with this FID. That happens if a mover freezes during the file's first archive request, and
+        // resumes after a later request has written a copy. The resumed mover then displaces the later copy
+        // by mistake.
         let is_other_version = |copy: &CopyInfo| {
             let own = copy.version.filter(|own| own.generation.is_from_mover_with_references());
             own.is_some_and(|own| own.checksum != reference.checksum)
@@ -629,8 +637,8 @@ impl Destination for Posix {
         let checksum =
             self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
 
-        // Drop the copy from the page cache. A copy that seems damaged is read again, and must not get the
-        // same bytes from there.
+        // Drop the copy from the page cache. A copy that seems damaged is read a second time, and that read
+        // must not return the cached bytes.
         let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
 
         // The read skips holes, and mistakes a truncated end for a hole. So check the length too.
@@ -691,7 +699,8 @@ impl Destination for Posix {
         for directory in (0..STAGING_DIRECTORIES).map(|index| self.staging_directory(index)) {
             for name in tree::names(&directory).map_err(failed)? {
                 let path = directory.join(name);
-                // Every write and link updates the ctime, whereas the mtime is that of the Lustre file.
+                // Use the ctime as the age of the file, because every write and link updates it. The mtime is
+                // useless here, because it is copied from the Lustre file.
                 let stat = if_exists(path.symlink_metadata()).map_err(failed)?;
                 if stat.is_some_and(|stat| stat.is_file() && stat.ctime() <= cutoff as i64) {
                     deleted += u64::from(if_exists(fs::remove_file(path)).map_err(failed)?.is_some());

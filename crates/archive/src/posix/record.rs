@@ -86,7 +86,8 @@ impl fmt::Display for Record {
     }
 }
 
-/// Distinguishes a copy, even a damaged or moved one, from a file that has replaced it.
+/// Identifies the data file of a copy. The identity still matches after the file was damaged or moved, but
+/// not after another file has replaced it.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Identity {
     inode: u64,
@@ -113,7 +114,7 @@ impl Identity {
         let same_inode = (self.inode, self.birth_nanos) == (current.inode, current.birth_nanos);
         let same_mtime = (self.mtime, self.mtime_nanos) == (current.mtime, current.mtime_nanos);
         if self.mtime_nanos == 0 {
-            // The file system stores no fractions.
+            // The file system does not store fractions of a second in the mtime, so compare only the inode.
             return same_inode;
         }
         same_mtime || (same_inode && current.mtime_nanos != 0)

@@ -40,7 +40,8 @@ pub(super) fn paths(root: &Path) -> io::Result<BTreeMap<Fid, PathBuf>> {
     Ok(links.into_iter().map(|(fid, (_, path))| (fid, path)).collect())
 }
 
-/// The name of a copy is its FID in both formats.
+/// Returns the FID of the copy that a link points to. In both directory formats, the file name of a copy is
+/// its FID.
 fn fid_of(link_target: &Path) -> Option<Fid> {
     link_target.file_name()?.to_str()?.parse().ok()
 }

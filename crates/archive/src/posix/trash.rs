@@ -12,11 +12,11 @@ use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use super::{MARKER, Posix};
 use crate::{CopyInfo, Error, Fid, Result, Trashed, Version};
 
-/// The number of directories in a bin. It is part of the format, because all movers must look for a FID in
-/// the same directory.
+/// The number of directories in each [`Bin`]. It is part of the format, because all movers must look for a
+/// FID in the same directory.
 const GROUPS: u32 = 256;
-/// The number of attempts to add an entry. An attempt fails if another mover deletes the file's directory in
-/// the bin, which it does when it finds the directory empty.
+/// The maximum number of attempts to add an entry to a [`Bin`]. An attempt fails if another mover deletes the
+/// entry's parent directory at the same time, because that directory is empty.
 const MAX_DIRECTORY_ATTEMPTS: usize = 10;
 
 /// The place for a copy that is no longer current.
@@ -40,7 +40,8 @@ impl Posix {
         self.group_directory(bin, fid.oid % GROUPS).join(fid.file_name())
     }
 
-    /// Moves the copy at `path` to a bin, and returns its new path. Returns `None` if there is no copy.
+    /// Moves the copy at `path` to `bin` (the trash, or the directory of displaced copies), and returns its
+    /// new path. Returns `None` if there is no copy.
     pub(super) fn move_to(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
         let entry = self.add_entry(bin, fid, path, |from, to| fs::rename(from, to))?;
         if entry.is_some() {
@@ -49,15 +50,17 @@ impl Posix {
         Ok(entry)
     }
 
-    /// Like [`Self::move_to`], for a copy that is about to be replaced. It stays at `path` until then, unless
-    /// the file system has no hard links.
+    /// Like [`Self::move_to`], for a copy that is about to be replaced. The copy also stays at `path` until
+    /// it is replaced, unless the file system has no hard links.
     pub(super) fn save_in(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
         self.add_entry(bin, fid, path, link_or_rename)
     }
 
-    /// Adds the copy at `path` to the trash or to the displaced copies, with its checksum record and layout,
-    /// and returns its path there. Returns `None` if there is no copy. `rename_or_link` is called for each of
-    /// these files, and decides whether it also stays at its old path.
+    /// Adds the copy at `path` to `bin`, which is the trash or the directory of displaced copies. Returns the
+    /// copy's new path, or `None` if there is no copy.
+    ///
+    /// `rename_or_link` is called for the data, the checksum record and the layout. With a link, each of
+    /// these files also stays at its old path.
     fn add_entry(
         &self,
         bin: Bin,
@@ -70,8 +73,8 @@ impl Posix {
         let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
         let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
 
-        // Another mover deletes the file's directory in the bin when it finds it empty. The attempt then
-        // fails with `NotFound`, and is repeated.
+        // Another mover may delete the entry's parent directory while that directory is empty. Adding the
+        // entry then fails with `NotFound`, and is tried again.
         for _ in 0..MAX_DIRECTORY_ATTEMPTS {
             if if_exists(path.symlink_metadata())?.is_none() {
                 return Ok(None);
@@ -126,7 +129,8 @@ impl Posix {
             let path = directory.join(name);
 
             let copy = match inspect(fid, &path, DamagedRecord::Ignore) {
-                // An entry that is not a regular file must not stay forever.
+                // The entry is not a regular file. List it anyway, because otherwise it would stay in the
+                // trash forever.
                 Err(Error::Damaged(_)) => {
                     let stat = if_exists(path.symlink_metadata()).map_err(self.failure("inspect", fid))?;
                     stat.map(|stat| without_record(fid, &path, &stat))
@@ -206,7 +210,8 @@ fn lacks_hard_links(error: &io::Error) -> bool {
     matches!(error.kind(), io::ErrorKind::PermissionDenied | io::ErrorKind::Unsupported)
 }
 
-/// Parses `SECONDS_RANDOM`. Returns `None` for the names of an entry's other parts.
+/// Returns the time in the name `SECONDS_RANDOM` of an entry's data file. Returns `None` for other names,
+/// such as those of the entry's layout and checksum record.
 fn time_of_entry(name: &str) -> Option<SystemTime> {
     let (seconds, random) = name.split_once('_')?;
     u64::from_str_radix(random, 16).ok()?;

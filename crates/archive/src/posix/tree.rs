@@ -106,13 +106,13 @@ pub(super) fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
     path.ancestors().skip(1).take_while(|parent| parent.starts_with(root)).collect()
 }
 
-/// Returns whether a directory was missing. Never creates `root` itself, which is missing if the archive is
-/// not mounted.
+/// Creates the parent directories of `path`, and returns whether any was missing. Never creates `root`
+/// itself, which is missing if the archive is not mounted.
 pub(super) fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
     let parents = parents(root, path);
     let [parent, .., _root] = parents[..] else { return Ok(false) };
 
-    // One call is enough unless several levels are missing.
+    // Try to create only the direct parent first. That is enough unless a directory above it is missing too.
     match DirBuilder::new().mode(DIRECTORY_MODE).create(parent) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
@@ -164,7 +164,8 @@ pub(super) fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::R
         return Ok(());
     }
     for parent in parents(&shadow, &link).into_iter().rev() {
-        // The name of an archived file can have become the name of a directory.
+        // This path may have been an archived file earlier, and is a directory now. Remove the link of the
+        // former file.
         if parent != shadow && parent.is_symlink() {
             if_exists(fs::remove_file(parent))?;
         }

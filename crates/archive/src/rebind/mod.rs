@@ -70,16 +70,18 @@ impl Archive {
         rebind?.run(control)
     }
 
-    /// Duplicates the copies that `origin` names as copies of the empty file `new`. That file then no longer
-    /// depends on the origin's FID, which keeps its copies. Does nothing if the copies are in an old
-    /// destination, because no request can remove them there.
+    /// Gives the empty file `new` its own duplicates of the copies that `origin` identifies. `new` then no
+    /// longer depends on the origin's FID. The original copies stay under that FID.
+    ///
+    /// Does nothing if the copies are in an old destination, because no request can remove them there.
     pub fn duplicate_origin(&self, origin: &Origin, new: Fid, control: &Control) -> Result<()> {
         if !self.is_own(origin)? {
             return Ok(());
         }
         let plan = self.plan_by_reference(origin.fid, new, &origin.expected(), control)?;
 
-        // A destination can find its copy damaged while it duplicates it. The other copy is enough.
+        // A copy can turn out to be damaged while it is duplicated. Continue in that case, because the copy
+        // in the other destination is enough.
         let mut results = Vec::new();
         for source in &plan.sources {
             let sources = vec![source.clone()];
@@ -94,8 +96,8 @@ impl Archive {
         if results.iter().any(Result::is_ok) { Ok(()) } else { Err(overall_error(&results)) }
     }
 
-    /// Plans to give the file `new` the copies that the reference of the deleted file `old` names. Changes
-    /// nothing.
+    /// Plans a rebind from the deleted file `old` to the file `new`. The reference of `old` selects the
+    /// copies. Changes nothing.
     ///
     /// The reference is the extended attribute in which the file recorded its archived version, and
     /// `last_state` contains it. Fails if a destination is unreachable, if a restore could also accept
@@ -268,8 +270,8 @@ impl Archive {
         Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
     }
 
-    /// Returns whether the trash has a copy of `fid`. A late remove request can have moved the copy of a
-    /// placeholder there, and a restore could still find it.
+    /// Returns whether the trash has a copy of `fid`. If the file was created only to receive a copy, a late
+    /// remove request may have moved its earlier copy to the trash. A restore could still find that copy.
     fn has_copy_in_trash(&self, fid: Fid) -> Result<bool> {
         for destination in self.destinations() {
             if !destination.trashed(fid)?.is_empty() {
@@ -325,9 +327,9 @@ impl Rebind<'_> {
             return Ok(false);
         }
 
-        // A file without a known size or reference would accept any copy, so check whether the file is empty.
-        // An imported file is not empty, and needs its copy. An empty file does not: the copy is left over
-        // from an earlier file with the same FID.
+        // If neither the size nor a reference of the file is known, any copy would match the file. In that
+        // case, check whether the file is empty. An imported file is not empty, and needs the copy. An empty
+        // file does not need the copy, which is left over from an earlier file with the same FID.
         let expects_nothing = file.expected.size.is_none() && file.expected.reference.is_none();
         if expects_nothing && files.residence(self.old)?.is_none_or(|residence| residence.is_empty) {
             return Ok(false);

@@ -81,7 +81,7 @@ impl Target {
 }
 
 /// Returns the copies of the version that the rebind is to move, or fails if that is ambiguous. `copies` are
-/// those of the old FID. `old_file` is the living file that has this FID now, which need not be the file that
+/// those of the old FID. `old_file` is the existing file that has this FID now. It need not be the file that
 /// was archived. `target` is the file that gets the copies.
 pub(super) fn choose_version<'a>(
     copies: &'a [FoundCopy],
@@ -110,7 +110,8 @@ pub(super) fn choose_version<'a>(
     choose_by_target(&candidates, target)
 }
 
-/// Returns the copies of the one version that fits the new file's reference, or else its size and mtime.
+/// Returns the copies of the one version that matches the new file's reference. If the new file has no usable
+/// reference, the version must match the file's size and mtime.
 fn choose_by_target<'a>(candidates: &[&'a FoundCopy], target: &Target) -> Result<Vec<&'a FoundCopy>> {
     let expected = target.expected();
     let matching: Vec<_> =
@@ -144,7 +145,8 @@ fn have_same_content(copies: &[&FoundCopy]) -> bool {
     copies.windows(2).all(|pair| pair[0].version.is_some_and(|version| pair[1].has_content_of(version)))
 }
 
-/// Returns the first copy of each destination that has the recorded length. Fails if there is none.
+/// Returns, for each destination, the first copy whose length matches its record. Fails if no destination has
+/// such a copy.
 pub(super) fn one_per_destination(chosen: &[&FoundCopy]) -> Result<Vec<FoundCopy>> {
     let mut sources: Vec<FoundCopy> = Vec::new();
     let mut judgements = Vec::new();

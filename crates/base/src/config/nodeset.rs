@@ -320,7 +320,8 @@ impl fmt::Display for NodeSet {
     }
 }
 
-/// Merges the products that differ only in the numbers at index `place`.
+/// Merges the products that differ only in the numbers at index `place`. A *product* has a set of numbers for
+/// each position in a host name, like `rack[1-2]n[1-4]`.
 fn merge_products(products: Vec<Vec<BTreeSet<Number>>>, place: usize) -> Vec<Vec<BTreeSet<Number>>> {
     let mut others: BTreeMap<Vec<BTreeSet<Number>>, BTreeSet<Number>> = BTreeMap::new();
     for mut product in products {

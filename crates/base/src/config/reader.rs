@@ -109,7 +109,8 @@ fn without_comment(value: &str) -> &str {
         match quote {
             Some(begun) if begun == c => quote = None,
             Some(_) => {}
-            // A quote that is never closed is treated as an apostrophe.
+            // A quote character starts a quotation only if a closing quote follows. Otherwise it is an
+            // ordinary character.
             None if matches!(c, '"' | '\'') && rest.contains(c) => quote = Some(c),
             // A value may itself begin with `#`, like the tag in `archive_on_hosts #a`.
             None if c == '#' && (after_space || at == 0 && (rest.is_empty() || rest.starts_with(SPACES))) => {

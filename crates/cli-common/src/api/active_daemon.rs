@@ -133,9 +133,9 @@ impl Daemons {
         }
     }
 
-    /// Tries each daemon once. Returns `None` if none of them has served the request, and it may be sent
-    /// again. `failures` collects the reasons. A daemon that serves the request is stored as the last active
-    /// one.
+    /// Tries each daemon once. Returns `None` if no daemon has served the request. The caller may then send
+    /// the request again. `failures` collects the reasons. A daemon that serves the request is stored as the
+    /// last active daemon.
     async fn try_each(
         &self,
         request: &RepeatableRequest<'_>,
@@ -145,8 +145,8 @@ impl Daemons {
         let mut untried = VecDeque::from(candidates.clone());
         let mut connecting = JoinSet::new();
         loop {
-            // A host without power does not refuse a connection, so a slow attempt must not delay the next
-            // one.
+            // Connect in parallel, so that a slow attempt does not delay the next daemon. An attempt to reach
+            // a host without power is slow, because that host does not refuse the connection.
             if let Some(daemon) = untried.pop_front() {
                 connecting.spawn(async move { (daemon.connect().await, daemon) });
             }
@@ -218,7 +218,7 @@ impl Daemons {
             // A daemon that is handing over may have executed a command without storing its result, so only a
             // query may be repeated.
             Some(ErrorKind::Stopping) if request.method == Method::GET => {}
-            // Any other 503 does not mean that another daemon is active.
+            // Other responses with the status 503 are returned as errors, and no other daemon is tried.
             _ => return Err(failure),
         }
 
@@ -318,7 +318,7 @@ async fn wait_for_successor(daemon: &Transport, others: &[&Transport]) -> String
     }
 }
 
-/// Queries a daemon's failover status. Returns `None` if the daemon is silent.
+/// Queries a daemon's failover status. Returns `None` if the daemon does not respond within `PROBE_INTERVAL`.
 async fn probe(daemon: &Transport) -> Option<Result<FailoverStatus, ApiError>> {
     let query = async {
         let stream = daemon.connect().await?;

@@ -149,7 +149,8 @@ where
     connection.send(request).await.map_err(transport_error)
 }
 
-/// Returns whether a manager did not execute a request because it has found no leader.
+/// Returns whether the response shows that the manager has found no leader, and therefore did not execute the
+/// request.
 fn is_without_leader(response: &Response<Incoming>) -> bool {
     match response.status() {
         StatusCode::TEMPORARY_REDIRECT => true,

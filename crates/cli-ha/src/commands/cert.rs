@@ -55,7 +55,7 @@ fn init(dir: &Path, name: &str) -> Outcome {
     Outcome::Done
 }
 
-/// Warns if this host already has an authority or trusts one, apart from the new one in `dir`.
+/// Warns if this host already has the certificate of another CA than the new CA in `dir`.
 fn warn_of_other_authority(dir: &Path) {
     let new = Authority::paths(dir).certificate.canonicalize().ok();
     for directory in [AUTHORITY_DIRECTORY, TLS_DIRECTORY] {
@@ -76,7 +76,7 @@ fn issue(options: &Issue) -> Outcome {
         Ok(names) => names,
         Err(error) => return Outcome::usage(&error),
     };
-    // The further names and addresses of `--also` belong to one host.
+    // `--also` adds names and addresses of a single host, so reject it for several hosts.
     if names.len() > 1 && !options.also.is_empty() {
         return Outcome::usage("--also requires exactly one host");
     }
@@ -163,7 +163,8 @@ fn describe_certificate(dir: &Path, name: &str) -> Result<CertificateInfo> {
     let paths = Paths::in_directory(dir, name);
     let mut info = CertificateInfo { name: name.to_owned(), ..CertificateInfo::default() };
 
-    // A server has the CA's certificate without its key, and an identity cannot be loaded without a key.
+    // A server has `ca.crt`, but not `ca.key`. `Identity::load` needs the key, so describe the CA without
+    // loading it.
     if name == AUTHORITY_NAME && !paths.key.exists() {
         info.role = Some("authority".to_owned());
         info.notes.push("ca.key is not in this directory".to_owned());

@@ -97,7 +97,7 @@ async fn run_subcommand(api: &Api, command: Command, completion_script: Completi
         Command::Takeover(options) => confirmation::takeover(api, options).await,
         Command::Etcd(command) => confirmation::etcd(api, command).await,
 
-        // Hidden aliases of the commands of other nouns.
+        // Hidden aliases of commands outside `ctool ha`, such as `ctool job` and `ctool fs`.
         Command::Wait { number, json } => wait_for(api, CommandId(number), json).await,
         Command::Command(options) => job::run(api, options).await,
         Command::Fs(command) => fs::run(api, command).await,

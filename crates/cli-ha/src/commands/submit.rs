@@ -339,7 +339,7 @@ pub async fn wait(
     }
 }
 
-/// Runs `work`, and calls `on_tick` regularly until it is done.
+/// Runs `work`, and calls `on_tick` regularly until `work` is done.
 async fn with_ticks<T>(work: impl Future<Output = T>, mut on_tick: impl FnMut()) -> T {
     tokio::pin!(work);
     loop {

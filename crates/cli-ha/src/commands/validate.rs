@@ -256,7 +256,7 @@ async fn host_problems(loaded: &Loaded, ocf_root: &Path) -> Vec<Problem> {
     problems
 }
 
-/// Returns the parameters that each kind's resource agent marks as unique in its metadata.
+/// Returns, for each resource kind, the parameters that the metadata of its resource agent marks as unique.
 async fn unique_parameters(config: &Config, ocf_root: &Path) -> BTreeMap<String, Vec<String>> {
     let mut by_kind = BTreeMap::new();
     for kind in config.resources.values().map(|resource| &resource.spec.kind) {

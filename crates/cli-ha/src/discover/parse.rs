@@ -241,7 +241,7 @@ fn normalize_label(label: &str) -> String {
     }
 }
 
-/// The reason why a line of `ldev.conf` is not used, or only in part.
+/// The reason why a line of `ldev.conf` is ignored completely or in part.
 #[derive(Debug, Clone, Copy, thiserror::Error)]
 enum LdevProblem {
     #[error("expected at least four fields (local, foreign, label, device)")]

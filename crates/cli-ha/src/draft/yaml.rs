@@ -192,7 +192,8 @@ pub fn render(draft: &Draft) -> String {
         file.host(host);
     }
 
-    // The length only decides whether the list is empty. Each group and each clone has a resource.
+    // `start_list` only tests whether the length is zero, so it need not be exact. Each group and each clone
+    // has at least one resource.
     file.start_list("resources", draft.groups.len() + draft.clones.len());
     for resource in draft.resources() {
         file.resource(resource);
@@ -217,7 +218,7 @@ pub fn render(draft: &Draft) -> String {
     file.text
 }
 
-/// Returns the hosts that groups name but the draft does not list, each once.
+/// Returns the hosts that appear in a group but not in `draft.hosts`, without duplicates.
 fn unlisted_hosts(draft: &Draft) -> Vec<Host> {
     let mut listed: BTreeSet<&str> = draft.hosts.iter().map(|host| host.name.as_str()).collect();
     let mut unlisted = Vec::new();

@@ -223,7 +223,8 @@ fn rename_clashes(all: &Draft, more: &mut Draft, report: &mut Report) {
     }
 }
 
-/// Returns every occurrence of a resource's name. Groups and clones have the names of their roots.
+/// Returns every place in the draft that holds a resource name. This includes the names of groups and clones,
+/// because each is named after its root resource.
 fn resource_names_mut(draft: &mut Draft) -> Vec<&mut String> {
     let mut names = Vec::new();
     let mut resources = Vec::new();

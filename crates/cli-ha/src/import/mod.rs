@@ -18,7 +18,7 @@ use self::report::Report;
 use self::secrets::Secrets;
 use crate::draft::Draft;
 
-/// The reason why nothing of a file can be imported.
+/// The reason why the import of a whole file fails.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum ImportError {
     #[error("cannot import {file}: {source}")]

@@ -55,7 +55,8 @@ pub fn cltab(text: &str, requested: &Levels) -> (Vec<ProcessGroup>, Vec<String>)
             errors.push(format!("line {number}: invalid syntax: expected GROUP:TAG:LEVELS:MODE:COMMAND"));
             continue;
         };
-        // Lines without a group set the paths of the old program's own files, which are not needed.
+        // A line without a group sets the path of a file that OpenMosix::HA itself uses. The import does not
+        // need these paths.
         if group.is_empty() {
             continue;
         }

@@ -48,7 +48,7 @@ impl Secrets {
             .trim_start_matches('.')
             .replace(|c: char| !c.is_ascii_alphanumeric() && !"-_.".contains(c), "-");
 
-        // Different secrets can have the same name after that replacement.
+        // Two secrets can have the same file name after the characters were replaced. Make the name unique.
         while self.files.get(&name).is_some_and(|known| known != value) {
             name.push('-');
         }

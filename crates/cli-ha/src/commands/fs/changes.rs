@@ -145,8 +145,8 @@ async fn drain_hsm_and_stop(
             outcome
         }
 
-        // `resume` lets the HSM daemons dispatch requests again only if the command is known to have
-        // succeeded. Otherwise it warns that they still dispatch none.
+        // If the command is known to have succeeded, `resume` lets the HSM daemons dispatch requests again.
+        // Otherwise `resume` warns that dispatching is still suspended.
         _ if afterwards == Afterwards::Restarted => hsm.resume(api, fsname, change_options, outcome).await,
         // The HSM daemons dispatch no requests until the file system is started again.
         Outcome::Done => Outcome::Done,
@@ -205,7 +205,7 @@ async fn check_has_no_files(ost: &str, mount: &Path) -> Result {
         return Err(format!("{} is not the root of a Lustre file system", mount.display()).into());
     }
 
-    // One file name is enough. Output beyond the limit ends the search.
+    // Finding one file is enough. So the search is stopped when its output exceeds `MAX_FIND_OUTPUT_BYTES`.
     let mut find = program::command("lfs");
     find.arg("find").arg(&root).args(["--ost", &format!("{ost}_UUID"), "-type", "f"]);
     let mut files = Output::new(Keep::All(MAX_FIND_OUTPUT_BYTES));

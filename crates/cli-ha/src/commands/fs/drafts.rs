@@ -35,8 +35,8 @@ pub(crate) async fn discover(api: &Api, options: &FsDiscoverOptions, zfs: Option
 
 /// Fetches a draft of the file system `name` on the free devices, prints it, and writes it to `ha.d`. Nothing
 /// is written with `--print`, or for an existing file system without `--append`. The manager is not reloaded.
-/// `zfs` is the layout of the pools, or `None` for ldiskfs. An error has already been printed, and holds the
-/// exit code.
+/// `zfs` is the layout of the pools, or `None` for ldiskfs. On failure, this prints the error, and returns
+/// the exit code in `Err`.
 async fn draft_on_free_devices(
     api: &Api,
     name: &str,
@@ -73,7 +73,7 @@ async fn draft_on_free_devices(
 }
 
 /// Runs `fs import`: shows the draft, prompts, writes it and reloads the manager. The file stays in place if
-/// the reload fails. An error has already been printed, and holds the exit code.
+/// the reload fails. On failure, this prints the error, and returns the exit code in `Err`.
 pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcome, Outcome> {
     let FsImportOptions { name, config, asking: ConfirmOptions { acting: change_options, yes } } = options;
 
@@ -106,7 +106,8 @@ pub(crate) async fn import(api: &Api, options: FsImportOptions) -> Result<Outcom
     }
     file.write()?;
 
-    // If the manager reads the new file, a reload now has an additional change that names the file system.
+    // Check that the manager sees the new file. If it does, the preview of a reload now has an additional
+    // change that contains the name of the file system.
     let changes = pending_changes(api).await?;
     let manager_reads_file =
         changes.iter().any(|change| change.contains(&name) && !earlier_changes.contains(change));
@@ -149,9 +150,9 @@ struct PlannedFile {
 }
 
 impl PlannedFile {
-    /// Prepares the file of the file system `name` in `ha.d`, and verifies that the whole configuration loads
-    /// with it. Writes nothing. `main_path` is the main configuration file, or `None` for the default. An
-    /// error has already been printed.
+    /// Prepares the file in `ha.d` that defines the file system `name`, and verifies that the whole
+    /// configuration loads with that file. Writes nothing. `main_path` is the main configuration file, or
+    /// `None` for the default. On failure, this prints the error before it returns `Err`.
     fn validated(main_path: Option<&Path>, name: &str, draft: &Draft) -> Result<Self, Outcome> {
         let Some(main_path) = main_path.map(Path::to_owned).or_else(validate::default_file) else {
             return Err(report_invalid(
@@ -204,7 +205,8 @@ impl PlannedFile {
     }
 }
 
-/// Returns the content of the file of the file system `name`. The text of an `old` file is never discarded.
+/// Returns the new content of the configuration file that defines the file system `name`. `old` is the
+/// existing file, if there is one. Its text is never discarded.
 fn merged_text(old: Option<File>, name: &str, draft: &Draft) -> Result<String> {
     match (old, draft.extends) {
         (None, false) => Ok(draft.text.clone()),

@@ -1,6 +1,6 @@
 //! The reasons why a Pacemaker configuration, or one of its elements, cannot be imported.
 
-/// The reason why nothing of an input can be imported.
+/// The reason why the whole input is rejected.
 #[derive(Debug, thiserror::Error)]
 pub(crate) enum InvalidInput {
     #[error(transparent)]

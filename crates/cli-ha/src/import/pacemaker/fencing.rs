@@ -151,8 +151,9 @@ fn device_ids_by_level<'a>(
     Some(by_index.into_values().collect())
 }
 
-/// Returns the devices of each fencing level of a node. `devices` are all that can power the node off.
-/// `topology` has the device ids of each level. If it is empty, each device becomes a level of its own.
+/// Returns the devices of each fencing level of a node. `devices` lists every device that can power the node
+/// off. `topology` has the device ids of each level. If `topology` is empty, each device becomes a level of
+/// its own.
 fn complete_levels<'a>(
     node: &Node,
     topology: &[Vec<&str>],
@@ -336,7 +337,8 @@ fn translate_device(
         }
     }
 
-    // The manager sets `nodename` itself. If the input has another name, the agent could switch another host.
+    // The manager sets `nodename` itself. If the input sets a different `nodename`, the agent could power off
+    // the wrong host.
     if let Some(other) = primitive.parameter("nodename")
         && !other.eq_ignore_ascii_case(&node.name)
     {
@@ -358,7 +360,7 @@ fn is_for_agent(name: &str, value: &str) -> bool {
     !name.starts_with("pcmk_") && !RESERVED.contains(&name) && !is_placeholder
 }
 
-/// Adds the parameter that tells the agent which node to switch, as Pacemaker does at each call.
+/// Adds the parameter that tells the agent which node to power on or off, as Pacemaker does at each call.
 fn add_plug(device: &mut Device, source: &NodeDevice<'_>, node: &Node, object: &str, report: &mut Report) {
     let (names, plug) = match (source.primitive.parameter("pcmk_host_argument"), source.plug) {
         (Some("none"), _) => return,

@@ -1,9 +1,10 @@
 //! Builds the resource groups of the generated configuration, with their start order, hosts and placement
 //! rules.
 //!
-//! A ban of hosts where a health check fails becomes `prefers`. This differs on purpose in one case: if the
-//! check fails on all hosts, for example because a switch or the pinged peer is down, Pacemaker stops the
-//! group, but the HA manager leaves it running.
+//! A Pacemaker rule can ban a group from the hosts on which a health check fails. Such a rule is translated
+//! to `prefers`. The behavior differs on purpose in one case: if the check fails on all hosts, for example
+//! because a switch or the pinged peer is down, Pacemaker stops the group, but the HA manager leaves it
+//! running.
 //!
 //! An error in the report does not stop the translation. It means that the result lacks a resource or a
 //! restriction of the input, and makes the import fail at its end.
@@ -55,7 +56,8 @@ fn group(
     let root = members.first()?.id.clone();
     let names = members.iter().map(|member| member.id.as_str()).collect::<Vec<_>>().join(", ");
 
-    // The group may run only where all its resources, and the clones that it needs, may run.
+    // Keep a host only if it is allowed for every resource of the group, and for every clone that the group
+    // needs.
     let mut candidates = placement::allowed_hosts(cluster, &clones.health_checks, &members, report);
     for hosts in relations.required_clone_hosts.get(&group_id).into_iter().flatten() {
         candidates.retain(|candidate| hosts.iter().any(|host| host == candidate.host));

@@ -55,8 +55,9 @@ pub(super) fn unsupported_reason(primitive: &Primitive) -> Option<&'static str> 
     }
 }
 
-/// Translates a primitive that can run on `host_count` hosts, which scales its failure threshold. The caller
-/// must have checked that `unsupported_reason` returns `None` for it, and fills in `dependents` and `after`.
+/// Translates a primitive. `host_count` is the number of hosts that may run it, and scales the failure
+/// threshold. The caller must have checked that `unsupported_reason` returns `None` for the primitive. The
+/// caller also fills in `dependents` and `after`.
 pub(super) fn translate_primitive(
     cluster: &Cluster,
     primitive: &Primitive,
@@ -228,7 +229,8 @@ fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut 
     match value.as_str() {
         "restart" => FailureReaction::Restart,
         "stop" => FailureReaction::StayStopped,
-        // With both values, Pacemaker moves the resources off the host, so a move is the closest reaction.
+        // With `fence` and with `standby`, Pacemaker moves the resources off the host, so a move is the
+        // closest reaction.
         "fence" | "standby" => {
             report.error(format!(
                 "{setting} is not supported and was imported as `retries: 0`: after a failure, the group \
@@ -249,7 +251,7 @@ fn translate_on_fail(action: &str, object: &str, settings: &Pairs, report: &mut 
 
 fn check_on_fail_of_stop(setting: &str, value: &str, report: &mut Report) {
     match value {
-        // For a stop, Pacemaker replaces `stop` with its default, which is `fence`.
+        // For a stop operation, Pacemaker treats `on-fail=stop` like the default, `on-fail=fence`.
         "fence" | "stop" => {}
         "restart" => report.warn(format!(
             "{setting} is not imported: if the stop fails twice, the HA manager fences the host"

@@ -73,7 +73,8 @@ const TRANSLATED_META: &[&str] = &[
     "target-role",
 ];
 
-/// Meta attributes that are comments, or that only matter together with a feature that is reported.
+/// Meta attributes that the import ignores. Each is a comment, or matters only for a feature that the import
+/// already reports as unsupported.
 const IRRELEVANT_META: &[&str] = &[
     "allow-unhealthy-nodes",
     "clone-node-max",
@@ -190,7 +191,7 @@ pub(super) fn report_unsupported_meta(object: &str, meta: &Pairs, report: &mut R
                  Pacemaker does with multiple-active=block"
             )),
 
-            // The resource may not work without these, so losing them is an error.
+            // The resource may not work without the following settings, so losing one of them is an error.
             "requires" | "provides" if value == "unfencing" => {
                 report.error(format!("{setting}: unfencing is not supported; use a power fence device"));
             }

@@ -12,7 +12,8 @@ use super::order::Graph;
 use super::values::INFINITY;
 use crate::import::report::Report;
 
-/// The relations between the resources that are not cloned. Each is identified by its index in `primitives`.
+/// The relations between the resources that are not cloned. Each resource is identified by its index in
+/// `primitives`.
 pub(super) struct Relations<'a> {
     pub primitives: Vec<&'a Primitive>,
     /// The resources that the id of a primitive or of a Pacemaker group stands for.
@@ -23,11 +24,11 @@ pub(super) struct Relations<'a> {
     pub start_order: Graph,
     /// For each resource, the resources of other groups that start before it.
     pub after: BTreeMap<usize, BTreeSet<&'a str>>,
-    /// By group: the groups that it must not share a host with.
+    /// For each group, the other groups with which it must not share a host.
     pub apart: BTreeMap<usize, BTreeSet<usize>>,
-    /// By group: the clones that it prefers.
+    /// For each group, the clones on whose hosts the group prefers to run.
     pub prefers: BTreeMap<usize, BTreeSet<&'a str>>,
-    /// By group: the host lists of the clones that it must share a host with.
+    /// For each group, the host lists of the clones with which the group must share a host.
     pub required_clone_hosts: BTreeMap<usize, Vec<Vec<String>>>,
 }
 

@@ -195,8 +195,9 @@ fn combine(parts: &[Condition], decisive: bool, context: &Context<'_>) -> Result
     result
 }
 
-/// Compares the attribute of a health check on a healthy node, where it is `minimum` or more. Returns `None`
-/// unless the result is the same for all those values.
+/// Compares the node attribute of a health check with `reference`, assuming that the node is healthy. On a
+/// healthy node, the attribute can have any value from `minimum` upwards. Returns `None` unless the result is
+/// the same for all those values.
 fn compare_health(minimum: i64, operator: Operator, reference: &str, as_number: bool) -> Option<bool> {
     if !as_number && !operator.is_equality() {
         return None;

@@ -154,7 +154,7 @@ impl<'a> Reader<'a> {
         target
     }
 
-    /// Reads the attribute sets of an element that have this name.
+    /// Reads and merges the attribute sets of `parent` whose element name is `name`.
     fn pairs(&mut self, parent: &'a Element, name: &str) -> Pairs {
         self.merge(parent.read_children(&[name]))
     }
@@ -166,7 +166,8 @@ impl<'a> Reader<'a> {
 
         let mut pairs = Pairs::new();
         for pair in sets.into_iter().flat_map(|set| set.read_children(&["nvpair"])) {
-            // A pair with an `id-ref` takes the value of another pair, and may give it its own name.
+            // A pair with an `id-ref` takes the value of the pair that it refers to. It also takes that
+            // pair's name, unless it has a name of its own.
             let Some(source) = self.resolve(pair) else { continue };
             match (pair.read("name").or(source.read("name")), source.read("value")) {
                 (None, _) => self.reject(pair, "it has no name", "correct it in the input"),
@@ -278,8 +279,8 @@ impl<'a> Reader<'a> {
     }
 }
 
-/// Ignores the utilization of an element. It has an effect only with a `placement-strategy`, which the import
-/// reports.
+/// Ignores the `<utilization>` of an element. Utilization has an effect only together with the property
+/// `placement-strategy`, and the import reports that property.
 fn skip_utilization(element: &Element) {
     element.read_children(&["utilization"]).into_iter().for_each(Element::mark_all_read);
 }

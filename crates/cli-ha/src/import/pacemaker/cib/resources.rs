@@ -75,7 +75,8 @@ impl<'a> Reader<'a> {
         let members: Vec<String> =
             self.cluster.primitives[primitives_before..].iter().map(|member| member.id.clone()).collect();
 
-        // The manager calls fence devices itself, so a container that has only those needs no translation.
+        // `members` does not include fence devices. A group or clone of only fence devices needs no
+        // translation, because the manager calls fence devices itself.
         if members.is_empty() {
             return;
         }
@@ -100,8 +101,8 @@ impl<'a> Reader<'a> {
     }
 
     /// Reads a primitive, applies its template and what it inherits from its group or clone, and adds it to
-    /// the cluster. The class `stonith` goes to the fence devices. A primitive with an unknown template is
-    /// reported and left out.
+    /// the cluster. A primitive of the class `stonith` is added as a fence device. A primitive with an
+    /// unknown template is reported and left out.
     fn read_primitive(&mut self, element: &'a Element, inherited: &Inherited) {
         let mut template = None;
         if let Some(name) = element.read("template") {

@@ -20,7 +20,8 @@ const CLAUSES: [(&str, &str); 8] = [
     ("utilization", "utilization"),
 ];
 
-/// The keywords that an id follows, with the section of the CIB and the element that the statement becomes.
+/// The statements of the form `KEYWORD ID ...`. Each entry has the keyword, the section of the CIB, and the
+/// element that the statement becomes.
 const STATEMENTS_WITH_ID: [(&str, &str, &str); 17] = [
     ("primitive", "resources", "primitive"),
     ("rsc_template", "resources", "template"),
@@ -353,7 +354,7 @@ fn fencing_levels(words: &[Word], line: usize) -> Option<Vec<Element>> {
     let mut target_attributes = vec![("target-pattern", ".*")];
     let mut index = 0_usize;
 
-    // A target applies to all following levels, and restarts their numbering.
+    // A word that selects nodes applies to all following levels, and restarts their numbering.
     let mut levels = Vec::new();
     for Word { text, .. } in words {
         if let Some(pattern) = text.strip_prefix("pattern:").filter(|pattern| !pattern.is_empty()) {

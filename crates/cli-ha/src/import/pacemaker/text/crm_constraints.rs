@@ -105,8 +105,11 @@ pub(super) fn colocation(element: Element, words: &[Word]) -> Option<Element> {
     )
 }
 
-/// Parses the resources of an order or colocation. `sides` names the attributes of a constraint without sets,
-/// and `qualifier` the attribute of a set for the text after a colon.
+/// Parses the resources of an order or colocation.
+///
+/// For a constraint without sets, `sides` has two attribute names for each side: one for the resource, and
+/// one for its action or role. For a constraint with sets, `qualifier` is the attribute of a set that gets
+/// the action or role.
 fn related(
     mut element: Element,
     words: &[Word],
@@ -170,7 +173,7 @@ fn sets(mut words: &[Word], qualifier: &str, line: usize) -> Option<Vec<Element>
     Some(sets)
 }
 
-/// Adds the members to a set. Returns `None` if there is none, or if their actions or roles differ.
+/// Adds the members to a set. Returns `None` if there are no members, or if their actions or roles differ.
 fn with_members(mut set: Element, members: &[Word], qualifier: &str) -> Option<Element> {
     let common = action_or_role(members.first()?);
     if members.iter().any(|member| action_or_role(member) != common) {

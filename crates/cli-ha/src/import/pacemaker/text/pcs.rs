@@ -69,8 +69,8 @@ impl Parser<'_> {
                 Err(unparsed) => {
                     self.reject(&unparsed);
 
-                    // Add an invalid level, so that no fencing is imported. Without it, devices that must all
-                    // succeed could be imported as alternatives.
+                    // Add an invalid level, so that no fencing is imported. Without that level, devices that
+                    // must all succeed could be imported as alternatives.
                     if name == "fencing-topology" {
                         self.sections.add(name, line.element("fencing-level"));
                     }
@@ -107,7 +107,8 @@ impl Parser<'_> {
     /// Parses `Target (node): oss1` with `Level 1: a b`, or the older `Target: oss1` with `Level 1 - a,b`.
     fn levels(&self, line: &Line) -> Result<Vec<Element>, Unparsed> {
         let target = line.after_colon();
-        // The older layout does not show the kind of the target.
+        // In the output of older pcs versions, `Target` can be a node, an attribute or a pattern. Infer which
+        // it is from the text.
         let attributes = match (line.before_colon(), target.split_once('=')) {
             ("Target (node)" | "Node", _) => vec![("target", target)],
             ("Target", _) if self.nodes.contains(target) => vec![("target", target)],
