@@ -45,7 +45,7 @@ pub enum HsmRequest {
     Reconcile,
 }
 
-/// The daemon's response. Only [`HsmRequest::Drain`] sets the fields.
+/// The daemon's response. The fields have their default values unless the request was [`HsmRequest::Drain`].
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct HsmAnswer {
     /// The number of running HSM requests.
@@ -62,7 +62,7 @@ pub struct HsmError {
     pub message: String,
 }
 
-/// Ordered by precedence: if several daemons fail, the highest kind describes the result.
+/// The kind of an [`HsmError`]. If several daemons fail with different kinds, the later variant is reported.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum HsmErrorKind {
     /// The daemon is unreachable or is a standby. A takeover can fix this within seconds.

@@ -146,7 +146,8 @@ number! {
     CallId
 }
 number! {
-    /// The shell's handle for a caller that is waiting for a reply.
+    /// Identifies a caller that is waiting for a reply. The I/O code around the state machine uses the token
+    /// to deliver the reply.
     ReplyToken
 }
 
@@ -158,7 +159,7 @@ pub struct OperationId {
     pub epoch: Epoch,
     /// The manager process that sent the operation.
     pub run: ManagerRun,
-    /// A sequence number within that process.
+    /// A sequence number within the manager process `run`.
     pub number: u64,
 }
 

@@ -92,18 +92,18 @@ impl Changes {
 #[derive(Debug)]
 pub struct Notices {
     receiver: Arc<Notify>,
-    /// The alerts that the receiver has, as they were delivered.
+    /// The open alerts that were delivered to the receiver, in the form in which they were delivered.
     delivered_alerts: BTreeMap<AlertId, DetailedAlert>,
     happened: VecDeque<NotifiedEvent>,
     /// The number of events that did not fit into `happened`.
     omitted_events: usize,
     last_hosts: LastHosts,
     planned_work: PlannedWork,
-    /// The time since which there has been content to send.
+    /// When the content that is waiting to be sent first appeared.
     since: Option<Mono>,
     /// The content of the message whose delivery is in progress.
     in_delivery: Option<Changes>,
-    /// Rate limiter: each message advances this time by one hour divided by `per_hour`.
+    /// The state of the rate limiter. Each message moves this time forward by 1/`per_hour` of an hour.
     budget_used_until: Mono,
     /// The earliest time for the next attempt after a failed delivery.
     retry_at: Mono,
@@ -134,7 +134,7 @@ impl Notices {
     }
 
     /// Finds the planned work that began before this receiver existed, for example under another manager.
-    /// Call it before the first poll. No event of `history` is sent.
+    /// Call this method before the first poll. The events in `history` are not sent to the receiver.
     pub fn replay_history(&mut self, now: Now, status: &DetailedStatus, history: &[Event]) {
         self.last_hosts = self.planned_work.replay(now, history, status);
     }
@@ -169,7 +169,7 @@ impl Notices {
 
         let mut alerts = status.alerts.clone();
         if !explicit_topics.contains(&Topic::Alerts) {
-            // An alert that the receiver already has must stay, or it would be reported as resolved.
+            // Keep every alert that was already delivered. Otherwise it would be reported as resolved.
             alerts.retain(|alert| {
                 self.delivered_alerts.contains_key(&alert.id)
                     || !self.planned_work.explains(now.mono, alert, status, &self.last_hosts)
@@ -191,8 +191,8 @@ impl Notices {
         self.check_alerts(now, &status.cluster, &status.alerts)
     }
 
-    /// Like [`Self::poll_alerts`], for alerts that have no ids. Their kind, object and position identify
-    /// them.
+    /// Like [`Self::poll_alerts`], for alerts that have no ids. Such an alert is identified by its kind,
+    /// object and position.
     pub fn check_alerts(&mut self, now: Now, sender: &str, alerts: &[Alert]) -> Option<Message> {
         self.poll_alerts(now, sender, &DetailedAlert::from_released(alerts.iter().cloned()))
     }

@@ -81,8 +81,8 @@ pub enum Task {
 }
 
 impl Task {
-    /// Encodes the task as a resource of `group`. The name is included as a parameter, so that two processes
-    /// with the same command have different identities.
+    /// Encodes the task as a resource of `group`. The resource's name is included as a parameter, so that two
+    /// processes with the same command have different identities.
     pub fn spec(&self, id: ResourceId, group: &GroupId) -> ResourceSpec {
         let own = match self {
             Self::Process(mode, command) => {

@@ -97,7 +97,7 @@ pub enum HostState {
     Connected,
     /// Heartbeats are missing, but the detection time has not passed yet.
     Suspect,
-    /// The agent is down, but the kernel responds and the grace period has not expired.
+    /// The agent is down, but the host's kernel responds, and `agent_grace` has not expired.
     AgentDown,
     /// The host is unresponsive and may be fenced.
     Lost,
@@ -119,7 +119,7 @@ pub struct PowerStatus {
 }
 
 impl PowerStatus {
-    /// The values of `said` for a known power state.
+    /// `ON` and `OFF` are the values of the field `said` if the power state is known.
     pub const ON: &str = "on";
     pub const OFF: &str = "off";
 
@@ -184,7 +184,7 @@ pub enum Phase {
     Starting,
     /// All resources are running.
     Running,
-    /// Some resources are running, and the manager is not allowed to change that.
+    /// Only some resources are running, and the manager is not allowed to start the others.
     Partial,
     Stopping,
     /// The group has failed, and is not restarted until an operator clears its failures.

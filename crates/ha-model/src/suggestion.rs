@@ -137,8 +137,8 @@ impl fmt::Display for SuggestedCommand {
             Self::ChangeNids { file_system } => write!(f, "ctool fs nids {file_system}"),
             Self::SkipDrain { file_system } => write!(f, "ctool fs skip-drain {file_system}"),
 
-            // This version cannot write the command. `ctool ha status` shows it, because the manager also
-            // sends it as text.
+            // A newer manager has suggested a command that this version cannot format. The manager also sends
+            // the command line as text, and `ctool ha status` shows that text.
             Self::Unknown => f.write_str("ctool ha status"),
         }
     }

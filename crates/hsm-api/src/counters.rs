@@ -10,7 +10,7 @@ use serde::{Deserialize, Serialize};
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counters {
-    /// Requests accepted from Lustre, `queue` messages, movers' `hai_list` and the store.
+    /// Requests accepted from any source: Lustre, a `queue` message, a mover's `hai_list`, or the store.
     pub admitted: u64,
     /// Received requests that were already known.
     pub duplicates: u64,
@@ -44,13 +44,13 @@ pub struct Counters {
     pub letters_dropped: u64,
     /// REMOVEs that were refused because their file had been released in the meantime.
     pub refused_removes: u64,
-    /// REMOVEs that the coordinator completed successfully itself, because a mover had already removed the
-    /// copy.
+    /// REMOVEs that the coordinator reported as successful without running them, because a mover had already
+    /// removed the copy.
     pub removes_told: u64,
     /// ARCHIVEs that were skipped because another request had already archived the file.
     pub needless_archives: u64,
-    /// Restores that were failed and resubmitted because the mover that began them is gone, and the MDT lets
-    /// no other mover finish them.
+    /// Restores that the coordinator failed and resubmitted, because the mover that began them is gone. The
+    /// MDT lets no other mover finish such a restore.
     pub unbound: u64,
     /// Deliveries that were dropped, because they repeated a request that had already completed.
     pub late_deliveries: u64,

@@ -18,7 +18,8 @@ pub struct Hold {
     pub name: String,
     /// The caller's explanation for operators.
     pub reason: String,
-    /// When the hold expires unless it is renewed, in nanoseconds since the epoch. `None` never expires.
+    /// When the hold expires unless it is renewed, in nanoseconds since the epoch. With `None`, the hold
+    /// never expires.
     pub until: Option<i64>,
 }
 
@@ -55,8 +56,8 @@ impl Hold {
     }
 }
 
-/// How clients use [`STOP_HOLD`]. An older daemon does not support holds, so clients lock that daemon
-/// instead.
+/// Methods for clients that set and release [`STOP_HOLD`]. An older daemon does not support holds, so clients
+/// lock that daemon instead.
 impl<A> StatusWith<A> {
     /// Returns whether dispatch is already suspended for a stop of the file system.
     pub fn is_held_for_stop(&self) -> bool {

@@ -24,12 +24,12 @@ pub struct Daemon {
     /// The host on which the daemon listens for movers, followed by the port unless that is the default port.
     pub name: String,
     pub role: DaemonRole,
-    /// Whether it is running and reaches both redis and Lustre.
+    /// Whether the daemon is running and can reach both redis and Lustre.
     pub healthy: bool,
-    /// The reason why it is not healthy.
+    /// The reason why the daemon is not healthy.
     pub problem: Option<String>,
     pub version: String,
-    /// `HOST:PORT` of its API, if `api_listen` is set.
+    /// `HOST:PORT` of the daemon's API, if `api_listen` is set.
     pub api_address: Option<String>,
 }
 
@@ -89,8 +89,9 @@ impl Failover {
 
     /// Returns the alerts about failover.
     ///
-    /// There are none while the daemon is starting, because it may not have seen its peers yet. If no daemon
-    /// is active, or the active one has a problem and is not serving, that is the only alert.
+    /// There are no alerts while the daemon is starting, because it may not have seen its peers yet. If no
+    /// daemon is active, only that alert is returned. The same applies if the active daemon has a problem and
+    /// is not serving.
     pub fn hsm_alerts(&self) -> Vec<HsmAlert> {
         if self.starting {
             return Vec::new();
@@ -122,8 +123,8 @@ impl Failover {
     }
 
     fn no_active_daemon_alert(&self) -> Option<HsmAlert> {
-        // A daemon that fails each time it starts serving still holds the lease for most of the time. It
-        // counts as active, but never serves.
+        // A daemon may fail whenever it starts to serve. Such a daemon still holds the lease most of the
+        // time, so it counts as active although it never serves.
         let mut candidates =
             self.daemons.iter().filter(|daemon| self.active.is_none() || daemon.role == DaemonRole::Active);
         let failing = candidates.find_map(|daemon| Some((&daemon.name, daemon.problem.as_ref()?)));

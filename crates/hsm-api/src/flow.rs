@@ -61,8 +61,8 @@ pub struct Mover {
     pub archive_ids: Vec<u32>,
     /// The requests that the mover is running.
     pub running: Counts,
-    /// The mover's own limits for restores, removes and archives; `null` for no limit, or if it has not
-    /// requested work yet.
+    /// The mover's own limits for restores, removes and archives. An element is `null` if there is no limit,
+    /// or if the mover has not requested work yet.
     pub most: [Option<u32>; 3],
     /// The requests that the mover has completed since it first connected.
     pub done: Counts,
@@ -150,8 +150,8 @@ pub struct DeadLetter {
     pub trying: bool,
     /// The positive errno with which the MDT rejected the last resubmission.
     pub refused: Option<i32>,
-    /// The file's path below the mount point or its FID, if the file is released and the archive has no copy
-    /// of it.
+    /// Set if the file is released and the archive has no copy of it. The value is either the file's path
+    /// below the mount point, or the file's FID.
     pub missing: Option<String>,
     /// The most recent attempts, oldest first.
     pub attempts: Vec<Attempt>,
@@ -302,7 +302,7 @@ pub struct CancelReport {
 }
 
 impl CancelReport {
-    /// Converts the core's report, computing the ages of requests relative to `now`.
+    /// Converts the coordinator's report. The ages of the requests are computed relative to `now`.
     pub fn new(view: &views::CancelReport, now: Wall) -> Self {
         Self {
             preview: view.preview,

@@ -42,8 +42,8 @@ pub struct Request {
 }
 
 impl Request {
-    /// Converts the core's view. The age is computed from `now`, because the core knows only the time of its
-    /// last event.
+    /// Converts the coordinator's view of a request. The age is computed from `now`, because the
+    /// coordinator's state machine has only the time of its last event.
     pub fn new(view: &views::RequestView, now: Wall) -> Self {
         Self {
             fid: FidText(view.key.fid),
@@ -136,7 +136,7 @@ pub struct Explanation {
 }
 
 impl Explanation {
-    /// Converts the core's explanation, computing durations relative to `now`.
+    /// Converts the coordinator's explanation. Durations are computed relative to `now`.
     pub fn new(view: &views::Explanation, now: Wall) -> Self {
         Self {
             request: Request::new(&view.request, now),
@@ -164,7 +164,8 @@ pub struct Position {
     pub ahead: u64,
     /// The length of the queue.
     pub of: u64,
-    /// Whether `ahead` was counted; it is estimated in the middle of long queues.
+    /// Whether `ahead` is an exact count. For a request in the middle of a long queue, `ahead` is an
+    /// estimate.
     pub exact: bool,
 }
 

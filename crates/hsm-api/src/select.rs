@@ -39,7 +39,8 @@ pub struct Select {
     /// Matches only running (`true`) or only waiting (`false`) requests.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub running: Option<bool>,
-    /// Confirms that all requests are meant. Commands require this if no criterion is set.
+    /// Confirms that the filter is meant to match all requests. Commands require this confirmation if no
+    /// criterion is set.
     #[serde(skip_serializing_if = "std::ops::Not::not")]
     pub all: bool,
 }
@@ -58,7 +59,7 @@ impl Select {
         *self == Self { all: self.all, ..Self::default() }
     }
 
-    /// Validates the filter and converts it to the core's type.
+    /// Validates the filter and converts it to the coordinator's filter type.
     ///
     /// # Errors
     /// If there are too many FIDs, or the hint or the action is invalid.

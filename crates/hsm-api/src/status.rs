@@ -13,11 +13,11 @@ use crate::Counters;
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
 #[serde(default)]
 pub struct Counts {
-    /// Restores.
+    /// The number for restore requests.
     pub restore: u64,
-    /// Removes.
+    /// The number for remove requests.
     pub remove: u64,
-    /// Archives.
+    /// The number for archive requests.
     pub archive: u64,
 }
 

@@ -113,7 +113,8 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
         let parsed = read_host(reader, &fields, hostname, position);
         let Some(hostname) = hostname.map(str::to_owned) else { continue };
         let Some((host, name_without_port)) = parsed else {
-            // A group that names this host must not cause a second error.
+            // The host's error is already reported. Remember its name, so that a group which lists this host
+            // does not cause a second error.
             hosts.invalid_names.insert(hostname);
             continue;
         };

@@ -146,7 +146,7 @@ fn resource_lines(config: &Config, locations: &Locations) -> BTreeMap<ResourceId
     lines
 }
 
-/// Returns the top-level keys that the main file lacks although the rest of it needs them.
+/// Returns the top-level keys that the main file needs but does not have.
 fn missing_sections(fields: &Field<'_>, has_targets: bool) -> Vec<&'static str> {
     let mut required = vec!["hosts"];
 

@@ -218,7 +218,8 @@ impl Default for Settings {
 /// The limit on automatic fencing of a host.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum FenceAttempts {
-    /// Once, and then not again until an operator runs `ctool ha reset` (HALO's rule).
+    /// The host is fenced automatically only once, until an operator runs `ctool ha reset`. This is HALO's
+    /// rule.
     OnceUntilReset,
     /// At most `count` times within `window`.
     Within { count: u32, window: Duration },
@@ -313,9 +314,9 @@ pub struct Resource {
     pub targets_before: Arc<[ResourceId]>,
     /// `None` uses the timeout in the resource agent's metadata.
     pub start_timeout: Option<Duration>,
-    /// See [`Resource::start_timeout`].
+    /// `None` uses the timeout in the resource agent's metadata.
     pub stop_timeout: Option<Duration>,
-    /// See [`Resource::start_timeout`].
+    /// `None` uses the timeout in the resource agent's metadata.
     pub monitor_timeout: Option<Duration>,
     /// `None` uses the interval in the resource agent's metadata, or else [`Settings::monitor_interval`].
     pub monitor_interval: Option<Duration>,
@@ -381,8 +382,8 @@ impl Resource {
 pub struct FailurePolicy {
     /// Number of restarts on the same host within `window` before the resource is moved.
     pub retries: u32,
-    /// Number of failures on all hosts within `window` after which the resource stays stopped until an
-    /// operator clears it. `None` retries forever.
+    /// After this many failures on all hosts within `window`, the resource stays stopped until an operator
+    /// clears the failures. With `None`, the manager retries forever.
     pub threshold: Option<u32>,
     /// How long a failure is counted.
     pub window: Duration,

@@ -25,7 +25,7 @@ const RECEIVERS_FILE: keys::Section =
 /// messages.
 ///
 /// # Errors
-/// Returns all errors. It is an error if the file has no receiver, or one that excludes alerts.
+/// Returns all errors. The file must have at least one receiver, and every receiver must subscribe to alerts.
 pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Problem>> {
     let mut reader = Reader::new(vec![file.to_owned()]);
     let mut receivers = Vec::new();
@@ -43,7 +43,7 @@ pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Pr
         return Err(vec![problem.hint("write `notify: [{mail: root}]`")]);
     }
 
-    // Only the HA manager sends the other topics.
+    // The caller sends only alerts. Only the HA manager sends notifications about other topics.
     if receivers.iter().any(|receiver| !receiver.about.contains(&Topic::Alerts)) {
         let message = "a receiver would get no messages, because its `about` list does not include `alerts`";
         return Err(vec![Problem::of_file(file, message)]);
@@ -84,8 +84,9 @@ impl ExplicitTopics {
         Self(receivers)
     }
 
-    /// Returns the explicit topics of a receiver. A receiver that a reload has just added may be unknown
-    /// here. All its topics then count as explicit, so that it misses nothing.
+    /// Returns the topics that the configuration of `receiver` lists explicitly. If a reload has just added
+    /// the receiver, it may be missing from `self`. All its topics are then returned, so that it misses no
+    /// notification.
     pub fn of(&self, receiver: &Notify) -> Vec<Topic> {
         let mut equal = self.0.iter().filter(|(known, _)| known == receiver).peekable();
         if equal.peek().is_none() {
@@ -115,8 +116,8 @@ fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
     })
 }
 
-/// Parses how a receiver is notified, which must be exactly one of `mail`, `webhook` and `program`. Returns
-/// `None` if it is not, or if the value of that key is invalid.
+/// Parses how a receiver is notified. The receiver must have exactly one of the keys `mail`, `webhook` and
+/// `program`. Returns `None` if it has none or several of these keys, or if the key's value is invalid.
 fn delivery_method(reader: &mut Reader, fields: &Field<'_>) -> Option<NotifyWay> {
     // The URL of a webhook may be a secret, so it can be given under `secrets` instead.
     let mut secret_files = read_secret_files(reader, &fields.get("secrets"));
@@ -161,8 +162,8 @@ fn command_line(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> 
     Some(words)
 }
 
-/// Parses a string or a list of strings. None may be empty or contain a control character. Except under
-/// `program`, none may start with `-`, because it would be read as an option.
+/// Parses a string or a list of strings. A string must not be empty or contain a control character. Unless
+/// `key` is `program`, a string must not start with `-` either, because it would be read as an option.
 fn one_or_more_words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
     const COMPLAINT: &str = "cannot be used here: it is empty, starts with - or contains a control character";
 

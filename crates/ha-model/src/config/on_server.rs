@@ -43,10 +43,11 @@ pub trait Installed {
 }
 
 /// Checks that the fence agents, resource agents and secret files of a configuration are usable on the
-/// machine that `installed` describes. Each is reported once, and the problems are sorted by file and line.
+/// machine that `installed` describes. Each unusable agent or file is reported once. The problems are sorted
+/// by file and line.
 pub fn check_installed(loaded: &Loaded, installed: &dyn Installed) -> Vec<Problem> {
     let mut problems = Vec::new();
-    // Many hosts or resources use the same agent or file, which is reported only for the first.
+    // Many hosts or resources may use the same agent or file. Report its problem only once.
     let mut reported = BTreeSet::new();
 
     for (id, host) in &loaded.config.hosts {
@@ -89,8 +90,8 @@ fn fencing_problems<'a>(host: &'a Host, installed: &dyn Installed) -> Vec<(&'a s
     problems
 }
 
-/// Checks that a resource's agent is usable, and that the agent would recognize the resource's device.
-/// Returns each problem as the name of the agent or device, and a message.
+/// Checks that the resource agent of `resource` is usable, and would recognize the resource's device. Each
+/// problem is a pair: the name of the resource agent or the device, and a message.
 fn resource_problems<'a>(resource: &'a Resource, installed: &dyn Installed) -> Vec<(&'a str, String)> {
     let mut problems = Vec::new();
     let kind = resource.spec.kind.as_str();

@@ -101,8 +101,9 @@ fn sort_topologically(parent: &[Option<usize>], after: &[Vec<After>]) -> Result<
     }
 }
 
-/// Returns a cycle among the resources that could not be sorted, with its first resource repeated at the end.
-/// Each of them waits for another one, so following the predecessors of `start` leads into a cycle.
+/// Returns a cycle among the resources that could not be sorted. The cycle's first resource is repeated at
+/// its end. Each unsorted resource waits for another unsorted resource, so following the predecessors of
+/// `start` leads into a cycle.
 fn find_cycle(
     start: usize,
     parent: &[Option<usize>],

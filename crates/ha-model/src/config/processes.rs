@@ -38,9 +38,10 @@ struct Process<'a> {
     timeout: Duration,
 }
 
-/// Parses a group's `processes`. Like the run level of init, the group's `level` selects which of them run.
-/// Those become resources. The levels `plan` and `test` hold the commands that check a host, and the level
-/// `stop` holds those that clean up. Returns `None` if the group's name, list or level is invalid.
+/// Parses a group's `processes`. Like the run level of init, the group's `level` selects the processes that
+/// run. The selected processes become resources. The levels `plan` and `test` hold the commands that check a
+/// host, and the level `stop` holds the commands that clean up. Returns `None` if the group's name, process
+/// list or level is invalid.
 pub(super) fn read(reader: &mut Reader, fields: &Field<'_>) -> Option<Processes> {
     let group = GroupId::from(name(reader, fields)?);
     let items = reader.list(&fields.get("processes"))?;

@@ -32,13 +32,14 @@ impl Location {
         Self { place, path: path.to_owned() }
     }
 
-    /// Returns the location of a key in this mapping. It keeps the mapping's position.
+    /// Returns this location with `key` appended to the key path. The position in the file stays the same.
     pub(super) fn key(&self, key: &str) -> Self {
         let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
         Self { place: self.place, path }
     }
 
-    /// Returns the location of an element of this list. It keeps the list's position.
+    /// Returns this location with `[number]` appended to the key path. The position in the file stays the
+    /// same.
     pub(super) fn item(&self, number: usize) -> Self {
         Self { place: self.place, path: format!("{}[{number}]", self.path) }
     }
@@ -100,7 +101,8 @@ impl Reader {
         self.files.get(at.place.file).map_or("", String::as_str)
     }
 
-    /// Formats `of` for a message: `line 4`, or `ha.yaml:4` if the message is reported in another file.
+    /// Formats the location `of` as `line 4`, for a message that is reported at `reported_at`. If the two
+    /// locations are in different files, the result includes the file name: `ha.yaml:4`.
     pub(super) fn describe_line(&self, of: &Location, reported_at: &Location) -> String {
         let Place { file, line, .. } = of.place;
         if file == reported_at.place.file {
@@ -256,7 +258,8 @@ impl Reader {
         self.value(field, "a string", Node::text)
     }
 
-    /// Reads a string that satisfies `fits`. Otherwise reports the value followed by `complaint`.
+    /// Reads a string for which `fits` returns true. For any other string, reports an error whose text is the
+    /// value followed by `complaint`.
     pub(super) fn text_matching<'a>(
         &mut self,
         field: &Field<'a>,

@@ -145,7 +145,7 @@ fn read_kind(reader: &mut Reader, field: &Field<'_>) -> Option<String> {
         return Some(format!("coordinatool/{kind}"));
     }
 
-    // The two parts become a path below the OCF root, which they must not leave.
+    // The provider and the name become a path below the OCF root, so neither may lead out of that directory.
     let is_ocf_agent =
         kind.split_once('/').is_some_and(|(provider, name)| is_file_name(provider) && is_file_name(name));
     if is_ocf_agent || kind.strip_prefix(SYSTEMD_PREFIX).is_some_and(is_unit_name) {

@@ -108,7 +108,8 @@ pub(super) fn resolve(
             }
         }
 
-        // Each of two groups must avoid the other, whichever starts first.
+        // Add the reverse of each `apart_from` rule, so that the rule applies no matter which group starts
+        // first.
         for other in apart_from {
             if let Some(other) = groups.get_mut(other) {
                 Arc::make_mut(other).rules.apart_from.insert(group.id.clone());
@@ -151,7 +152,8 @@ fn why_not_together(group: &Group, companion: &Group, groups: &Groups) -> Option
         ));
     }
 
-    // The other groups that stay with the companion run on its host too.
+    // Every group whose `together_with` names the companion runs on the companion's host. So `group` cannot
+    // be apart from such a group either.
     let avoids_companions_host = group.rules.apart_from.iter().any(|other| {
         other == id || groups.get(other).is_some_and(|other| other.rules.together_with.as_ref() == Some(id))
     });

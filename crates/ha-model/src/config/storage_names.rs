@@ -103,7 +103,8 @@ impl StorageName {
     }
 }
 
-/// Returns a parameter without surrounding spaces and trailing slashes, unless nothing remains.
+/// Returns the value of a parameter without surrounding spaces and trailing slashes. Returns `None` if the
+/// parameter is missing or the trimmed value is empty.
 fn parameter<'a>(spec: &'a ResourceSpec, name: &str) -> Option<&'a str> {
     let value = spec.parameters.get(name)?.trim().trim_end_matches('/');
     if value.is_empty() { None } else { Some(value) }

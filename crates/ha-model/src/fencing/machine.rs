@@ -26,7 +26,7 @@ fn reversed(uuid: [u8; 16]) -> [u8; 16] {
     u128::from_be_bytes(uuid).to_le_bytes()
 }
 
-/// Reverses the byte order of the first three fields.
+/// Reverses the byte order within each of the first three fields of a UUID.
 fn swapped(uuid: [u8; 16]) -> [u8; 16] {
     const ORDER: [usize; 16] = [3, 2, 1, 0, 5, 4, 7, 6, 8, 9, 10, 11, 12, 13, 14, 15];
     ORDER.map(|index| uuid[index])

@@ -13,7 +13,7 @@ const MAX_XML_NODES: u32 = 50_000;
 pub struct Metadata {
     /// The agent's name.
     pub name: String,
-    /// The agent's short description.
+    /// The short description of the fence agent.
     pub about: String,
     /// The parameters by name, with `-` normalized to `_`.
     pub parameters: BTreeMap<String, KnownParameter>,
@@ -45,7 +45,8 @@ pub struct KnownAction {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Unfencing {
     NotNeeded,
-    /// `on` can be called from any host, as for network switches (`fence_brocade`).
+    /// The action `on` must be called, and may run on any host. An example is a network switch
+    /// (`fence_brocade`).
     Needed,
     /// `on` must be called on the joining host, as for disk reservations (`fence_scsi`).
     NeededOnTarget,

@@ -114,8 +114,8 @@ pub struct FormatIntent {
     pub stage: Stage,
 }
 
-/// An agent's progress with a device. `Formatting` and `Mounting` are stored before the action starts, and
-/// the others after it has ended.
+/// How far an agent has come with a device. The agent stores `Formatting` and `Mounting` before the action
+/// starts. It stores `MountFailed` and `Mounted` after the mount has ended.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Stage {
@@ -146,11 +146,12 @@ impl FormatIntent {
 }
 
 impl Stage {
-    /// Returns the stage to store after a first mount that began at this stage has failed. `index_in_use` is
-    /// true if it failed with [`INDEX_IN_USE`].
+    /// Returns the stage to store when the first mount has failed. `self` is the stage from before the mount.
+    /// `index_in_use` is true if the mount has failed with [`INDEX_IN_USE`].
     pub fn after_failed_mount(self, index_in_use: bool) -> Self {
         match self {
-            // The index belongs to another target, so the next attempt must not take it over.
+            // The index belongs to another target. Keep the stage, so that the next attempt does not treat
+            // the index as its own.
             Self::Formatting if index_in_use => self,
             Self::Formatting | Self::MountFailed => Self::MountFailed,
             // An earlier mount may have succeeded without being recorded.
@@ -201,8 +202,8 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
     let path = &wanted.device.path;
     let Some(signature) = &content.signature else { return examine_without_signature(path, content, intent) };
 
-    // An agent stores its intent before it writes. A signature without an intent, or with another label than
-    // the intent has, is therefore the data of someone else.
+    // An agent stores its intent before it writes to a device. So the data belongs to someone else if there
+    // is no intent, or if the label on the device differs from the label in the intent.
     let Some(FormatIntent { format: recorded, stage }) = intent else {
         return refuse_foreign_data(path, signature);
     };
@@ -250,7 +251,7 @@ pub fn examine(wanted: &Format, content: &Content, intent: Option<&FormatIntent>
 
 /// Determines the condition of a device on which `blkid` finds nothing.
 fn examine_without_signature(path: &str, content: &Content, intent: Option<&FormatIntent>) -> Condition {
-    // This may be a target that has lost its first superblock, which `e2fsck` can restore.
+    // The device may be a target that has lost its first superblock. `e2fsck` can restore that superblock.
     if content.has_unknown_data && intent.is_some_and(|intent| intent.stage >= Stage::Mounting) {
         return Condition::Refused(format!(
             "{path} was a target, and e2fsck may be able to repair it; to discard the data and format the \
@@ -262,8 +263,8 @@ fn examine_without_signature(path: &str, content: &Content, intent: Option<&Form
         return refuse_device_in_use(path, usage);
     }
 
-    // A failed mount may have registered the index with the MGS, so the result is then `Unused`. With
-    // `Blank`, the manager would assume that another target has registered the index.
+    // A failed mount may have registered the index with the MGS, so return `Unused` after such a mount. If
+    // the result were `Blank`, the manager would assume that another target has registered the index.
     let was_tried = intent.is_some_and(|intent| intent.stage == Stage::MountFailed);
     if was_tried { Condition::Unused } else { Condition::Blank }
 }

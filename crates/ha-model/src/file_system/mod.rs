@@ -90,8 +90,8 @@ pub struct Target {
     pub format: Option<Vec<String>>,
 }
 
-/// Returns a shell pipeline for a client that migrates all files off an OST. The second result replaces the
-/// last command of the pipeline on clients older than Lustre 2.17.
+/// Returns a shell pipeline that migrates all files off an OST when it is run on a client. Also returns a
+/// replacement for the pipeline's last command, for clients older than Lustre 2.17.
 ///
 /// `lfs migrate` can read file names from standard input since 2.17, and the `lfs_migrate` script will be
 /// removed after 2.20 (lfs_migrate(1)). The script's rsync fallback is disabled because it would give a file

@@ -51,15 +51,15 @@ impl ServiceNodes {
         if own.peek().is_some() {
             return !own.any(|nid| contains_nid(registered, nid));
         }
-        // The host's NIDs are unknown, because an idle server may not have loaded LNet yet. The host cannot
-        // be a service node if all registered NIDs belong to other hosts.
+        // The host's NIDs are unknown, for example because it is idle and has not loaded LNet yet. Even so,
+        // the host is certainly not a service node if all registered NIDs belong to other hosts.
         registered
             .iter()
             .all(|nid| contains_nid(self.hosts.values().chain(configured.values()).flatten(), nid))
     }
 
-    /// Returns whether a registered NID is a floating address that moves with the target's group. The
-    /// failover host does not have that address yet.
+    /// Returns whether a registered NID is a floating address that moves with the target's group. A failover
+    /// host gets such an address only when the group moves to that host.
     fn has_floating_nid(&self, config: &Config, target: &Target) -> bool {
         let group =
             config.resources.get(&target.resource).and_then(|resource| config.groups.get(&resource.group));

@@ -75,8 +75,8 @@ impl Job {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum JobGoal {
-    /// The job's object is a target or a pool of this file system. A target is formatted, registered, and
-    /// kept running. A pool exists and is kept imported.
+    /// The job's object is in service in the named file system. For a target, this means that it is
+    /// formatted, registered and kept running. For a pool, this means that it exists and is kept imported.
     InService(String),
     /// The resource is running.
     Running(ResourceId),
@@ -115,11 +115,11 @@ impl std::fmt::Display for JobGoal {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Place {
-    /// This host.
+    /// The named host.
     Host(HostId),
-    /// The host on which this resource is running.
+    /// The host on which the named resource is running.
     Beside(ResourceId),
-    /// Any host of this resource, after the resource is proven inactive on all hosts.
+    /// Any host that may run the named resource. The resource must first be proven inactive on all hosts.
     InPlaceOf(ResourceId),
 }
 

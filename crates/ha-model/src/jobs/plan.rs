@@ -95,8 +95,8 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
             continue;
         }
 
-        // A target may lack `format` by mistake. So a missing `format` does not prove that a pool with
-        // `vdevs` has been created.
+        // A target that is not new usually shows that its pool exists. The exception is a target without
+        // `format` in a pool with `vdevs`, because the administrator may have forgotten `format`.
         if target.format.is_some() || config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty()) {
             new.remove(name);
         }
@@ -186,7 +186,7 @@ fn change_parameter(system: &FileSystem, order: &ParameterOrder) -> Planned {
     let Setting { name, value, .. } = &order.setting;
 
     // A job starts when all jobs of lower stages are done. Each call on the MGS gets a stage of its own, and
-    // the calls on the servers share the last.
+    // all calls on the servers share the last stage.
     let mut jobs = Vec::new();
     let mut stage = 0;
     for arguments in &order.on_mgs {
@@ -304,8 +304,9 @@ impl<'a> Planner<'a> {
         all.filter(|other| other.name != system.name && other.mgs.name == system.mgs.name)
     }
 
-    /// Plans the creation of a file system's new targets, which have `format: true` and are not in service,
-    /// and of their new pools. Fails if there is no new target. `event` tells `fs create` from `fs extend`.
+    /// Plans the creation of a file system's new targets and their new pools. A target is new if it has
+    /// `format: true` and is not in service. Fails if there is no new target. `event` specifies whether the
+    /// command is `fs create` or `fs extend`.
     fn create_targets(&self, event: EventKind, system: &FileSystem) -> Result<Planned, Denied> {
         let new: Vec<&Target> = system.targets.iter().filter(|target| is_new(target, self.state)).collect();
         if new.is_empty() {
@@ -538,7 +539,7 @@ impl<'a> Planner<'a> {
     }
 
     fn plugin_action(&self, host: &HostId, action: &PluginAction) -> Result<Planned, Denied> {
-        // This rejects an unknown host.
+        // The call only checks that the host is configured.
         self.hosts_except(std::slice::from_ref(host))?;
 
         let goal =
@@ -596,7 +597,7 @@ impl<'a> Planner<'a> {
             groups.map(move |group| (&**group, targets.remove(&Some(&group.id)).unwrap_or_default()));
         let new_pools = new_pools(self.config, self.state);
         groups.filter_map(move |(group, mut targets)| {
-            // A pool that is in service runs without its new targets.
+            // Ignore new ZFS targets: the group of a pool that is in service can run without them.
             targets.retain(|target| target.zpool().is_none() || !is_new(target, self.state));
             let is_new_group = new_pools.contains(group.id.as_str())
                 || targets.iter().any(|target| is_new(target, self.state));
@@ -633,8 +634,8 @@ impl<'a> Planner<'a> {
             let stage = targets.iter().map(|target| target.rank()).min().unwrap_or(RANKS);
             jobs.push(Job::new(&group.id, stage + 1, JobGoal::Running(group.root.clone())));
 
-            // The job of a pool's group is done once the pool is imported. So each target in the pool needs a
-            // separate job.
+            // The job that starts a pool's group is done as soon as the pool is imported. So each target in
+            // the pool needs a separate job.
             for target in targets {
                 let is_wanted = !self.state.stopped.contains(&target.resource)
                     && !self.state.retired.contains(&target.name);

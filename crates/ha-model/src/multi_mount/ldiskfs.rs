@@ -42,8 +42,8 @@ pub fn protection(output: &str) -> Option<Protection> {
     Some(if features.any(|feature| feature == "mmp") { Protection::On } else { Protection::Off })
 }
 
-/// Returns who else is using a device, given its MMP block `before` and `after` a start that failed on the
-/// host named `own_node`.
+/// Returns the other user of a device, after a start has failed on the host named `own_node`. `before` and
+/// `after` are the device's MMP block from before and after that start.
 pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -> Option<DiskUser> {
     if after.sequence == SEQUENCE_FSCK {
         return Some(DiskUser::new(&after.node, DiskUsage::Maintenance));

@@ -16,7 +16,7 @@ use crate::jobs::task;
 use crate::protocol::{Action, Operation, ResourceSpec};
 use crate::storage;
 
-/// The length of a Linux host name (`__NEW_UTS_LEN`).
+/// The maximum length of a Linux host name (`__NEW_UTS_LEN`).
 const MAX_HOST_NAME: usize = 64;
 
 /// The storage that multi-mount protection applies to.

@@ -65,7 +65,8 @@ pub fn hostid(content: &str) -> Option<u32> {
 pub fn other_user(errors: &str) -> Option<DiskUser> {
     let (_, rest) = errors.lines().find_map(|line| line.split_once("': pool is imported on "))?;
 
-    // The message comes from `zpool_import_props` with `-f`, and from `do_import` without it.
+    // The message has two forms. With `-f`, it comes from `zpool_import_props`. Without `-f`, it comes from
+    // `do_import`.
     let with_force = rest.strip_prefix("host '").and_then(|rest| rest.split_once('\''));
     let host = match with_force.or_else(|| rest.split_once(" (hostid")) {
         Some(("<unknown>", _)) | None => "",

@@ -33,7 +33,7 @@ pub(super) type LastHosts = BTreeMap<GroupId, HostId>;
 pub(super) enum Relation {
     /// The event is the fencing that `ctool ha power off` has requested.
     RequestedPowerOff,
-    /// The event is the first failure of a resource in a group that planned work is interrupting.
+    /// Planned work is interrupting a group, and the event is the first failure of a resource in that group.
     FailureOfWork,
     Other,
 }
@@ -63,8 +63,8 @@ pub(super) struct PlannedWork {
 
 /// Methods that record the progress of planned work.
 impl PlannedWork {
-    /// Finds the work that is still in progress after the events `history`, and where each group has last
-    /// run. The work keeps its original time limit.
+    /// Replays the events in `history` to find the planned work that is still in progress. That work keeps
+    /// its original time limit. Returns the host on which each group last ran.
     pub(super) fn replay(&mut self, now: Now, history: &[Event], status: &DetailedStatus) -> LastHosts {
         use EventKind::*;
         let mut last_hosts = LastHosts::new();
@@ -76,8 +76,8 @@ impl PlannedWork {
             match event.kind() {
                 Running => {
                     let group = GroupId::from(event.object.as_str());
-                    // If the event has a comment, the group is still waiting for something, such as its move.
-                    // Only an event without a comment ends the interruption.
+                    // A `Running` event has a `comment` if the group is still waiting for something, such as
+                    // its move. So only an event without a `comment` ends the interruption.
                     if event.comment.is_none() {
                         self.groups.remove(&group);
                     }
@@ -133,7 +133,7 @@ impl PlannedWork {
         if has_work_failed { Relation::FailureOfWork } else { relation }
     }
 
-    /// Follows the deliberate shutdowns and power-offs of hosts.
+    /// Records the start and the end of a deliberate shutdown or power-off of a host.
     fn record_host_event(&mut self, event: &Event, until: Mono) -> Relation {
         let host = event.object.as_str();
         match event.kind() {
@@ -165,11 +165,12 @@ impl PlannedWork {
         }
     }
 
-    /// Records the work that lasts until an operator ends it, and the age of the alerts.
+    /// Records when each alert was first seen. Also records the planned work that lasts until an operator
+    /// ends it: maintenance, and groups that an operator has stopped.
     pub(super) fn record_status(&mut self, now: Mono, status: &DetailedStatus, last_hosts: &LastHosts) {
-        // After a maintenance or an operator's stop, the next start of the group is planned work too. The
-        // same holds for the commands for file systems and for the site, because their jobs stop groups as an
-        // operator would.
+        // After a maintenance period or an operator's stop, the next start of the group is planned work too.
+        // This includes groups that a `ctool fs` or `ctool site` command has stopped, because the jobs of
+        // these commands stop groups as an operator would.
         let planned = Interruption::Planned { until: now + MAX_INTERRUPTION };
         for group in &status.groups {
             if is_in_maintenance(group, status, last_hosts) {
@@ -185,7 +186,8 @@ impl PlannedWork {
         }
     }
 
-    /// Forgets the interruptions of the groups that are running again. `events` are those of this poll.
+    /// Forgets the interruptions of the groups that are running again. `events` are the new events of the
+    /// current poll.
     pub(super) fn forget_completed(
         &mut self,
         status: &DetailedStatus,
@@ -197,7 +199,8 @@ impl PlannedWork {
 
         for group in &status.groups {
             // The phase `Running` alone does not end planned work, because a command may not have stopped the
-            // group yet. Forgetting a maintenance is harmless, because each poll records it again.
+            // group yet. It is safe to forget the interruption of a group in maintenance, because each poll
+            // records that interruption again.
             let has_ended = started.contains(group.id.as_str())
                 || is_in_maintenance(group, status, last_hosts)
                 || self.groups.get(&group.id) == Some(&Interruption::Fault);
@@ -216,7 +219,7 @@ impl PlannedWork {
         matches!(self.groups.get(group), Some(Interruption::Planned { until }) if now < *until)
     }
 
-    /// Returns whether an alert is an expected result of planned work that is still within its time.
+    /// Returns whether an alert is an expected result of planned work that has not exceeded its time limit.
     pub(super) fn explains(
         &self,
         now: Mono,
@@ -314,8 +317,8 @@ impl PlannedWork {
     }
 }
 
-/// Returns whether `wait` ends without an operator's help. The group is waiting for the proof that a
-/// rebooting host is off.
+/// Returns whether `wait` ends without an operator's help. `wait` is the reason why a group still lacks the
+/// proof that a rebooting host is off.
 fn ends_by_itself(wait: &FenceWait) -> bool {
     matches!(
         wait,

@@ -53,7 +53,7 @@ pub enum InvalidResource {
 /// # Errors
 /// Fails if the kind is not `provider/type`, or if a parameter cannot be passed in the environment.
 pub fn resource_agent_path(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, InvalidResource> {
-    // Both parts become path components, so neither may lead out of `resource.d`.
+    // The provider and the name become path components, so neither may lead out of `resource.d`.
     let (provider, name) = match resource.kind.split_once('/') {
         Some((provider, name)) if is_file_name(provider) && is_file_name(name) => (provider, name),
         _ => return Err(InvalidResource::Kind(resource.kind.clone())),
@@ -73,7 +73,7 @@ pub fn resource_agent_path(root: &Path, resource: &ResourceSpec) -> Result<PathB
     Ok(root.join("resource.d").join(provider).join(name))
 }
 
-/// Like [`resource_agent_path`], but with the error as text. The stable Rust API keeps this function.
+/// Like [`resource_agent_path`], but with the error as text. This function is part of the stable Rust API.
 pub fn script(root: &Path, resource: &ResourceSpec) -> Result<PathBuf, String> {
     resource_agent_path(root, resource).map_err(|error| error.to_string())
 }
@@ -102,7 +102,8 @@ pub fn variables(
         ("OCF_RESOURCE_TYPE".into(), kind.into()),
         ("OCF_RESOURCE_PROVIDER".into(), provider.into()),
         ("OCF_EXIT_REASON_PREFIX".into(), "ocf-exit-reason:".into()),
-        // The rest is not in the OCF standard. Resource agents that were written for Pacemaker expect it.
+        // The following variables are not in the OCF standard, but resource agents that were written for
+        // Pacemaker expect them.
         ("OCF_RESKEY_CRM_meta_timeout".into(), timeout_ms.to_string()),
         ("OCF_RESKEY_CRM_meta_interval".into(), interval_ms.to_string()),
         ("OCF_RESKEY_CRM_meta_on_node".into(), host.to_string()),

@@ -64,7 +64,7 @@ impl Metadata {
         Ok(Self { actions, unique: unique.map(str::to_owned).collect() })
     }
 
-    /// Like [`Self::from_xml`], but with the error as text. The stable Rust API keeps this function.
+    /// Like [`Self::from_xml`], but with the error as text. This function is part of the stable Rust API.
     pub fn parse(text: &str) -> Result<Self, String> {
         Self::from_xml(text).map_err(|error| error.to_string())
     }

@@ -25,7 +25,7 @@ pub enum Outcome {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
 #[serde(rename_all = "snake_case")]
 pub enum Recovery {
-    /// Retry, first on the same host.
+    /// Restart the resource, first on the same host.
     Soft,
     /// The resource cannot run on this host; try another one.
     Hard,

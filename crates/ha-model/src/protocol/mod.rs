@@ -30,7 +30,8 @@ use serde::{Deserialize, Serialize};
 use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OperationId, ResourceId};
 use super::ocf::Outcome;
 
-/// The protocol version. Both sides use the lower of their versions, down to [`OLDEST_VERSION`].
+/// The newest protocol version. A manager and an agent use the lower of their two versions, which must be at
+/// least [`OLDEST_VERSION`].
 pub const VERSION: u32 = 5;
 /// The first version with tasks for ZFS pools and datasets ([`crate::file_system::zfs`]). They are never sent
 /// to an older agent.
@@ -206,7 +207,8 @@ pub enum FromAgent {
     Rejected(Rejected),
     /// A periodic sign of life.
     Heartbeat {
-        /// Starts at 1 in each run of the agent, and is shared by all its connections.
+        /// The heartbeat's number. The counter starts at 1 when the agent starts, and is shared by all
+        /// connections of the agent.
         number: u64,
     },
     /// The agent has armed its watchdog: the host now resets itself if this connection's lease expires. The
@@ -258,8 +260,8 @@ pub struct Welcome {
 pub enum Isolation {
     /// A cgroup for each operation.
     Cgroup,
-    /// Process groups and a scan of all processes' environments, if there are no cgroups. A child process can
-    /// escape this.
+    /// Without cgroups, the agent uses process groups and scans the environments of all processes. This
+    /// method can miss a child process.
     Scan,
 }
 
@@ -280,8 +282,8 @@ pub struct Finished {
     pub resource: ResourceId,
     pub action: Action,
     pub outcome: Outcome,
-    /// The operation still has processes, and stays unfinished until `Emptied`. The resource's own processes
-    /// after a successful start do not count.
+    /// True if the operation still has processes. It then stays unfinished until the agent sends `Emptied`.
+    /// The processes that a successful start leaves running belong to the resource, and do not count.
     pub unfinished: bool,
     /// The last `ocf-exit-reason:` text and the last lines of standard error, truncated. For a successful
     /// query, this is the result.
@@ -289,8 +291,9 @@ pub struct Finished {
     pub took_ms: u64,
     /// For a monitor, the interval that the metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
-    /// For a monitor or probe: the resource was or may have been started in this boot, and no stop has
-    /// succeeded since. "Not running" then means a failure, and is not proof that the resource is inactive.
+    /// Set for a monitor or probe if the resource may have been started since the host booted, and no stop
+    /// has succeeded since that start. The result "not running" is then a failure, and does not prove that
+    /// the resource is inactive.
     #[serde(default)]
     pub unstopped: bool,
     /// For a probe, the parameters that the metadata marks as unique.
@@ -306,7 +309,7 @@ pub enum Refusal {
     Sealed(Epoch),
     /// No epoch was registered on this connection.
     NotSealed,
-    /// The start operation names a heartbeat that is too old. The value is the heartbeat's age in
+    /// The heartbeat whose number is in the start operation is too old. The value is the heartbeat's age in
     /// milliseconds.
     StaleHeartbeat(u64),
     /// The operation is for another boot of the host or another run of the agent.

@@ -47,8 +47,8 @@ impl fmt::Display for FenceReason {
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum FenceWait {
     PoweringOff,
-    /// The fence devices have reported the host as off. The manager is verifying that they have not powered
-    /// off another host.
+    /// The fence devices have reported the host as off. The manager is verifying that the devices have not
+    /// powered off a different host by mistake.
     VerifyingOtherHosts,
     /// The fence devices have reported the host as off, but it is still connected.
     AwaitingSilence,
@@ -205,7 +205,7 @@ pub enum FenceBlocker {
     UnmanagedGroup {
         group: GroupId,
     },
-    /// No other host could run the group afterwards.
+    /// No other host could run the group after the fencing.
     NoFailoverHost {
         obstacles: Vec<Obstacle>,
     },

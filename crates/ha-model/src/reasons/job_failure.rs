@@ -11,7 +11,7 @@ use crate::file_system::zfs::{pool_key, pool_of};
 use crate::ids::{HostId, ResourceId};
 use crate::jobs::status::StepEnd;
 
-/// Why a job has failed. It continues only if an operator retries it.
+/// Why a job has failed. The job continues only if an operator retries it.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum JobFailure {
@@ -22,7 +22,7 @@ pub enum JobFailure {
     StepFailed {
         result: StepEnd,
     },
-    /// The secrets of a plugin action are not stored, so a later manager process cannot run it.
+    /// The secrets of a plugin action are not stored, so a later manager process cannot run the action.
     SecretsLost,
 
     TargetNotInService {
@@ -53,7 +53,7 @@ pub enum JobFailure {
         how: String,
     },
     DeviceUnchanged,
-    /// A failover host does not see the format that the home host has written.
+    /// The home host has formatted the device, but a failover host still sees the device as blank.
     StillBlank {
         host: HostId,
         device: String,
@@ -89,7 +89,8 @@ pub enum JobFailure {
     PoolNotImported {
         pool: String,
         hosts: Vec<HostId>,
-        /// The machine that has last imported the pool and not exported it, if the pool's disks show one.
+        /// The machine that last imported the pool and has not exported it, if the pool's disks name such a
+        /// machine.
         #[serde(default, skip_serializing_if = "Option::is_none")]
         owner: Option<String>,
     },
@@ -152,7 +153,7 @@ impl From<ProtectionError> for JobFailure {
     }
 }
 
-/// Why a failover host may see other data than the home host.
+/// The part of an error message that explains why a failover host and the home host see different data.
 const DIFFERENT_DISK: &str =
     "either that host sees a different disk with the same serial, or it reads stale data from a cache";
 

@@ -10,7 +10,7 @@ use crate::file_system::zfs::pool_key;
 use crate::ids::{GroupId, HostId, ResourceId};
 use crate::jobs::status::StepEnd;
 
-/// Why a job has not reached its goal yet. It continues by itself when the cause ends.
+/// Why a job has not reached its goal yet. The job continues by itself when the cause is gone.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 #[serde(tag = "kind", rename_all = "snake_case")]
 pub enum JobWait {
@@ -19,8 +19,8 @@ pub enum JobWait {
     ManagerObserving,
     ClusterInMaintenance,
 
-    /// `what` is the step's command line. If `obstacle` is set, it prevents the step's result from arriving
-    /// at the moment.
+    /// A step is running. `what` is its command line. `obstacle`, if set, is the reason why the step's result
+    /// cannot currently reach the manager.
     StepRunning {
         host: HostId,
         what: String,
@@ -106,7 +106,8 @@ pub enum JobWait {
     HostNotRegistered {
         host: HostId,
     },
-    /// A probe has failed, or has found the resource running. `comment` is the resource agent's message.
+    /// The resource may be active on `host`: a probe has either failed or found the resource running.
+    /// `comment` is the resource agent's message.
     MayBeActive {
         resource: ResourceId,
         host: HostId,
@@ -121,7 +122,7 @@ pub enum JobWait {
         host: HostId,
     },
 
-    /// The new target has gone into service, and has yet to start.
+    /// The new target has been put into service, but is not running yet.
     TargetStarting,
     /// A first mount was interrupted, and has left the target mounted.
     UnmountingTarget,
@@ -129,11 +130,11 @@ pub enum JobWait {
     Predecessor {
         target: String,
     },
-    /// The first mount waits until this other target has failed over.
+    /// The first mount of the job's target waits, because another target, `target`, is failing over.
     Failover {
         target: String,
     },
-    /// The new pool has gone into service, and its group has yet to run.
+    /// The new pool has been put into service, but its group is not running yet.
     PoolStarting,
     /// Another job is putting the pool of the job's target into service.
     PoolNotInService {

@@ -187,8 +187,8 @@ pub enum Exhaustion {
     CannotRun,
     /// The resource has failed on this host more often than `retries` allows.
     TooManyFailures,
-    /// The resource belongs to a clone in the group's `prefers`, and has been down on this host for
-    /// `leave_after`.
+    /// The group's `prefers` lists a clone. The resource belongs to that clone, and has been down on this
+    /// host for at least `leave_after`.
     NotRunning,
     #[serde(other)]
     Unknown,

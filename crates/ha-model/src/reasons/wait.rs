@@ -129,7 +129,8 @@ pub enum WaitReason {
     RemovedProcess {
         process: ResourceId,
     },
-    /// The stop waits for the instance of a shared resource that depends on this resource.
+    /// `resource` cannot stop until `instance` has stopped. `instance` is an instance of a shared resource
+    /// that depends on `resource`.
     SharedDependent {
         resource: ResourceId,
         instance: GroupId,

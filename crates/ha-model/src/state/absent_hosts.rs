@@ -14,8 +14,8 @@ pub struct AbsentHost {
     /// Set if the host has shut down cleanly. Holds the resources that were seen stopped during the shutdown.
     #[serde(skip_serializing_if = "Option::is_none")]
     pub shutdown: Option<BTreeSet<Identity>>,
-    /// The managers that a takeover has replaced while the host was absent. The host's agent may still be
-    /// registered with one of them.
+    /// The managers that were replaced by a takeover while the host was absent. The host's agent may still be
+    /// registered with one of these managers.
     #[serde(skip_serializing_if = "Vec::is_empty")]
     pub replaced_managers: Vec<ReplacedManager>,
 }
@@ -24,9 +24,9 @@ pub struct AbsentHost {
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 pub struct ReplacedManager {
     pub manager: ManagerId,
-    /// The new manager's epoch at the takeover. If an agent has registered this epoch or a higher one from
-    /// the replaced manager, that manager has kept running after the takeover. The operator's confirmation of
-    /// the takeover then no longer applies.
+    /// The new manager's epoch at the takeover. If the replaced manager has registered this epoch or a higher
+    /// one with an agent, then the replaced manager kept running after the takeover. In that case, the
+    /// operator's confirmation of the takeover no longer applies.
     pub takeover_epoch: Epoch,
 }
 

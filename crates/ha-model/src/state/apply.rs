@@ -15,8 +15,9 @@ impl State {
     /// Applies one record to the state. A restarted manager rebuilds its state by applying all stored
     /// records, so the result must depend only on the record and the previous state.
     pub fn apply(&mut self, record: &Record) {
-        // Each decision of an operator has a version, so that diverged states can be merged. A change is
-        // found by comparing with the old value, so this must come first.
+        // Each decision of an operator has a version, so that diverged states can be merged. Advance the
+        // versions before the record is applied, because a changed decision is detected by comparing the
+        // record with the old state.
         self.advance_decision_versions(record);
 
         match record {
@@ -27,7 +28,8 @@ impl State {
             }
             Record::Clock { at, shift } => self.set_clock(*at, *shift),
             Record::Configuration { text } => self.configuration.clone_from(text),
-            // The end of one write to etcd. The positions show later whether etcd has lost any write.
+            // A `Batch` record ends each write to etcd. The stored positions later show whether etcd has lost
+            // a write.
             Record::Batch { position, detached } => {
                 self.lineage.add(*position);
                 self.detached = *detached;
@@ -37,7 +39,7 @@ impl State {
                     self.drop_assumptions_about_hosts();
                 }
             }
-            // etcd has lost records. The manager does not act until an operator resumes it.
+            // etcd has lost records. The manager does not act until an operator allows it to resume.
             Record::WentBack { why, missing } => {
                 self.went_back.get_or_insert_with(|| why.clone());
                 if let Some(position) = missing {
@@ -84,7 +86,8 @@ impl State {
             Record::Reset { host } => self.reset_host(host),
             // A host that an operator had confirmed as off has responded again.
             Record::Alive { host } => self.withdraw_confirmation(host),
-            // The reports of all fence devices of a host, or of one, no longer count as a proof.
+            // A report of "off" from a distrusted fence device no longer counts as proof. `device: None`
+            // distrusts all devices of the host.
             Record::Distrusted { host, device: None, why } => {
                 self.distrusted.insert(host.clone(), why.clone());
             }
@@ -179,8 +182,8 @@ impl State {
         }
     }
 
-    /// Takes the time of a record as the latest reading of the clock. A state that has never had a
-    /// [`Record::Clock`] stays without a reading.
+    /// Sets `clock` to `at`, the time of a record. Does nothing if no [`Record::Clock`] has ever been
+    /// applied.
     pub(super) fn advance_clock(&mut self, at: i64) {
         if self.clock.is_some() {
             self.clock = Some(at);

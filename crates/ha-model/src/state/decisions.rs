@@ -121,7 +121,8 @@ impl State {
     /// Copies one decision of an operator from the diverged state `other`, such as whether a group is
     /// stopped. The other decisions about the same `object` (a group, host or resource) stay as they are.
     fn adopt(&mut self, decision: Decision, object: &str, other: &Self) {
-        // `decision` tells whether `object` is a group or a host. The flags of the other kind are not used.
+        // Look up `object` both as a group and as a host. `decision` determines which of these flags are
+        // used.
         let our_group = self.groups.get(object).cloned().unwrap_or_default();
         let their_group = other.groups.get(object).cloned().unwrap_or_default();
         let our_host = self.hosts.get(object).cloned().unwrap_or_default();
@@ -129,7 +130,8 @@ impl State {
 
         let record = match decision {
             Decision::GroupStopped => {
-                // This decision also includes whether the group starts with the site (`stopped_with_site`).
+                // `GroupStopped` also covers `stopped_with_site`, which records whether the group starts with
+                // the site.
                 self.stopped_with_site.remove(object);
                 self.stopped_with_site.extend(other.stopped_with_site.get(object).cloned());
                 let flags = GroupFlags { stopped: their_group.stopped, ..our_group };

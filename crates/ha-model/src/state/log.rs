@@ -58,7 +58,7 @@ enum DetailLine<'a> {
 /// How the JSON of a [`DetailLine`] begins.
 const DETAIL_PREFIX: &[u8] = br#"{"record":{"detail_of":"#;
 
-/// Returns a record that changes nothing, because no host has an empty name.
+/// Returns a record that has no effect. It refers to a host with an empty name, which cannot exist.
 fn no_change() -> Record {
     Record::Alive { host: "".into() }
 }

@@ -24,11 +24,11 @@ pub const EVENTS: usize = 10_000;
 pub const FAILURES: usize = 100;
 /// The number of power change attempts that are kept per host.
 pub const ATTEMPTS: usize = 50;
-/// The number of commands above which the oldest finished ones are dropped.
+/// If there are more commands than this, the oldest finished commands are dropped.
 pub const COMMANDS: usize = 200;
 
-/// Where one storage name means the same device. The keys are the hosts on which the storage may be in use.
-/// Each value lists the hosts on which the name may mean the same device as on the key's host.
+/// Records on which hosts a storage name refers to the same device. Each key is a host on which the storage
+/// may be in use. Its value lists the hosts on which the name may refer to the same device as on that host.
 pub type StorageScopes = BTreeMap<HostId, BTreeSet<HostId>>;
 
 /// One change of the durable state.
@@ -45,7 +45,7 @@ pub enum Record {
         host: HostId,
         /// The agent's address, which is needed if the host is later removed from the configuration.
         address: String,
-        /// See `address`.
+        /// The agent's port.
         port: u16,
     },
     /// A resource was proven stopped on a host for which it is no longer configured.
@@ -189,7 +189,7 @@ pub enum Record {
     WentBack {
         /// The evidence for the loss.
         why: String,
-        /// The batch of records that etcd has lost, if an agent has reported its position.
+        /// The position of a batch of records that etcd has lost, if an agent has reported such a position.
         missing: Option<Position>,
     },
     /// After etcd has lost records, an operator allows the manager to act again with the state that is left.
@@ -251,8 +251,8 @@ pub struct Event {
     pub comment: Option<String>,
 }
 
-/// An attempt to change a host's power. A reset of the host deletes the attempt, unless the attempt has no
-/// result yet.
+/// An attempt to change a host's power. `ctool ha reset` deletes the attempts on a host, except those that
+/// have no result yet.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct FenceAttempt {
     pub id: FenceId,
@@ -278,7 +278,7 @@ pub struct CandidateHost {
     pub spec: Arc<ResourceSpec>,
     /// The address of the host's agent.
     pub address: String,
-    /// See `address`.
+    /// The port of the host's agent.
     pub port: u16,
 }
 

@@ -64,7 +64,7 @@ pub enum AlertKind {
     SecondDaemon,
     /// The protection against a second daemon is not active.
     Unguarded,
-    /// Requests that were sent to the previous daemon may be stuck. The subject is its host.
+    /// Requests that were sent to the previous daemon may be stuck. The subject is that daemon's host.
     TakeoverUnreconciled,
     /// The previous daemon is still registered as a copytool. The subject is its host.
     PredecessorRegistered,

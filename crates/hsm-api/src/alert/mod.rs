@@ -17,8 +17,8 @@ use crate::released;
 /// An alert of the HSM daemon.
 pub type HsmAlert = Alert<AlertKind, SuggestedAction>;
 
-/// The `started_ms` of an alert that [`StartTimes`] has not seen yet, or that comes from an older daemon,
-/// which sends no start times.
+/// The value of `started_ms` if an alert's start time is unknown. Either [`StartTimes`] has not seen the
+/// alert yet, or the alert comes from an older daemon, which sends no start times.
 pub const UNKNOWN_START: i64 = 0;
 
 /// Creates an alert without a start time. Its kind and its subject identify it.
@@ -70,9 +70,9 @@ impl StartTimes {
 pub struct ApiAlert {
     #[serde(flatten)]
     pub common: HsmAlert,
-    /// `level` as the older alert format represents it.
+    /// The field `level`, converted to the older alert format.
     pub severity: released::Severity,
-    /// `subject` under its name in the older alert format.
+    /// A copy of `subject`. The older alert format calls this field `about`.
     pub about: String,
     /// The suggested action as a command line. It is also present if the action's type is unknown.
     pub command: Option<String>,

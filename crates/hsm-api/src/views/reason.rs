@@ -25,7 +25,7 @@ pub enum Reason {
         mover: String,
         /// When the mover disconnected.
         since: Wall,
-        /// The end of its grace period, after which other movers may take its requests.
+        /// The end of the mover's grace period. After this time, other movers may take its requests.
         until: Wall,
     },
     /// The coordinator is locked.
@@ -42,7 +42,7 @@ pub enum Reason {
     Refused {
         /// The duplicate id.
         mover: String,
-        /// The address from which it connected, as `host:port`.
+        /// The address from which the refused copytool connected, as `host:port`.
         peer: String,
     },
     /// Only one mover may run the request, for example because of `archive_on_hosts`, and it is not
@@ -79,9 +79,10 @@ pub enum Reason {
         /// The other request.
         key: RequestKey,
     },
-    /// The request was recovered without an assigned mover, and a mover may still claim it.
+    /// The request was recovered from the store without an assigned mover. A mover that is already running
+    /// the request may still claim it.
     Settling {
-        /// The end of the period for claims.
+        /// The time until which a mover may claim the request.
         until: Wall,
     },
     /// Remove requests are not dispatched, because another daemon of the failover group may have dispatched
@@ -159,7 +160,7 @@ pub enum Reason {
         mover: String,
         /// The tag that holds the slot.
         tag: Box<[u8]>,
-        /// The earliest time at which that tag may lose the slot.
+        /// The earliest time at which `tag` may lose the slot.
         until: Option<Wall>,
     },
     /// The request's batch needs a slot, and the eligible movers have no slots.
@@ -179,7 +180,7 @@ pub enum Reason {
     TapeGathers {
         /// The tape's name.
         tape: String,
-        /// The latest time at which collecting ends.
+        /// The latest time at which the coordinator stops collecting requests for the tape.
         until: Option<Wall>,
     },
     /// A mover holds the request's tape.
@@ -319,7 +320,7 @@ impl Text<'_> {
         duration::rough(Duration::from_nanos(then.0.saturating_sub(self.now.0).max(0) as u64))
     }
 
-    /// Appends when a limit allows the next request, if that time is known.
+    /// Writes how long it takes until a limit allows the next request. Writes nothing if `until` is `None`.
     fn next_start(&self, until: Option<Wall>, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         match until {
             Some(until) => write!(f, "; the next request can start in {}", self.left(until)),

@@ -118,7 +118,8 @@ impl Base {
         base
     }
 
-    /// Records the content that a file is based on, or with `None` that the file does not exist.
+    /// Records the content that a file is based on. If `content` is `None`, records that the file does not
+    /// exist.
     pub(super) fn set(
         &mut self,
         id: &FileId,

@@ -69,7 +69,8 @@ impl Comparison {
 fn has_parts(node: Option<&Node>, path: &[Step]) -> bool {
     match node {
         Some(node) if !node.is_null() => children(node).is_some(),
-        // A missing section counts as an empty one, so that each of its hosts or settings gets a line.
+        // A missing top-level section counts as empty. If the other document has the section, each of its
+        // hosts or settings is then listed as a separate change.
         _ => path.len() == 1,
     }
 }

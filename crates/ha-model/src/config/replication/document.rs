@@ -51,7 +51,8 @@ impl Document {
         let mut document = Self::default();
         for (key, node) in entries {
             match (key.text.as_str(), node.entries()) {
-                // File systems are kept by name, because each may belong in a file of its own.
+                // Store each file system separately, under its name, because it may belong in a file of its
+                // own.
                 (FILE_SYSTEMS, _) => {
                     for system in node.items().unwrap_or_default() {
                         document.add_system(system.clone())?;
@@ -85,7 +86,7 @@ impl Document {
         Ok(())
     }
 
-    /// Joins the parts of several files.
+    /// Combines the documents of several files into one document.
     pub fn join<'a>(parts: impl IntoIterator<Item = &'a Self>) -> Self {
         let mut whole = Self::default();
         for part in parts {

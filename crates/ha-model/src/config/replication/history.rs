@@ -10,7 +10,8 @@ use crate::records;
 
 const MAX_VERSIONS: usize = 100;
 const MAX_CHANGES_PER_VERSION: usize = 30;
-/// The history is written to etcd with every version, so its texts are limited to this size in total.
+/// The maximum total size of the texts in the history. The limit is needed because every new version writes
+/// the whole history to etcd.
 const MAX_HISTORY_BYTES: usize = 128 << 10;
 
 /// Versions are numbered from 1. The number 0 stands for a configuration that was stored without a history.

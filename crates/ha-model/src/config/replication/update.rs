@@ -25,7 +25,8 @@ pub struct Update {
     pub writes: BTreeMap<FileId, Option<String>>,
     /// Files that are outdated, but are kept because they may hold edits.
     pub outdated: Vec<FileId>,
-    /// The base after the writes. A written file gets its modification time in the next plan.
+    /// The base that applies after `writes` are done. It lacks the modification times of the written files,
+    /// which the next call of `plan_update` records.
     pub base: Base,
 }
 
@@ -43,15 +44,16 @@ pub fn plan_update(
 
     let mut update = Update { base: Base { version, ..base.clone() }, ..Update::default() };
     for id in ids {
-        // `file` is `None` if the file does not exist, `base_file` if it did not exist in the base, and
-        // `wanted` if it should not exist.
+        // `file` is `None` if the file does not exist. `base_file` is `None` if the base does not have the
+        // file. `wanted` is `None` if the file should not exist.
         let file = files.get(id);
         let base_file = base.files.get(id);
         let wanted = wanted_by_file.get(id);
         let base_content = base_file.map(|base_file| &base_file.content);
 
-        // An editor may write back the text from before the manager rewrote the file. To recognize that text,
-        // `base` keeps the earlier content for as long as the file has the marker line of the rewrite.
+        // After the manager has rewritten a file, an editor may still save the earlier text. To recognize
+        // that text, `base` keeps the earlier content while the file has the marker line that the manager
+        // wrote.
         let rewritten = base_file.zip(file).and_then(|(base_file, file)| base_file.own_rewrite_in(file));
 
         let is_up_to_date = file.map(|file| &file.content) == wanted;

@@ -248,8 +248,8 @@ fn owner_of_mgs_to_share<'a>(
         return Some(owner);
     }
 
-    // An MGS that is not in the configuration cannot be shared, but it still prevents a second MGS on its
-    // host.
+    // The new file system cannot share an MGS that is not in the configuration. Warn about such an MGS,
+    // because its host cannot run a second MGS.
     let mut mounted = site.mounts().filter(|mount| mount.is_mgs());
     if let Some(mgs) = mounted.find(|mgs| site.possible_hosts(mgs).iter().any(|host| hosts.contains(&host))) {
         warnings.push(format!(

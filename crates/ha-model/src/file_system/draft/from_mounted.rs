@@ -224,8 +224,8 @@ fn pool_obstacle(site: Site<'_>, name: &str, mount: &Mount<'_>) -> Option<String
         return Some(format!("{target} is on ZFS with the unusual name {device}; {advice}"));
     };
 
-    // The pool becomes a group with the pool's name, so that name must be unique. The group moves the whole
-    // pool, so the pool must hold no target that stays unmanaged.
+    // The draft creates a group that is named after the pool, so no other host may have a pool of this name.
+    // The group moves the whole pool, so every target in the pool must be managed.
     for other in site.mounts().filter(|other| pool_of(&other.target.device) == Some(pool)) {
         if other.host != mount.host {
             return Some(format!(
@@ -300,8 +300,8 @@ fn pool_warning(pool: &str, hosts: &[HostId]) -> String {
     }
 }
 
-/// Collects the NIDs of the hosts and the registered NIDs of the targets. For a separate MGT, it uses the MGS
-/// NIDs that MDT0000 was mounted with.
+/// Collects the NIDs of the hosts and the registered NIDs of the targets. A separate MGT gets the MGS NIDs
+/// that MDT0000 was mounted with.
 fn service_nodes(site: Site<'_>, name: &str, mounts: &[Mount<'_>], registered: &Registered) -> ServiceNodes {
     let mut targets = registered.clone();
     let mgt = mounts.iter().find(|mount| mount.role == Role::Mgt);
@@ -329,7 +329,8 @@ fn failover_warnings(site: Site<'_>, mount: &Mount<'_>, name: &str, nodes: &Serv
     let hosts = site.possible_hosts(mount);
     let mut warnings = Vec::new();
 
-    // Only a block device without a resource gets its hosts from the surveys.
+    // Check the device only if the target's hosts were derived from the hosts that see the device. That is
+    // the case for a block device that has no resource yet.
     if site.configured_resource(mount).is_none() && pool_of(&mount.target.device).is_none() {
         warnings = device_warnings(site, mount, name, &hosts);
     }

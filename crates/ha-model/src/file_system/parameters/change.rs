@@ -40,7 +40,7 @@ enum InvalidSetting {
     OutOfRange { entry: &'static Entry, value: String },
 }
 
-/// Formats clauses that follow the first one of a message.
+/// Joins `clauses` for appending to a message, with `; ` before each clause.
 fn continued(clauses: &[String]) -> String {
     clauses.iter().map(|clause| format!("; {clause}")).collect()
 }
@@ -108,8 +108,8 @@ impl Parameters {
         Ok(self.plan(setting, on_mgs, on_servers, notes))
     }
 
-    /// Explains which other settings overlap a new one for `name`, and which of the two applies. Those in
-    /// `later_settings` take precedence over it.
+    /// Returns notes about the existing settings that overlap the new setting for `name`. Each note says
+    /// which setting applies. The settings in `later_settings` take precedence over the new setting.
     fn notes_about_overlaps(&self, name: &str, later_settings: &[&Permanent]) -> Vec<String> {
         let mut notes = Vec::new();
         for other in later_settings {
@@ -137,7 +137,8 @@ impl Parameters {
     pub fn unset(&self, name: &str, neighbours: &[String]) -> Result<Plan, Denied> {
         let logs = self.logs_for_change()?;
 
-        // Several settings can apply to this name. Those with a wider or different pattern are kept.
+        // Several settings can overlap `name`. Remove those that a change of `name` replaces, and keep the
+        // others, such as a setting with a wider pattern.
         let overlapping = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
         let (removed, kept): (Vec<_>, Vec<_>) =
             overlapping.partition(|old| old.setting.is_replaced_by_change_of(name));
@@ -174,8 +175,8 @@ impl Parameters {
         }
 
         if on_mgs.is_empty() && on_servers.is_empty() {
-            // Only the manager's history must change. A change is recorded when a job is done, so add a job
-            // that only reads.
+            // The MGS and the servers need no change, but the manager's history does. The history records a
+            // change only when a job is done, so add a job that only lists the logs.
             on_mgs.push(llog::list());
         }
 
@@ -326,7 +327,7 @@ fn conf_param_calls(logs: &Logs, system: &str, name: &str, value: &str) -> Resul
 fn removal(Logged { setting, records }: &Logged) -> Result<Vec<Vec<String>>, Denied> {
     Ok(match &setting.conf_param {
         None => vec![call(["set_param", "-P", "-d", &setting.name])],
-        // See `PARAM_ACTIVE` in `mgs_write_log_param`.
+        // Lustre treats `.active` specially: see `PARAM_ACTIVE` in `mgs_write_log_param`.
         Some(own) if own.ends_with(".active") => {
             return Err(conflict(format!(
                 "refusing to remove {own}: that would deactivate its target permanently"

@@ -56,8 +56,9 @@ impl Parameters {
         status
     }
 
-    /// Returns the differences of one parameter between the manager's history, the MGS logs and the servers.
-    /// `entry` is its catalog entry. Without one, live values to which no setting applies are not checked.
+    /// Compares one parameter in the manager's history, in the MGS logs and on the servers. `entry` is the
+    /// parameter's catalog entry. If `entry` is `None`, a live value is checked only if a setting applies to
+    /// it.
     fn differences(&self, status: &ParameterStatus, entry: Option<&Entry>) -> Vec<Difference> {
         let ParameterStatus { settings, values, changes, .. } = status;
         let mut differences = Vec::new();

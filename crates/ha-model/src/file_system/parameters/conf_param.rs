@@ -34,8 +34,8 @@ pub(super) fn target<'a>(device: &'a str, system: &str) -> Option<&'a str> {
     Some(&device[..system.len() + "-MDT0000".len()])
 }
 
-/// Returns the `conf_param` name that created a record, or `None` for a copy that the MGS made for another
-/// device.
+/// Returns the name that was passed to `lctl conf_param` to create `record`. Returns `None` if the record is
+/// only a copy that the MGS made for another device.
 pub(super) fn of_record(record: &Assignment, system: &str) -> Option<String> {
     let device = match record.name.split_once('.')? {
         ("llite", leaf) if SQUASH_PARAMETERS.contains(&leaf) => return None,
@@ -67,8 +67,8 @@ pub(super) fn names(name: &str, system: &str, targets: &[String]) -> Vec<String>
         }
     }
 
-    // `conf_param` sets the parameters of the first three match arms for the whole file system, so the name
-    // must cover all devices.
+    // The first three match arms handle parameters that `conf_param` can set only for the whole file system.
+    // For these parameters, `name` must cover all devices.
     match name.splitn(3, '.').collect::<Vec<_>>()[..] {
         [leaf] if leaf == "jobid_var" || SYS_NUMBERS.contains(&leaf) => vec![format!("{system}.sys.{leaf}")],
         ["llite", _, leaf] => {

@@ -175,7 +175,8 @@ fn patterns_overlap(one: &str, other: &str) -> bool {
     })
 }
 
-/// Returns the text before the first and after the last wildcard, or `None` if there is no wildcard.
+/// Returns the text before the first wildcard and the text after the last wildcard. Returns `None` if there
+/// is no wildcard.
 fn literal_ends(part: &str) -> Option<(&str, &str)> {
     Some((&part[..part.find(['*', '?', '['])?], &part[part.rfind(['*', '?', ']'])? + 1..]))
 }

@@ -40,7 +40,7 @@ pub struct ParameterStatus {
 }
 
 impl ParameterStatus {
-    /// Returns whether the parameter is set or has a difference.
+    /// Returns whether the parameter has a setting in the MGS logs, or any entry in `differences`.
     pub fn is_notable(&self) -> bool {
         !self.settings.is_empty() || !self.differences.is_empty()
     }

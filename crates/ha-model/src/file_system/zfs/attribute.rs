@@ -19,7 +19,8 @@ impl Zpool {
 }
 
 impl Resource {
-    /// Returns the definition that agents get, which is [`Self::spec`] without the meta attribute of a pool.
+    /// Returns the definition that agents get. It is [`Self::spec`] without the meta attribute that holds an
+    /// entry of `zpools`.
     pub fn definition(&self) -> ResourceSpec {
         let mut definition = self.spec.clone();
         definition.parameters.remove(ZPOOL_ATTRIBUTE);

@@ -28,7 +28,8 @@ pub const MEMBER_SIGNATURE: &str = "zfs_member";
 pub enum PoolQuery {
     /// Returns the host's [`super::imports::Imports`].
     PoolImports,
-    /// Like [`Self::PoolImports`], with the owners of these pools.
+    /// Like [`Self::PoolImports`], but also reads which machine last imported each of the named pools and has
+    /// not exported it.
     PoolImportsAndOwners(Vec<String>),
     /// Returns a [`Member`] for each disk of the pool.
     PoolMembers(NewPool),
@@ -45,7 +46,7 @@ impl PoolQuery {
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum PoolChange {
-    /// Create the pool, or finish its creation. Afterwards, it is imported on the agent's host.
+    /// Create the pool, or finish its creation. Afterwards, the pool is imported on the agent's host.
     CreatePool(NewPool),
     /// Make the kernel read the partition tables that another host has written. Until then, `zpool import`
     /// does not find the pool.
@@ -103,7 +104,7 @@ pub enum MemberContent {
     Unusable(String),
 }
 
-/// What the agent's stored intent for a disk shows about the creation of the pool.
+/// How far this agent has come in creating the pool, according to the intent that it has stored for one disk.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum MemberHistory {

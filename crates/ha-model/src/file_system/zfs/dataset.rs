@@ -21,8 +21,8 @@ pub const BACKEND_ARGUMENT: &str = "--backfstype=zfs";
 pub const MAX_MKFS_OPTIONS: usize = 400;
 
 const MKFS_OPTIONS: &str = "--mkfsoptions=";
-/// The properties that `mkfs.lustre` writes last (`zfs_write_ldd`). The second is written only if it has a
-/// value.
+/// `mkfs.lustre` writes this property and `MOUNT_OPTIONS_PROPERTY` last (`zfs_write_ldd`). It writes the
+/// mount options only if there are any.
 const LABEL_PROPERTY: &str = "lustre:svname";
 const MOUNT_OPTIONS_PROPERTY: &str = "lustre:mountopts";
 
@@ -88,7 +88,7 @@ pub fn inspect(
 ) -> (Content, Option<FormatIntent>) {
     let intent = properties.get(PROPERTY).and_then(|value| parse_intent(wanted, value));
 
-    // Until `mkfs.lustre` has written the label, the intent shows what the dataset is.
+    // If `mkfs.lustre` has not written the label yet, use the label from the intent.
     let planned_label = intent.as_ref().map(|intent| with_sign(&intent.format.label, ':'));
     let shown_label = label(properties).map(str::to_owned).or(planned_label).unwrap_or_default();
 

@@ -19,8 +19,9 @@ pub struct Imports {
     pub hostid: Option<u32>,
     /// The imported pools, by name.
     pub pools: BTreeMap<String, ImportedPool>,
-    /// The machine that has last imported a pool and not exported it, by the pool's name. It is read only for
-    /// the pools of [`super::creation::PoolQuery::PoolImportsAndOwners`] that this host has not imported.
+    /// Maps a pool's name to the machine that last imported the pool and has not exported it. The map covers
+    /// only pools that [`super::creation::PoolQuery::PoolImportsAndOwners`] names and that this host has not
+    /// imported.
     #[serde(default, skip_serializing_if = "BTreeMap::is_empty")]
     pub owners: BTreeMap<String, String>,
 }

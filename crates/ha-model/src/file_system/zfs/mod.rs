@@ -30,8 +30,8 @@ fn is_name_byte(byte: u8) -> bool {
     byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte)
 }
 
-/// Returns the name under which jobs, steps and the stored state refer to a pool. It takes the place of a
-/// serial, and must not change.
+/// Returns the key by which jobs, steps and the stored state refer to a pool. The key is used where a device
+/// would have its serial, so its format must not change.
 pub fn pool_key(pool: &str) -> String {
     format!("pool {pool}")
 }

@@ -169,9 +169,9 @@ impl NewPool {
         }
         layout.push(pool.name.clone());
 
-        // In `zpool create`, a keyword such as `log` or `mirror` applies to all disks up to the next one.
-        // Data vdevs and single disks have no keyword. So data comes first, and single disks come first in
-        // their class, where they cannot become part of a mirror.
+        // In `zpool create`, a keyword such as `log` or `mirror` applies to all disks up to the next keyword.
+        // The data class has no keyword, so the data vdevs must come first. Single disks have no keyword
+        // either, so they must come first in their class, or they would become part of a mirror.
         let mut vdevs: Vec<&Vdev> = pool.vdevs.iter().collect();
         vdevs.sort_by_key(|vdev| (vdev.class, vdev.redundancy != Redundancy::Stripe));
 
