@@ -15,7 +15,7 @@ use super::segments::{Segments, is_full};
 const PREFIX: &str = "journal-";
 const UNFINISHED: &str = "unfinished";
 
-/// A directory of segments, which stays locked until this is dropped.
+/// A directory of segments. The directory stays locked until this value is dropped.
 #[derive(Debug)]
 pub struct DirSegments {
     path: PathBuf,

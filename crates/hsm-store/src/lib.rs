@@ -50,7 +50,8 @@ pub trait Store: Send {
         &mut self,
         take: &mut dyn FnMut(Vec<Recovered>, bool) -> bool,
     ) -> Result<Recovery, StoreError> {
-        // `suspect` is only known after all requests have been read, so buffer the parts.
+        // `take` needs `Recovery::suspect`, which is known only after all requests have been read. So collect
+        // all requests before calling `take`.
         let mut parts: Vec<Vec<Recovered>> = Vec::new();
         let recovery = self.recover(&mut |item, mover| match parts.last_mut() {
             Some(part) if part.len() < REQUESTS_PER_RECOVERY_PART => part.push((item, mover)),
@@ -92,7 +93,8 @@ pub trait Store: Send {
         !more
     }
 
-    /// Returns the descriptor and deadline to wait for while syncs are in flight.
+    /// While syncs are in flight, returns the descriptor that the caller must poll, and the deadline of that
+    /// wait.
     fn under_way(&self) -> Option<SyncWait<'_>> {
         None
     }

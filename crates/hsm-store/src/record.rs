@@ -22,7 +22,7 @@ const HEAD_LEN: usize = 40;
 const HEAD_MAGIC: [u8; 8] = *b"coordtJ\n";
 /// Size of a frame header in bytes.
 pub const FRAME_HEAD: usize = 24;
-/// Each frame starts at a multiple of this offset.
+/// The offset of each frame is a multiple of this number of bytes.
 const FRAME_ALIGNMENT: usize = 8;
 const FRAME_MAGIC: [u8; 4] = [0xc7, b'R', b'e', 0x9c];
 /// Maximum payload size in bytes. This is more than one message of the mover protocol can contain.
@@ -255,9 +255,9 @@ pub struct Scan {
 
 /// Scans all frames of a segment.
 ///
-/// An invalid frame counts as corruption if a later frame ends a batch, because it was then synced or about
-/// to be; the scan continues after it. Otherwise it is a write torn by a crash, and everything from there on
-/// is ignored.
+/// If an invalid frame is followed by a frame that ends a batch, a sync of the invalid frame had at least
+/// been started. Such a frame counts as corrupt, and the scan continues after it. Any other invalid frame
+/// counts as a write that a crash has torn. The scan ignores that frame and everything after it.
 pub fn scan(head: &SegmentHead, bytes: &[u8]) -> Scan {
     let (mut frames, mut gaps) = find_frames_and_gaps(head.salt(), bytes);
     let last_batch_end = frames.iter().rfind(|frame| frame.kind.ends_batch());

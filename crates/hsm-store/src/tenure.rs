@@ -60,8 +60,8 @@ impl Tenure {
         self.0.redis_process.split('/').next() == Some(run_id)
     }
 
-    /// Returns whether the term may still act. Once this has returned `false`, it always does: a late
-    /// [`Self::extend`] on another thread cannot make the term valid again.
+    /// Returns whether the term may still act. After the first `false`, every later call also returns
+    /// `false`. A late [`Self::extend`] on another thread cannot make the term valid again.
     pub fn is_valid(&self) -> bool {
         let valid = self.0.clock.now().mono.0 < self.0.valid_until.load(Ordering::SeqCst);
         if !valid {

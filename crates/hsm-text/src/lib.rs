@@ -24,9 +24,9 @@ pub fn errno(number: i32) -> String {
     }
 }
 
-/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. This function
-/// avoids the state `waiting` that `Mover::state` returns, because a mover also waits for more work while it
-/// runs requests.
+/// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. `Mover::state`
+/// returns `waiting` for a mover that waits for more work. That word is not used here, because such a mover
+/// may also be running requests.
 pub fn mover_state(mover: &Mover) -> &'static str {
     let is_restricted = mover.quarantined.is_some() || mover.drained || mover.on_probation || mover.limited;
     if !mover.connected || is_restricted {

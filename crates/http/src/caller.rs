@@ -46,7 +46,7 @@ impl Caller {
             return Self { name: "root (uid 0)".to_owned(), access: Some(Access::Admin) };
         }
 
-        // If the directory server hangs, only the caller's primary group counts.
+        // If the user lookup fails or times out (LDAP may hang), only the caller's primary group is used.
         let primary = Gid::from_raw(peer.gid());
         let found = tokio::task::spawn_blocking(move || local_socket::user(uid));
         let (name, mut member_of) = match tokio::time::timeout(USER_LOOKUP_TIMEOUT, found).await {

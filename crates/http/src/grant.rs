@@ -7,7 +7,8 @@ use coordinatool_tls::pki::{Peer, Role};
 
 /// The header in which the web UI or a standby manager names the user on whose behalf it acts.
 pub const USER: &str = "Coordinatool-User";
-/// The header with the object name that the user typed to confirm an action that requires the role `admin`.
+/// The header that confirms an action that requires the role `admin`. The user types the name of the action's
+/// object, and the web UI sends that name in this header.
 const CONFIRM: &str = "Coordinatool-Confirm";
 const MAX_USER_BYTES: usize = 128;
 
@@ -124,8 +125,8 @@ pub fn no_role(peer: &Peer) -> String {
     format!("the certificate of {peer} has none of the roles that may use this API (admin, viewer, web)")
 }
 
-/// Returns the permission that an action under `/api/v1` requires. Paths that are not listed, or are spelled
-/// differently, require the highest permission.
+/// Returns the permission that an action under `/api/v1` requires. A path requires the highest permission
+/// unless it matches one of the patterns below exactly.
 fn required_permission(path: &[&str]) -> Permission {
     match path {
         ["ha", "groups", _, "manage" | "unmanage" | "move" | "start" | "stop" | "clear" | "maintenance"]

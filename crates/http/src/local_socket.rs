@@ -68,7 +68,7 @@ fn remove_stale_socket(path: &Path) -> io::Result<()> {
     }
 }
 
-/// Binds the socket of an API. Any runtime can serve it later.
+/// Binds the socket of an API. The returned listener is not tied to a Tokio runtime.
 pub fn bind_for_groups(path: &Path, groups: Groups) -> io::Result<std::os::unix::net::UnixListener> {
     let socket = bind(path, groups.admin).and_then(UnixListener::into_std)?;
     if groups.read_only.is_some() {

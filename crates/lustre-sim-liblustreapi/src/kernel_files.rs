@@ -21,8 +21,8 @@ static QUERIED_ROOT: OnceLock<PathBuf> = OnceLock::new();
 /// such a device.
 static HAS_OPENED_DEVICE: AtomicBool = AtomicBool::new(false);
 
-// glibc also exports the replaced functions under these names. These functions are thread cancellation
-// points, which plain system calls are not.
+// glibc also exports its own `open64`, `read` and `write` under these names. Unlike plain system calls,
+// glibc's functions are thread cancellation points.
 unsafe extern "C" {
     fn __open64(path: *const c_char, flags: c_int, ...) -> c_int;
     fn __read(fd: c_int, buffer: *mut c_void, size: usize) -> isize;

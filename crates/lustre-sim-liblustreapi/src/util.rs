@@ -74,8 +74,8 @@ fn seconds_between(start: libc::timespec, end: libc::timespec) -> f64 {
     (end.tv_sec - start.tv_sec) as f64 + (end.tv_nsec - start.tv_nsec) as f64 / 1e9
 }
 
-/// Sleeps until the average rate of the `written` bytes since `start` is at most `bandwidth` bytes per second
-/// (0 means no limit).
+/// Limits the rate of a copy that has written `written` bytes since `start`. Sleeps until the average rate is
+/// at most `bandwidth` bytes per second. A `bandwidth` of 0 means no limit.
 ///
 /// # Safety
 /// `now` and `start` must be readable.

@@ -184,8 +184,8 @@ fn power_off(site: &mut Site, host: &str) -> io::Result<()> {
     site.save(host)
 }
 
-/// Returns the processes that run on a host: those whose `PATH` starts with the host's `bin`, except this
-/// process.
+/// Returns the processes that run on a host, except the calling process. A process runs on the host if its
+/// `PATH` starts with the host's `bin` directory.
 fn processes(bin: &Path) -> io::Result<Vec<Pid>> {
     let wanted = format!("PATH={}:", bin.display());
     let found = fs::read_dir("/proc")?.flatten().filter_map(|entry| {

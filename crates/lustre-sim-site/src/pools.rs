@@ -20,7 +20,7 @@ pub const MEMBER: &str = "zfs_member";
 /// The numbers and GPT types of the partitions of a whole disk (`zpool_label_disk`).
 pub const PARTITIONS: [(u32, &str); 2] =
     [(1, "6a898cc3-1dd2-11b2-99a6-080020736631"), (9, "6a945a3b-1dd2-11b2-99a6-080020736631")];
-/// The file, relative to a host's root, with its hostid.
+/// The file that contains a host's hostid. The path is relative to the host's root.
 pub const HOSTID_FILE: &str = "proc/sys/kernel/spl/hostid";
 
 const PARTITION_BYTES: u64 = 8 << 20;
@@ -31,7 +31,7 @@ const DATASET_BYTES: u64 = 1 << 30;
 pub struct Pool {
     pub disks: Vec<PoolDisk>,
     pub properties: BTreeMap<String, String>,
-    /// The host that imported the pool last, unless it has exported it.
+    /// The host that imported the pool last, or `None` if that host has exported the pool since.
     pub owner: Option<String>,
 }
 
@@ -44,7 +44,7 @@ pub struct PoolDisk {
 }
 
 impl PoolDisk {
-    /// Returns whether the pool needs this disk. It can be imported without its cache and spare disks.
+    /// Returns whether the pool needs this disk. A pool can be imported without its cache and spare disks.
     pub fn is_needed(&self) -> bool {
         !matches!(self.class.as_str(), "cache" | "spare")
     }
@@ -80,7 +80,8 @@ impl Site {
         fs::write(self.pool_path(name), serde_json::to_vec(pool)?)
     }
 
-    /// Returns the name of the committed pool whose labels are on a disk.
+    /// Returns the name of the pool whose labels are on a disk. Ignores a pool whose creation never
+    /// completed.
     pub fn pool_on(&self, serial: &str) -> io::Result<Option<String>> {
         if self.disk(serial)?.kind.as_deref() != Some("gpt")
             || !self.disk_path(&partition(serial, 1)).exists()

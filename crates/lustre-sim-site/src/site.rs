@@ -32,7 +32,7 @@ pub struct Machine {
     /// Maps device names in `/dev` to disk serials.
     pub devices: BTreeMap<String, String>,
     pub mounts: Vec<Mount>,
-    /// Parameter values set since their device was started.
+    /// The values of the parameters that were set after the start of their Lustre device.
     pub values: BTreeMap<String, String>,
     /// The imported ZFS pools, each with its property `cachefile`.
     pub pools: BTreeMap<String, String>,

@@ -56,8 +56,8 @@ fn write_result(command: &str, status: i32, error: &str, object: &mut ObjectWrit
         .string_or_nothing("error", error.as_bytes());
 }
 
-/// Writes our `ehlo` extensions. A C peer gets no lease and no refusals, so it never receives an unknown
-/// member.
+/// Writes this project's extensions to the `ehlo` reply. For a C peer, `ehlo` is empty and nothing is
+/// written, so that peer never receives an unknown JSON member.
 fn write_extensions(ehlo: &EhloReply, object: &mut ObjectWriter<'_>) {
     if *ehlo == EhloReply::default() {
         return;

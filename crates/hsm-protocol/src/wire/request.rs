@@ -235,12 +235,12 @@ impl Fields<'_> {
                 0 => Some(Lock::Unlocked),
                 1 => Some(Lock::Locked),
                 2 => Some(Lock::LockedQuit),
-                // The core replies to any other value with an error.
+                // For any other number, the coordinator sends an error reply.
                 _ => None,
             })),
             "status" => Ok(Message::Status { verbose: signed(self.verbose, DEFAULT_VERBOSE) }),
-            // A report is sent as `lease`, because an older daemon closes the connection on an unknown
-            // command.
+            // A mover sends its report inside a `lease` command. The report has no command of its own,
+            // because an older daemon closes the connection on an unknown command.
             "lease" => Ok(match self.report {
                 Some(report) => Message::Report(Box::new(report.sanitized())),
                 None => Message::Lease { serial: self.serial.as_u64_bits().unwrap_or(0) },

@@ -70,8 +70,8 @@ impl<S: Segments> Journal<S> {
         let capacity_bytes: u64 =
             self.segments.iter().map(|segment| u64::from(segment.size) - FIRST_FRAME as u64).sum();
         let usable_segment_bytes = u64::from(self.options.segment_bytes) - FIRST_FRAME as u64;
-        // If all spare segments are allocated, the disk is not full. Then clean only if the unused and dead
-        // space exceeds the size of the live data plus three segments.
+        // The disk is not full if all spare segments are allocated. In that case, clean only if the space
+        // without live data is larger than the live data plus three segments.
         if self.spares.len() >= SPARE_SEGMENTS {
             return capacity_bytes > 2 * live_bytes + 3 * usable_segment_bytes;
         }

@@ -175,8 +175,8 @@ impl<S: Segments> Journal<S> {
         match frame.kind {
             Kind::Put => {
                 let Some(sequence) = record::sequence_of(payload) else { return };
-                // A different sequence number means a new request with the same key. Otherwise the record was
-                // only moved or updated.
+                // If the index has this key with a different sequence number, the record is a new request
+                // that reuses the key. With the same sequence number, the record is a moved or updated copy.
                 if self.index.get(&key).is_some_and(|entry| entry.put.is_some() && entry.sequence != sequence)
                 {
                     self.remove_from_index(&key);
@@ -224,9 +224,11 @@ impl<S: Segments> Journal<S> {
         kept
     }
 
-    /// Selects the segment for new records. Normally this is the last segment that has frames. If leftover
-    /// data follows those frames, it must never be mistaken for frames that are written later, so another
-    /// segment is selected or the data is erased. `tails` describes what follows the frames of each segment.
+    /// Selects the segment for new records. Normally this is the last segment that has frames.
+    ///
+    /// Leftover data can follow those frames, and a later recovery must not mistake that data for new frames.
+    /// In that case, this function selects another segment or erases the data. `tails` describes what follows
+    /// the frames of each segment.
     fn select_active_segment(&mut self, tails: &[Tail]) -> Result<(), StoreError> {
         // The unused segments at the end are the spares of the previous run.
         while self.segments.back().is_some_and(|s| s.end as usize == FIRST_FRAME)

@@ -186,9 +186,10 @@ impl RedisStore {
             connecting: None,
             next_attempt_at: now,
             snapshot: if needs_snapshot { SnapshotState::ScheduledAt(now) } else { SnapshotState::NotNeeded },
-            // After a data loss, the server's stamp has just been read, so `check_server` need not run.
-            // `has_lost_data` is false if that stamp was another daemon's: `check_server` must then run,
-            // because it stops this daemon from overwriting the keys. A new connection is always checked.
+            // `check_server` can be skipped after a data loss, because the store has just read the server's
+            // stamp. If that stamp belonged to another daemon, `has_lost_data` is false. In that case
+            // `check_server` runs, and stops this daemon from overwriting the keys. A new connection is
+            // always checked.
             is_server_checked: has_lost_data,
             replay: None,
             replayed_changes: 0,
@@ -536,7 +537,8 @@ impl RedisStore {
             return Ok(());
         }
 
-        // Delete the stamp just written, because it would hide the data loss.
+        // Redis has lost data during the replay. The transaction above has written a new stamp, which would
+        // hide that loss, so delete the metadata.
         let key = self.names.meta();
         self.usable_link()?.query::<()>(redis::cmd("DEL").arg(key))?;
         Err(std::io::Error::other(DataLostDuringReplay).into())

@@ -61,7 +61,7 @@ pub(super) struct Dial<'a> {
     /// The prefix of the configuration keys that set `login`. Error messages use it to name these keys.
     pub key_prefix: &'static str,
     pub tls: Option<&'a TlsFiles>,
-    /// Applies to each connect, read and write, and stays in force on the connection.
+    /// The timeout of each connect, read and write. It also applies to later uses of the connection.
     pub timeout: Duration,
 }
 
@@ -82,7 +82,8 @@ impl Dial<'_> {
             Ok(()) => Ok(()),
             Err(error) if error.is_io_error() || error.code() == Some("DENIED") => Err(self.explain(error)),
             Err(error) => {
-                // A server that does not know the command quotes its arguments, which include the password.
+                // A server that does not know `AUTH` quotes the arguments in its error reply. Remove the
+                // arguments, because they include the password.
                 let reply = error.to_string();
                 let reply = reply.split(", with args").next().unwrap_or_default().to_owned();
                 Err(ConnectError::LoginRejected { reply, prefix: self.key_prefix })
@@ -151,7 +152,8 @@ impl Dial<'_> {
         Ok(client.map_err(RedisError::from)?)
     }
 
-    /// Explains the failure of the first command, which includes the TLS handshake.
+    /// Explains why the first command on a connection failed. The TLS handshake takes place during that
+    /// command.
     fn explain(&self, error: RedisError) -> ConnectError {
         use io::ErrorKind::{BrokenPipe, ConnectionReset, UnexpectedEof};
         let RedisError::Io(error) = error else { return error.into() };

@@ -34,7 +34,7 @@ const BATCHING_DELAY: Duration = Duration::from_micros(300);
 #[derive(Debug)]
 struct Sync {
     ops: Vec<Arc<Vec<StoreOp>>>,
-    /// Number of its transactions that have no reply yet.
+    /// The number of this sync's transactions that have no reply yet.
     left: usize,
 }
 
@@ -94,7 +94,8 @@ impl InFlight {
         }
     }
 
-    /// Removes the oldest transaction after its reply, and any sync that this completes.
+    /// Removes the oldest transaction, whose reply has arrived. Also removes the oldest syncs if all of their
+    /// transactions have replies.
     fn remove_oldest(&mut self) {
         self.sent.pop_front();
         if let Some(sync) = self.syncs.front_mut() {
@@ -181,7 +182,8 @@ impl RedisStore {
         // Some of these operations may have reached redis. Replaying them is idempotent.
         let spilled = self.sync_to_spill(&ops);
         if spilled.is_err() {
-            // After the error, the caller again appends all operations that are not durable.
+            // Discard the pending operations. After an error, the caller repeats the append of every
+            // operation that is not durable.
             self.pending.clear();
             self.pending_ops = 0;
         }

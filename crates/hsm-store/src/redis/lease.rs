@@ -57,7 +57,8 @@ pub struct LeaseClient {
 struct Session {
     connection: Connection,
     run_id: String,
-    /// The master that the Sentinels reported before connecting, and when they were last queried.
+    /// The master that the Sentinels reported before this connection was opened. `master_checked` is the time
+    /// at which the Sentinels were last queried.
     master: Option<String>,
     master_checked: Instant,
 }
@@ -153,7 +154,8 @@ impl LeaseClient {
         let names = &self.names;
         let mut pipe = redis::pipe();
         if exchange.swap.is_some() {
-            // An earlier exchange leaves its `WATCH` behind if it did not get to write the lease.
+            // The `WATCH` of an earlier exchange is still active if that exchange did not try to write the
+            // lease.
             pipe.cmd("UNWATCH");
         }
         if let Some((name, record)) = &exchange.member {
@@ -186,8 +188,8 @@ impl LeaseClient {
             return Err(LeaseError::NotMaster);
         }
 
-        // A replica that is promoted gets a new replication id (`shiftReplicationId` in redis's
-        // `replication.c`), so the id also changes if the same process was a replica in between.
+        // The replication id changes if this redis process has become a replica and then a master again. Each
+        // promotion assigns a new id (`shiftReplicationId` in redis's `replication.c`).
         let replication_id = info_field(&replication, "master_replid").unwrap_or_default();
         let text = |bytes: &[u8]| String::from_utf8_lossy(bytes).into_owned();
         Ok(Observation {
@@ -201,7 +203,8 @@ impl LeaseClient {
 
     /// Returns `false` if another client has changed the lease since the `WATCH`.
     fn write_lease(&self, connection: &mut Connection, lease: &str) -> Result<bool, RedisError> {
-        // This is not an atomic pipeline, because that would report an aborted transaction as an error.
+        // Send `MULTI` and `EXEC` explicitly. An atomic pipeline of the `redis` crate would report an aborted
+        // transaction as an error.
         let mut pipe = redis::pipe();
         pipe.cmd("MULTI");
         pipe.cmd("HSET")

@@ -1,8 +1,8 @@
 //! The store's connection to the redis master.
 //!
-//! A connection of the `redis` crate blocks and has no descriptor to poll, so a thread runs it. The store can
-//! then build the next transaction while redis executes the previous one, and can leave a silent master as
-//! soon as the Sentinels have replaced it.
+//! A connection of the `redis` crate blocks and has no descriptor to poll, so it is used on a separate
+//! thread. The store can therefore build the next transaction while redis executes the previous one. The
+//! store can also disconnect from an unresponsive master as soon as the Sentinels have replaced that master.
 
 use std::fmt;
 use std::io;
@@ -64,8 +64,8 @@ impl Link {
 
     /// Runs a pipeline and returns one result per command. No other request may be in flight.
     ///
-    /// In a transaction, an error reply means that no command was executed, unless the error is a key of the
-    /// wrong type.
+    /// In a transaction, an error reply means that no command was executed, unless the reply reports a key of
+    /// the wrong type (`WRONGTYPE`).
     pub(super) fn run(&mut self, pipeline: &Pipeline) -> Reply {
         self.exchange(pipeline.into())
     }
@@ -75,8 +75,8 @@ impl Link {
         self.finish()
     }
 
-    /// Sends a request without waiting for its reply. An error reply also closes the connection, so that no
-    /// further request is sent after a rejected one.
+    /// Sends a request without waiting for its reply. If the reply is an error, the connection is closed, so
+    /// that no further request is sent after a rejected one.
     pub(super) fn begin(&mut self, request: Request) {
         self.submit(Job { request, close_on_error: true });
     }

@@ -72,7 +72,7 @@ pub struct Meta {
     pub stamp: Option<CommitStamp>,
     /// Stamp of the last commit before a clean shutdown.
     pub clean: Option<CommitStamp>,
-    /// The `run_id` of the redis process at that shutdown.
+    /// The `run_id` that the redis process had at the daemon's clean shutdown.
     pub clean_on: Option<String>,
     /// Whether the shared assignments hash contains [`CANARY`].
     pub canary: bool,
@@ -184,7 +184,7 @@ pub fn parse_stamp_reply(results: Vec<Value>) -> Option<CommitStamp> {
     CommitStamp::parse(&text)
 }
 
-/// Adds the commands that read [`Meta::stamp_if_complete`].
+/// Adds the commands that read the fields that [`Meta::stamp_if_complete`] needs.
 pub fn read_stamp_if_complete(names: &Names, pipe: &mut Pipeline) {
     read_stamp(names, pipe);
     for field in [FIELD_VERSION, FIELD_FSNAME] {
@@ -212,7 +212,7 @@ pub fn write_takeover(names: &Names, fsname: &str, stamp: CommitStamp, pipe: &mu
     pipe.cmd("HDEL").arg(names.hash(Hash::Assigned)).arg(CANARY);
 }
 
-/// Adds the commands that record a clean shutdown, along with the server's `run_id`.
+/// Adds the commands that record a clean shutdown. They also store `process`, the server's `run_id`.
 pub fn write_clean(names: &Names, stamp: CommitStamp, process: Option<&str>, pipe: &mut Pipeline) {
     let set = pipe.cmd("HSET").arg(names.meta()).arg(FIELD_CLEAN).arg(stamp.to_string());
     if let Some(process) = process {

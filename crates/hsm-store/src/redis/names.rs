@@ -126,7 +126,7 @@ pub fn validate_namespace(name: &str) -> Result<(), NamespaceError> {
         return Err(NamespaceError::Malformed(name.to_owned()));
     }
 
-    // Its keys would collide with the `_rs_` keys of another namespace.
+    // The keys of such a namespace would collide with the `_rs_` keys of another namespace.
     if name.ends_with("_rs") || name.contains("_rs_") {
         return Err(NamespaceError::Reserved(name.to_owned()));
     }

@@ -11,7 +11,8 @@ use super::lease::LeaseError;
 use super::link_threads::SENTINEL_POLL_INTERVAL;
 use crate::StoreError;
 
-/// Twice the time after which a Sentinel considers a master down by default (`down-after-milliseconds`).
+/// How long to wait for a new master. This is twice the default of `down-after-milliseconds`, the time after
+/// which a Sentinel considers a master down.
 const PROMOTION_TIMEOUT: Duration = Duration::from_secs(60);
 
 /// An error that may come from the loss of the master.

@@ -84,7 +84,8 @@ impl RedisStore {
         }
     }
 
-    /// Returns whether the store can continue with its spill until the Sentinels have promoted a master.
+    /// Returns whether the master was lost and the store may wait for the Sentinels to promote a new master.
+    /// While it waits, the store buffers changes on the local disk.
     fn awaits_promotion(&self, error: &RedisError) -> bool {
         self.server.uses_sentinels() && self.tenure.is_none() && error.is_master_lost()
     }
@@ -242,7 +243,8 @@ impl RedisStore {
         let requests = self.read_all_requests(recovery)?;
         self.read_notes(recovery)?;
 
-        // The previous run stopped before the movers had claimed the requests that they were running.
+        // The note `SETTLING` means that the previous run stopped before the movers had reported their
+        // running requests.
         recovery.suspect |= self.notes.contains_key(SETTLING);
         let may_have_lost_changes = recovery.suspect;
 
@@ -290,8 +292,8 @@ impl RedisStore {
             return own_mover;
         }
 
-        // For a request in the hashes that are shared with the C coordinatool, the assignment is in a
-        // separate hash if the C coordinatool cannot read the mover id.
+        // The request is in the hash that is shared with the C coordinatool. Its assignment is nevertheless
+        // in `OwnAssigned` if the C coordinatool cannot read the mover id.
         if own_mover.is_some() {
             self.request_places.set_mover_unreadable_for_c(key);
         }
@@ -317,8 +319,9 @@ impl RedisStore {
             for (key, place) in part {
                 let (requests, assigned) = place.hashes();
                 pipe.cmd("HDEL").arg(self.names.hash(requests)).arg(place.field(key));
-                // Do not delete the field in `OwnAssigned`. It may hold the current assignment, because that
-                // hash is also used when the C coordinatool cannot read the mover id.
+                // Do not delete the field in `OwnAssigned`, because it may hold the current assignment. A
+                // request in the shared hash also has its assignment in `OwnAssigned` if the C coordinatool
+                // cannot read the mover id.
                 if matches!(place, Place::Shared(_)) {
                     pipe.cmd("HDEL").arg(self.names.hash(assigned)).arg(place.field(key));
                 }
@@ -386,9 +389,9 @@ impl RedisStore {
         requests.reserve(self.usable_link()?.query(redis::cmd("HLEN").arg(key))?);
         self.scan(recovery, hash, |field, value| {
             let item = values::parse_request(hash, field, value)?;
-            // Reject a request that is in the wrong hash, because the store would not find it when it must be
-            // removed. Either an earlier version has stored it there, or it is a value that the C
-            // coordinatool could not have written.
+            // Reject a request that is in the wrong hash, because the store could not find it later to remove
+            // it. Such a request was stored by an earlier version, or has content that the C coordinatool
+            // could not have written.
             if (values::place_of(&item) == Place::Own) != (hash == Hash::OwnRequests) {
                 return Err(ValueError::WrongHash);
             }

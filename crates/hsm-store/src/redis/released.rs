@@ -1,5 +1,7 @@
-//! Keeps the names of earlier releases working: deprecated wrappers around the `redis` crate for the former
-//! built-in client, and functions that return their error as text. The store does not use them.
+//! Keeps the public names of earlier releases working. The store uses nothing in this module.
+//!
+//! The former built-in redis client is now a set of deprecated wrappers around the `redis` crate. The module
+//! also has the former functions that return their error as text.
 #![allow(deprecated)]
 
 use std::collections::HashMap;
@@ -307,7 +309,7 @@ pub fn stamp_read(results: Vec<Value>) -> Option<CommitStamp> {
     meta::parse_stamp_reply(results.into_iter().map(Value::into_crate).collect())
 }
 
-/// Adds the commands that read [`meta::Meta::stamp_if_complete`].
+/// Adds the commands that read the fields that [`meta::Meta::stamp_if_complete`] needs.
 #[deprecated(note = "use `Meta::read`")]
 pub fn read_stamp_of_all(names: &Names, pipe: &mut Pipe) {
     pipe.extend(|pipeline| meta::read_stamp_if_complete(names, pipeline));
@@ -331,7 +333,7 @@ pub fn write_all(names: &Names, fsname: &str, stamp: CommitStamp, pipe: &mut Pip
     pipe.extend(|pipeline| meta::write_takeover(names, fsname, stamp, pipeline));
 }
 
-/// Adds the commands that record a clean shutdown, along with the server's `run_id`.
+/// Adds the commands that record a clean shutdown. They also store `process`, the server's `run_id`.
 #[deprecated(note = "only `RedisStore` should write the metadata")]
 pub fn write_clean(names: &Names, stamp: CommitStamp, process: Option<&str>, pipe: &mut Pipe) {
     pipe.extend(|pipeline| meta::write_clean(names, stamp, process, pipeline));
@@ -363,43 +365,43 @@ pub fn read_mover(text: &[u8]) -> Result<&str, String> {
 }
 
 impl CommitStamp {
-    /// The name of [`Self::is_from_later_daemon_than`] in earlier releases.
+    /// Calls [`Self::is_from_later_daemon_than`]. This method keeps the name that earlier releases used.
     pub fn is_strange_to(self, ours: Self) -> bool {
         self.is_from_later_daemon_than(ours)
     }
 }
 
 impl Meta {
-    /// The name of [`Self::stamp_if_complete`] in earlier releases.
+    /// Calls [`Self::stamp_if_complete`]. This method keeps the name that earlier releases used.
     pub fn stamp_of_all(&self) -> Option<CommitStamp> {
         self.stamp_if_complete()
     }
 }
 
 impl Names {
-    /// The name of [`Self::temporary_hash`] in earlier releases.
+    /// Calls [`Self::temporary_hash`]. This method keeps the name that earlier releases used.
     pub fn hash_in_the_making(&self, hash: Hash) -> String {
         self.temporary_hash(hash)
     }
 }
 
 impl Places {
-    /// The name of [`Self::undo_position`] in earlier releases.
+    /// Calls [`Self::undo_position`]. This method keeps the name that earlier releases used.
     pub fn now(&self) -> u64 {
         self.undo_position()
     }
 
-    /// The name of [`Self::count_unreadable_for_c`] in earlier releases.
+    /// Calls [`Self::count_unreadable_for_c`]. This method keeps the name that earlier releases used.
     pub fn own(&self) -> u64 {
         self.count_unreadable_for_c()
     }
 
-    /// The name of [`Self::roll_back`] in earlier releases.
+    /// Calls [`Self::roll_back`]. This method keeps the name that earlier releases used.
     pub fn take_back(&mut self) {
         self.roll_back()
     }
 
-    /// The name of [`Self::set_mover_unreadable_for_c`] in earlier releases.
+    /// Calls [`Self::set_mover_unreadable_for_c`]. This method keeps the name that earlier releases used.
     pub fn set_odd_mover(&mut self, key: RequestKey) {
         self.set_mover_unreadable_for_c(key)
     }

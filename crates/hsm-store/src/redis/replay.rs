@@ -45,7 +45,7 @@ pub(super) struct RejectedSpill {
     pub head: SpillHead,
     /// The sequence number of each spill file.
     pub file_numbers: Vec<u32>,
-    /// How the spill was to be replayed.
+    /// The plan of the replay that redis rejected.
     pub plan: ReplayPlan,
     /// The error from redis.
     pub reason: String,
@@ -56,7 +56,7 @@ pub(super) struct RejectedSpill {
 pub(super) enum ReplayPlan {
     /// Redis already has the changes.
     AlreadyApplied,
-    /// Redis lacks exactly these changes.
+    /// Redis lacks the spilled changes, but has all earlier changes.
     Changes,
     /// A complete snapshot starts in the file at this index. Redis is cleared before the replay.
     Rebuild(usize),

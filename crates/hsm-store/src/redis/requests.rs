@@ -7,8 +7,8 @@ const SORTED_RUN_LENGTH: usize = 1 << 16;
 /// Maximum capacity to reserve in advance. The vectors still grow beyond it if needed.
 const MAX_RESERVED_REQUESTS: usize = 1 << 24;
 
-/// The sort key and index of a request. The C coordinatool gives all requests of one action list the same
-/// timestamp, but their cookies increase.
+/// The sort key and index of a request. The key includes the cookie, because the C coordinatool gives all
+/// requests of one action list the same timestamp. The cookies increase within such a list.
 #[derive(Debug, Clone, Copy)]
 struct Key {
     timestamp: i64,

@@ -22,9 +22,9 @@ use super::tls::TlsFiles;
 const WAIT_AFTER_FIRST_REPORT: Duration = Duration::from_millis(250);
 /// How long to wait for the other Sentinels after a majority has reported a master.
 const WAIT_AFTER_MAJORITY: Duration = Duration::from_millis(25);
-/// When the last report of an unresponsive Sentinel is older than this, a majority of the Sentinels can
-/// overrule it. This matters only if the Sentinels were set up from scratch, which resets their epochs, so
-/// that the old report has the highest epoch.
+/// If the last report of an unresponsive Sentinel is older than this, a majority of the Sentinels can
+/// overrule the report. This matters only after the Sentinels were set up from scratch. Their epochs then
+/// start again, so the old report has the highest epoch.
 const MAX_REPORT_AGE: Duration = Duration::from_secs(30);
 
 /// The Sentinels, and the name under which they monitor the master.

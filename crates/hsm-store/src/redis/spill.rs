@@ -330,7 +330,8 @@ pub(super) enum HeaderError {
 /// A parsed spill file.
 #[derive(Debug)]
 pub struct SpillFile {
-    /// The redis state that the file continues from, or `None` if that frame is damaged.
+    /// The state of redis to which the file's changes apply, or `None` if the frame that records this state
+    /// is damaged.
     pub about: Option<SpillHead>,
     /// Whether a snapshot starts in this file.
     pub snapshot: bool,

@@ -160,7 +160,7 @@ impl RedisStore {
             names,
             fsname: fsname.to_owned(),
             link: Some(link),
-            // The recovery chooses the generation, when it takes over the keys.
+            // The generation 0 is a placeholder. The recovery sets the real one when it takes over the keys.
             confirmed_stamp: CommitStamp { generation: 0, run, sequence: 0 },
             last_sent_sequence: 0,
             pending: Vec::new(),
@@ -280,7 +280,7 @@ impl RedisStore {
         Ok(())
     }
 
-    /// Returns whether the periodic stamp check is due. It runs once no transaction is in flight.
+    /// Returns whether the periodic stamp check is due. A due check waits until no transaction is in flight.
     pub(super) fn stamp_check_is_due(&self) -> bool {
         self.last_stamp_check.is_none_or(|at| at.elapsed() >= STAMP_CHECK_INTERVAL)
     }
@@ -532,7 +532,8 @@ impl Store for RedisStore {
         }
 
         if let Err(error) = self.record_clean_shutdown() {
-            // The next run then delays dispatching briefly, as it does after a crash.
+            // Without the record of a clean shutdown, the next run delays dispatching briefly, as it does
+            // after a crash.
             tracing::warn!("{}: cannot record the clean shutdown: {error}", self.server);
         }
         Ok(())

@@ -12,7 +12,8 @@ use rustls::pki_types::{CertificateDer, PrivateKeyDer};
 use rustls::sign::CertifiedKey;
 
 const MAX_FILE_BYTES: u64 = 4 << 20;
-/// The permission bits that a private key must not have. Its group may read it.
+/// The permission bits that the file of a private key must not have. Read permission for the group is
+/// allowed.
 const FORBIDDEN_KEY_MODE: u32 = 0o037;
 
 /// The paths of PEM files. They are read for each new connection, so renewed certificates need no restart.

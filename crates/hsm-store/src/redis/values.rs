@@ -40,9 +40,11 @@ pub(super) enum ValueError {
 /// Where a request is stored in redis.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Place {
-    /// In the hashes shared with the C coordinatool, under its cookie and this data FID.
+    /// The request is in the hashes that are shared with the C coordinatool. The field name consists of the
+    /// request's cookie and this data FID.
     Shared(Fid),
-    /// In the separate hashes, under its cookie and FID.
+    /// The request is in the hashes that the C coordinatool does not use. The field name consists of the
+    /// request's cookie and FID.
     Own,
 }
 
@@ -61,7 +63,8 @@ impl Place {
         }
     }
 
-    /// Returns the cookie and FID that make up a request's field name in this place.
+    /// Returns the cookie and FID that form the name of a request's hash field, if the request is stored in
+    /// this `Place`.
     pub fn field_of(self, key: &RequestKey) -> (u64, Fid) {
         match self {
             Self::Shared(dfid) => (key.cookie, dfid),
@@ -69,7 +72,7 @@ impl Place {
         }
     }
 
-    /// Returns a request's field name in this place.
+    /// Returns the name of the hash field that a request has if it is stored in this `Place`.
     pub fn field(self, key: &RequestKey) -> String {
         let (cookie, fid) = self.field_of(key);
         names::field(cookie, fid)
@@ -78,8 +81,8 @@ impl Place {
 
 /// Returns where a request must be stored.
 ///
-/// The C coordinatool 0.4 fails to start if a request has no archive id (`hai did not contain archive_id`),
-/// and its JSON strings must be UTF-8. Numbers are never a problem, because it reads negative ones as
+/// The C coordinatool 0.4 fails to start if a request has no archive id (`hai did not contain archive_id`).
+/// It also requires JSON strings to be UTF-8. It can read all numbers, because it treats negative numbers as
 /// unsigned.
 pub fn place_of(item: &ActionItem) -> Place {
     // Most data is ASCII, which is faster to check.

@@ -109,7 +109,8 @@ impl Lctl<'_> {
         })
     }
 
-    /// Completes the message of a failed device lookup. Newer versions use netlink, and add its error.
+    /// Returns the full message for a failed device lookup. Since Lustre 2.16, `lctl` uses netlink and
+    /// appends the netlink error to `message`.
     fn lookup_error(&self, message: String) -> String {
         let message = message.trim_end();
         if self.is_before([2, 16, 0]) {

@@ -35,7 +35,8 @@ pub fn run(host: &Host, arguments: &[String]) -> Result {
     let rest: Vec<_> =
         rest.iter().map(|word| if word == "-type" { "--type" } else { word }.to_owned()).collect();
     let options = Options::parse("lfs", "ost|obd|O= type= stripe-index|i=", &rest)?;
-    // A caller that does not run inside the host's root passes the path with that root as a prefix.
+    // If the caller runs outside the host's root directory, the path starts with that directory. Remove this
+    // prefix.
     let root = host.root.to_string_lossy();
     let path = options.operands.first().map(|path| path.strip_prefix(&*root).unwrap_or(path));
     let client = Client::at(host, path)?;

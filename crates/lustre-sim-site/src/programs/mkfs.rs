@@ -319,8 +319,8 @@ impl<'a> Invocation<'a> {
         self.options.has("dryrun")
     }
 
-    /// Reads existing Lustre data from the disk. Only `CONFIGS/mountdata` counts, so any other content is
-    /// silently overwritten (`ldiskfs_is_lustre`).
+    /// Reads existing Lustre data from the disk. Like `ldiskfs_is_lustre`, this function looks only for
+    /// `CONFIGS/mountdata`. `mkfs.lustre` therefore overwrites any other content without a warning.
     fn find(&self, site: &Site, serial: Option<&str>) -> Result<Option<Mountdata>> {
         let found = serial.map(|serial| site.disk(serial)).transpose()?.and_then(|disk| disk.target());
         self.print_unless_quiet(&format!(

@@ -31,8 +31,8 @@ pub struct FsConfig {
     pub mdts: u32,
     /// The parameters with which every MDT starts.
     pub params: Params,
-    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], from which the tests' real
-    /// sessions were recorded.
+    /// The Lustre version to imitate. The default is [`Behaviour::NEXT`], because the tests use sessions that
+    /// were recorded on a real Lustre of that version.
     pub behaviour: Behaviour,
 }
 

@@ -27,7 +27,8 @@ pub(super) struct Thread {
     pub sending: Option<Sending>,
     /// The number of lists sent so far.
     pub deliveries: u64,
-    /// The deliveries in flight that carry a purge's cancels. The coordinator does not wait for them.
+    /// The deliveries in flight that carry the CANCELs of `hsm_control=purge`. The coordinator does not wait
+    /// for these deliveries.
     pub purge_deliveries: Vec<(u64, ClientId)>,
     /// The `hsm_control` commands that wait for the list in flight.
     pub deferred: Vec<Deferred>,

@@ -179,7 +179,7 @@ pub enum Call {
     Unlink { fid: Fid },
     /// Opens a file (no data is read yet). An open file cannot be released.
     Open { fid: Fid },
-    /// Closes one open of a file. Closing a volatile file destroys it.
+    /// Undoes one [`Call::Open`] of a file. Closing a volatile file destroys it.
     Close { fid: Fid },
     /// Accesses the file's data. For a released file, this starts a restore and replies when it completes,
     /// with ENODATA if the restore failed or the policy is NonBlockingRestore. For other files it replies

@@ -61,7 +61,8 @@ impl Mdt {
         Ok(())
     }
 
-    /// Closes one open of a file. Fails with EINVAL if the client does not have the file open.
+    /// Closes a file once; the client may have opened it several times. Fails with EINVAL if the client does
+    /// not have the file open.
     pub(super) fn close(
         &mut self,
         now: Time,

@@ -59,8 +59,8 @@ pub struct Record {
     pub entry: usize,
     pub action: Action,
     pub fid: Fid,
-    /// The data FID. It equals `fid` until a restore's volatile file is bound to the request and the record
-    /// is written again.
+    /// The data FID. It initially equals `fid`. For a restore, a progress report sets the data FID to
+    /// the FID of the volatile file. The log shows the new value only after the record is written again.
     pub dfid: Fid,
     /// The request's cookie. A cancel has the cookie of the request that it cancels.
     pub cookie: u64,

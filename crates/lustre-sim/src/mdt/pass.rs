@@ -107,8 +107,8 @@ impl Mdt {
             return skip;
         }
         let full = scanned.actions + running >= max;
-        // When `max_requests` is reached, one restore per pass may still replace other requests in the lists
-        // (LU-8324).
+        // The lists are full once `max_requests` is reached. One restore per pass is still added, and other
+        // requests are removed from the lists to make room for it (LU-8324).
         if full && (record.action != Action::Restore || scanned.one_restore) {
             return skip;
         }
@@ -266,8 +266,8 @@ impl Mdt {
         Prepared::Send { client, frame, list }
     }
 
-    /// Handles a list that no agent serves. A REMOVE with an unknown archive is logged again for each archive
-    /// that has an agent (`mdt_hsm_send_action_to_each_archive`).
+    /// Handles a list that no agent serves. If the list's archive id is unknown, copies each REMOVE into the
+    /// request log, once for each archive that has an agent (`mdt_hsm_send_action_to_each_archive`).
     fn broadcast_removes(&mut self, now: Time, list: &mut List) -> Result<(), Errno> {
         if list.archive_id != 0 {
             return Err(Errno::AGAIN);

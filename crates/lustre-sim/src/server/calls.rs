@@ -296,7 +296,7 @@ impl<'a> Server<'a> {
         self.cred
     }
 
-    /// Locks the state with an up-to-date namespace. Waits while an MDT is down.
+    /// Locks the state, and updates the server's view of the directory tree. Waits while an MDT is down.
     pub fn tracked_state(&self) -> Result<MutexGuard<'a, State>, Errno> {
         let mut state = self.shared.lock();
         while !state.are_mdts_up() {
@@ -452,7 +452,7 @@ impl<'a> Server<'a> {
             archives.extend((0..32).filter(|bit| mask & (1 << bit) != 0).map(|bit| bit + 1));
         }
         let pipe = pipe.ok_or(Errno(libc::EBADF as u16))?;
-        // First process recently closed descriptors, so that the exit of an earlier copytool is handled
+        // Check for closed descriptors first, so that the server handles the exit of an earlier copytool
         // before this registration.
         self.shared.lock().sync_briefly();
         let number = self.shared.lock().attach(client, root, receiver, pipe).map_err(errno)?;
