@@ -39,7 +39,7 @@ pub(crate) enum BlockingTask {
 pub(crate) struct Engine {
     shim: Shim,
     servers: Servers,
-    /// A name lookup is pending until a caller is allowed to block.
+    /// Whether a lookup of the daemon's host name is waiting for a caller that is allowed to block.
     has_deferred_lookup: bool,
     socket: Option<Connection>,
     /// Whether epoll also watches the socket for writability.
@@ -79,7 +79,7 @@ impl Engine {
         self.shim.is_ready()
     }
 
-    /// Fetches work from now on even while the copytool is not in recv.
+    /// Makes the library fetch work in advance from now on, also while the copytool is not waiting in recv.
     pub(crate) fn set_eager(&mut self) {
         self.shim.set_eager();
     }

@@ -393,8 +393,8 @@ impl Handle {
                 }
             }
 
-            // In a single-threaded copytool, only this thread can drain a full pipe.
-            // Driving the connection reads the pipe if this process is the owner.
+            // In a single-threaded copytool, only this thread can drain a full pipe. `drive_connection` reads
+            // the pipe if this process holds the connection to the daemon.
             self.drive_connection(NameLookup::Deferred);
         }
     }

@@ -617,8 +617,8 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
 fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
     let Attempt { key, handle, .. } = *attempt;
     [libc::ENOENT, libc::EBADMSG].contains(&errno)
-        // The C daemon would never complete the request at the MDT, so do not withhold the error with that
-        // daemon. It is recognized by the fact that it grants no leases.
+        // The C daemon would never complete the request at the MDT, so do not withhold the error if the
+        // daemon is the C daemon. A daemon that grants no leases is taken to be the C daemon.
         && handle.shared.has_lease()
         // ENOENT also occurs if the file was deleted, or if a restarted MDT has forgotten the request.
         && !engine::is_gone(handle, &key.fid)
@@ -626,8 +626,8 @@ fn is_missing_copy(attempt: &Attempt, errno: c_int) -> bool {
         && restore_progress(attempt, hsm_extent::default(), 0) == 0
 }
 
-/// Reports a withheld completion to the daemon. `rc` is the result of the real end. Returns the result for
-/// the copytool.
+/// Tells the daemon about a completion that was not reported to the MDT. `rc` is the result of the real
+/// `llapi_hsm_action_end`. Returns the result for the copytool.
 fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int) -> c_int {
     let Attempt { key, handle, .. } = attempt;
     match reason {

@@ -82,9 +82,9 @@ fn first_slot(key: &RequestKey) -> usize {
 pub(crate) struct Shared {
     /// Pid of the owner, the process that holds the connection to the daemon.
     owner: AtomicI32,
-    /// Nonzero once the owner has unregistered.
+    /// Nonzero once the owner process has unregistered.
     closed: AtomicU32,
-    /// When the owner last serviced the connection, in nanoseconds since boot.
+    /// When the owner process last serviced the connection, in nanoseconds since boot.
     driven_at: AtomicU64,
     /// Lease expiry in nanoseconds since boot; 0 if there is no lease.
     lease_until: AtomicU64,
@@ -127,34 +127,34 @@ impl Shared {
         self.owner.store(pid, Ordering::Release);
     }
 
-    /// Records that the owner has unregistered and no longer reads records.
+    /// Records that the owner process has unregistered and no longer reads records.
     pub(crate) fn close(&self) {
         self.closed.store(1, Ordering::Release);
     }
 
-    /// Returns whether the owner has unregistered.
+    /// Returns whether the owner process has unregistered.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire) != 0
     }
 
-    /// Returns when the owner last serviced the connection.
+    /// Returns when the owner process last serviced the connection.
     pub(crate) fn driven_at(&self) -> Mono {
         Mono(self.driven_at.load(Ordering::Acquire))
     }
 
-    /// Records that the owner has serviced the connection, and publishes the lease expiry.
+    /// Records that the owner process has serviced the connection, and publishes the lease expiry.
     pub(crate) fn record_driven(&self, now: Mono, lease: Option<Mono>) {
         self.lease_until.store(lease.map_or(0, |until| until.0.max(1)), Ordering::Release);
         self.driven_at.store(now.0, Ordering::Release);
     }
 
-    /// Returns whether the lease that the owner last published has expired.
+    /// Returns whether the lease that the owner process last published has expired.
     pub(crate) fn lease_expired(&self, now: Mono) -> bool {
         let until = self.lease_until.load(Ordering::Acquire);
         until != 0 && until <= now.0
     }
 
-    /// Returns whether the daemon grants leases, as last published by the owner.
+    /// Returns whether the daemon grants leases, according to the last report of the owner process.
     pub(crate) fn has_lease(&self) -> bool {
         self.lease_until.load(Ordering::Acquire) != 0
     }

@@ -28,7 +28,7 @@ pub type FileResult<T> = Result<T, FileError>;
 #[serde(rename_all = "snake_case")]
 pub enum Cancellation {
     Cancelled,
-    /// The daemon has no restore of the file. Its MDT can still have one.
+    /// The daemon has no restore request for the file. The file's MDT may still have such a request.
     NoRestore,
 }
 

@@ -36,7 +36,7 @@ pub enum Error {
     Unreachable { socket: PathBuf, source: io::Error },
     #[error("munged has sent a reply in an unknown format")]
     Format,
-    /// For example, a credential is forged, expired or replayed.
+    /// munged has returned an error, for example because a credential is forged, expired or replayed.
     #[error("munged reports: {0}")]
     Rejected(String),
 }

@@ -24,12 +24,12 @@ use crate::protocol::{self, FrameType, MAX_FRAME_BYTES, Refusal, RefusalKind, Re
 pub use crate::slots::Slot;
 use crate::slots::Slots;
 
-/// Limits the rate of TLS handshakes and of calls to munged, which Slurm needs too.
+/// Limits the rate of TLS handshakes and of calls to munged. Slurm also depends on munged.
 const ACCEPT_DELAY: Duration = Duration::from_millis(5);
 const MAX_UNAUTHENTICATED: usize = 256;
 /// The time limit for authentication. It includes a call to munged on each side.
 const AUTHENTICATION_TIMEOUT: Duration = Duration::from_secs(15);
-/// The time limit of a command. It includes the time for which the client does not read.
+/// The time limit of a command. Time spent waiting for the client to read the output counts too.
 const COMMAND_TIMEOUT: Duration = Duration::from_secs(600);
 const LAST_FRAME_TIMEOUT: Duration = Duration::from_secs(10);
 const MAX_ANSWER_BYTES: usize = 1 << 30;
@@ -271,7 +271,8 @@ async fn authenticate(received: &Received) -> Result<u32, Refusal> {
             .because("the MUNGE credential was made for another request or connection"));
     }
 
-    // Root on a login node need not be an administrator of the file system, and is often squashed.
+    // Reject root. Root on a login node is not always an administrator of the file system, and root squash
+    // often applies to it.
     if decoded.uid == ROOT_UID {
         return Err(RefusalKind::Unauthenticated.because("root may not use the port for ordinary users"));
     }

@@ -7,8 +7,8 @@ use crate::protocol::{Refusal, RefusalKind};
 const MAX_COMMANDS: usize = 16;
 const MAX_COMMANDS_PER_USER: usize = 2;
 
-/// Counts a command against the limits until all its clones are dropped. Work that can outlast its
-/// connection, such as a call to a hung mount, must keep a clone.
+/// Counts a command against the limits until all clones of this `Slot` are dropped. Work that can outlast the
+/// command's connection, such as a call to a hung mount, must keep a clone.
 #[derive(Debug, Clone)]
 pub struct Slot(Arc<u32>);
 

@@ -251,7 +251,8 @@ pub(crate) fn equivalent_of(
     Some((action, verb.required_role))
 }
 
-/// Returns whether `name` is a host, a group or a resource of the cluster.
+/// Returns the type of the cluster's object `name`. A name that is neither a host nor a group is taken to be
+/// a resource.
 fn scope_of(status: &DetailedStatus, name: &str) -> ActionScope {
     if status.hosts.iter().any(|host| host.id.as_str() == name) {
         Host

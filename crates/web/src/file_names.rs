@@ -1,7 +1,7 @@
 //! Asks the HSM daemons for the paths and the owners of files, because requests have only FIDs.
 //!
-//! Each lookup loads an MDT, and a live page is rendered about once a second. The results are therefore
-//! cached, and shared by all users who may see them.
+//! Each lookup puts load on an MDT, and a live page is rendered about once a second. The results are
+//! therefore cached, and shared by all users who may see them.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::io;

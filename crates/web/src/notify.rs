@@ -60,8 +60,9 @@ pub(crate) fn start(receivers: Vec<Arc<Notify>>, web_url: Option<String>, state:
     tokio::spawn(notify_forever(receivers, announcer, host, state));
 }
 
-/// Passes the announced incidents to each receiver once per `POLL_INTERVAL`. The receiver sends a message for
-/// those that have begun or ended. A failed delivery becomes an alert. `host` is the name of the sender.
+/// Passes the announced incidents to each `Receiver` once per `POLL_INTERVAL`. The `Receiver` notifies its
+/// destination of the incidents that have begun or ended. A failed delivery becomes an alert. `host` is the
+/// name of the sender.
 async fn notify_forever(
     mut receivers: Vec<Receiver>,
     mut announcer: Announcer,
@@ -228,8 +229,8 @@ impl Announcement {
     fn new(incident: &Incident, web_url: Option<&str>, now: u64) -> Self {
         let Incident { record, alerts } = incident;
 
-        // Describe the first alert that planned work does not explain. If the cause is planned work, that
-        // alert is what the receiver needs to know.
+        // Describe the first alert that planned work does not explain. The cause of the incident can be
+        // planned, and the receiver then needs to know about the unexpected effect.
         let main_alert = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
         let mut alert = DetailedAlert::from(status::Alert {
             severity: match alerts.severity() {

@@ -15,8 +15,8 @@ pub(crate) const PERIODS: &[(&str, &str)] = &[
 ];
 pub(crate) const ANY_TIME: &str = "any";
 
-/// Returns a sentence about the result. It has no path, because it goes into the history, which users with
-/// the role viewer can read.
+/// Returns a sentence about the result. The sentence contains no file path, because it is stored in the event
+/// history, which users with the role viewer can read.
 pub(crate) fn summary(result: &UndeleteResult) -> String {
     if !result.finished {
         return "The undelete continues in the background. The policy engine logs its result.".to_owned();

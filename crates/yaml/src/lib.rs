@@ -238,7 +238,7 @@ struct OpenCollection {
     node: Node,
     /// The parser's number for the anchor of this node, or [`NO_ANCHOR`].
     anchor: usize,
-    /// The keys so far, to detect duplicates.
+    /// The keys that this mapping already has. They are used to detect duplicates.
     keys: BTreeSet<String>,
     /// The key whose value comes next.
     pending_key: Option<Key>,
@@ -411,7 +411,7 @@ impl Builder {
             return;
         }
 
-        // The key stays pending until the fault is recorded, so that it is part of the fault's path.
+        // Clear `pending_key` only after `add_fault`, so that the key path in the error includes this key.
         let first = entries.iter().find(|(other, _)| other.text == key.text);
         let line = first.map_or(0, |(other, _)| other.place.line);
         let place = key.place;

@@ -103,7 +103,8 @@ impl Peer {
         match self.role {
             Some(Role::Agent) => {}
             Some(found) => return Err(Rejection::OtherRole { holder: self.to_string(), found, required }),
-            // `trust` applies only to certificates from a site's own authority, which have no role URI.
+            // This certificate has a coordinatool URI, but no valid role. `trust` does not apply to it:
+            // `trust` is only for certificates without such a URI.
             None if self.is_ours => return Err(Rejection::InvalidRole { holder: self.to_string() }),
             // A certificate that all agents share does not name the host.
             None if trust.server_name.as_ref().is_some_and(|shared| self.has_name(shared)) => return Ok(()),

@@ -161,8 +161,8 @@ fn magic(file: &File) -> io::Result<[u8; MAGIC.len()]> {
 /// The slots of one kind of actor in an open file.
 struct Slots {
     file: File,
-    /// Where this slot lies within each entry of a ring. An entry is `position_bytes` long, and has one slot
-    /// per kind of actor.
+    /// The bytes that this kind of actor uses within each entry of a ring buffer. An entry is
+    /// `position_bytes` long, and has one slot for each kind of actor.
     bytes: Range<u16>,
     position_bytes: u16,
 }
@@ -172,7 +172,8 @@ impl Slots {
         if magic(&file)? != MAGIC {
             return Err(io::Error::other("not an activity history file of format version 1"));
         }
-        // About 5 rows of each kind for a target, and 40 to 70 rows with details for a file system.
+        // For each kind of actor, these sizes hold about 5 rows for a target, and 40 to 70 rows with details
+        // for a file system.
         let [jobs_end, users_end, position_bytes] = match place {
             Place::Target(_) => [256, 400, 608],
             Place::FileSystem(_) => [16 << 10, 24 << 10, 36 << 10],

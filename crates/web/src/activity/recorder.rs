@@ -45,7 +45,7 @@ fn changed_rankings<'a>(
         let has_new_reading = windows.iter().any(|(window, _)| window.time.end > recorded_until);
 
         for (window, weight) in windows {
-            // The sum of a file system also needs the servers without a new reading.
+            // The sum for a file system must include all its servers, also those that have no new reading.
             for (name, ranking) in &window.file_systems {
                 weighted_rankings.entry(Place::FileSystem(name)).or_default().push((ranking, weight));
             }

@@ -38,7 +38,8 @@ pub(crate) struct Alert {
     pub servers: Vec<String>,
     /// The targets involved.
     pub targets: BTreeSet<String>,
-    /// The course of the fault so far. If this is empty, an incident's timeline shows the text instead.
+    /// The course of the fault so far. If this is empty, an incident's timeline shows the alert's text
+    /// instead.
     pub steps: Vec<Step>,
     /// The recommended next step, as a sentence.
     pub advice: String,

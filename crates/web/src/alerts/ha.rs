@@ -70,7 +70,7 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
     found
 }
 
-/// Returns when the fault began, or 0 to date it from its detection.
+/// Returns when the fault began. A result of 0 means that the time of detection is used instead.
 fn start_time(reported: &DetailedAlert) -> u64 {
     // For `NoFailoverHost`, the manager gives only the last time at which a host connected or was lost. If an
     // operator has just deactivated the host, that time would make the alert look older than the planned

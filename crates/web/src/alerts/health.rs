@@ -324,8 +324,8 @@ fn reported_state(target: &Target, state: ReportedState, servers: &[String]) -> 
     Some(alert)
 }
 
-/// Returns the command that undoes the setting behind `state`. If `state` is not a setting, returns the
-/// command that shows the kernel log.
+/// If a setting causes `state`, returns the command that undoes that setting. Otherwise returns the command
+/// that shows the kernel log.
 fn command_for_state(target: &Target, state: ReportedState) -> String {
     let name = target.name();
     let service = if target.kind == ObjectKind::Ost { "obdfilter" } else { "mdt" };

@@ -145,7 +145,7 @@ fn with_next_step(alert: Alert, outage: &Outage<'_>) -> Alert {
         return alert.with_advice(format!("{WAITING} {warning}")).with_action(Some(remedy));
     }
 
-    // All targets run elsewhere, so only the server is left to bring back.
+    // All targets run on other servers, so the only remaining task is to start this server again.
     let power_on = Some(ha::power_on(at, status, outage.server));
     match outage.fencing {
         Fencing::NotNeeded => alert.with_advice("To start the server again, run:").with_action(power_on),

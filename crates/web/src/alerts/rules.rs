@@ -41,7 +41,8 @@ fn internal_problem(subject: &str, text: &str) -> Alert {
 /// Adds the target and the server that an alert's subject implies, so that each rule does not have to add
 /// them.
 fn add_involved_objects(site: &Site, alert: &mut Alert) {
-    // The subject of an HSM alert is a file system, even if a server has the same name.
+    // Do not look up the subject of an HSM alert among the servers. That subject is a file system, even if a
+    // server has the same name.
     if site.targets.contains_key(&alert.subject) {
         alert.targets.insert(alert.common.subject.clone());
     } else if alert.subsystem != Subsystem::Hsm

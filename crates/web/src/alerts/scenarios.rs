@@ -399,7 +399,7 @@ fn a_target_that_load_slows_down_is_named_without_an_alert() {
         (|facts| set_ost_load(facts, 5000, 100), Some(SlowOperation::Read)),
         (|facts| set_probe_time(facts, 2, "write_seconds", 1.3), Some(SlowOperation::ProbeWrite)),
         (|facts| set_probe_time(facts, 2, "request_seconds", 0.2), Some(SlowOperation::ProbeRequest)),
-        // Much slower than usual, but still too fast to be noticed.
+        // These latencies are much higher than usual, but still too low for users to notice.
         (|facts| set_ost_load(facts, 5000, 30), None),
         (|facts| set_probe_time(facts, 2, "write_seconds", 0.8), None),
     ];

@@ -73,8 +73,8 @@ fn should_serve_at(site: &Site, target: &Target, time: u64) -> bool {
         MountState::Mounted => {
             target.serving_since().is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS))
         }
-        // A target that has moved to a server without an observer looks unmounted here. No "not mounted"
-        // alert is raised for it, so its symptoms must count.
+        // A target that has moved to a server without an observer looks unmounted here, but gets no "not
+        // mounted" alert. Failed probes and lost connections must therefore raise alerts for this target.
         MountState::Unmounted => running_unobserved_since(site, target)
             .is_some_and(|since| time >= since.saturating_add(RECONNECT_SECONDS)),
         // If the target's state is unknown, the symptom is the only evidence of whether the target works.
@@ -123,8 +123,8 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
     for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("network")) {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
-            // A deactivation is a setting, so it does not end by itself. An OST that was removed stays
-            // deactivated forever, but is not mounted.
+            // A deactivation is a setting and does not end by itself, so report it at once. Report it only
+            // for a mounted target, because an OST that was removed stays deactivated forever.
             if connection.is_deactivated {
                 if site.targets.get(target).is_some_and(|target| target.state == MountState::Mounted) {
                     found.push(deactivated_on_client(target, name).with_since(connection.since));

@@ -21,7 +21,8 @@ const LEVELS: u8 = 128;
 const MAX_LABELS: usize = 48;
 /// Height of a row that has a label.
 const ROW_HEIGHT_PIXELS: usize = 18;
-/// The height that the rows share if they are too many to label, as long as each gets a pixel.
+/// The approximate height of a heat map that has too many rows to label. The map is taller if that is needed
+/// to give each row one pixel.
 const DENSE_MAP_HEIGHT_PIXELS: usize = 600;
 /// Maximum number of outlier rows that each comparison repeats above the heat map.
 const MAX_OUTLIERS: usize = 4;

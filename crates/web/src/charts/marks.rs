@@ -13,7 +13,7 @@ use crate::site::target::split_name;
 use crate::time::format_time;
 use crate::widget::{Chart, MetricSet, Widget};
 
-/// If more incidents fall into a chart's time range, the newest are marked.
+/// Maximum number of incidents that a chart marks. If its time range has more, the newest ones are marked.
 const MAX_MARKS: usize = 20;
 /// The smallest mark that can be clicked, as a fraction of the chart's width.
 const MIN_WIDTH: f32 = 0.02;

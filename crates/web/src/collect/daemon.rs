@@ -23,7 +23,7 @@ const TAKEOVER_POLL_DELAY: Duration = Duration::from_millis(200);
 const FAILED_LIST_PERIOD_SECONDS: u64 = 30;
 
 /// Keeps the daemon's entry in the site current, and records events for changes of movers and for takeovers.
-/// `at` is the key of that entry, whichever daemon of a failover group responds.
+/// `at` is the key of that entry. The key stays the same if another daemon of the failover group takes over.
 ///
 /// A single daemon counts as lost at the first error. A group counts as lost only after `TAKEOVER_GRACE`, and
 /// when each of its daemons has failed.

@@ -20,7 +20,8 @@ const RETRY_DELAY: Duration = Duration::from_secs(5);
 const MAX_QUEUED_UPDATES: usize = 64;
 /// An observer sends at most 500 lines of 1 KiB, and JSON needs up to six characters per byte.
 const MAX_RESPONSE_BYTES: usize = 4 << 20;
-/// Longer than the request timeout, so that a slow response is not taken for a wrong clock.
+/// The tolerated error of a server's clock. It is longer than the request timeout, so that a slow response is
+/// not mistaken for a wrong clock.
 const MAX_CLOCK_ERROR_SECONDS: u64 = 10;
 
 /// The response of `/api/v1/logs` (docs/reference/observer.md).

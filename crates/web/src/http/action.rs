@@ -48,7 +48,7 @@ enum SubmitError {
         .obstacles.join("; ")
     )]
     NotDrained { obstacles: Vec<String> },
-    /// Like `Rejected`, after the HSM work was held.
+    /// Like `Rejected`, for a stop. The coordinators have already been told to stop dispatching requests.
     #[error("The file system was not stopped ({0}). {HOLD_NOTICE}")]
     StopRejected(#[source] io::Error),
     #[error(
@@ -174,8 +174,9 @@ async fn check_and_submit(request: &UserRequest, action: &Action) -> Result<serd
     let result = action.submit(&request.app.apis, &request.user.name, typed_name, reason).await;
     let response = result.map_err(|error| SubmitError::of_request(action, error))?;
 
-    // An HA manager carries out the action in the background, and returns the id of that command. The holds
-    // end when a start has succeeded or a stop has failed. They stay after a successful stop.
+    // An HA manager carries out the action in the background, and returns the id of that command. The HSM
+    // daemons resume dispatching when a start has succeeded or a stop has failed. After a successful stop,
+    // they stay paused.
     if let Some(command_id) = response["command"].as_u64() {
         hsm_daemons.end_holds_after(action, command_id);
     }
@@ -210,8 +211,8 @@ async fn check_preview_is_current(
     action: &Action,
     reason: &str,
 ) -> Result<(), SubmitError> {
-    // A stop is checked even without a preview, because HSM work must not be held for an action that the
-    // manager would reject.
+    // If the action stops file systems, run its dry run even if the user saw no preview. Otherwise the
+    // coordinators could stop dispatching requests for an action that the manager then rejects.
     let previewed = request.form.get("seen").trim();
     if previewed.is_empty() && !action.stops_file_systems() {
         return Ok(());

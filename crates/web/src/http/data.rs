@@ -125,7 +125,7 @@ pub(crate) async fn preview_page(request: UserRequest) -> HandlerResult {
     static_page(request, move |view, _| files::preview(view, preview.as_ref())).await
 }
 
-/// Asks for the path. The form leads to the dry run of the action.
+/// Serves the form that asks for the path to undelete. Submitting the form opens the dry run of the action.
 pub(crate) async fn undelete_form(request: UserRequest) -> HandlerResult {
     request.require(Role::Administrator)?;
     static_page(request, |view, _| undelete::form(view)).await

@@ -48,7 +48,7 @@ fn outcome(snapshot: &Snapshot, at: &str, id: u64) -> Option<Outcome> {
     }
 }
 
-/// Describes what an action would do to the hold of one coordinator.
+/// Describes whether an action would pause or resume the dispatching of requests by one coordinator.
 fn effects_on_daemon(action: &Action, status: &ApiStatus) -> Vec<String> {
     let name = &status.fsname;
     let mut lines = Vec::new();
@@ -110,8 +110,8 @@ impl AffectedDaemons {
         self.app.apis.connection(at)?.get("/api/v1/hsm/status").await
     }
 
-    /// Sends a request that sets or ends the hold. Records an event even on failure, because the user may
-    /// have closed the browser.
+    /// Sends a request that pauses or resumes a coordinator's dispatching. Records an event even on failure,
+    /// because the user may have closed the browser.
     async fn change_hold(
         &self,
         at: &str,
@@ -148,8 +148,8 @@ impl AffectedDaemons {
         lines
     }
 
-    /// Holds the work of the coordinators. Returns one message for each that is not drained, so an empty
-    /// result means that the stop can proceed.
+    /// Tells the coordinators to stop dispatching requests. Returns one message for each coordinator that is
+    /// not drained, so an empty result means that the stop can proceed.
     pub(crate) async fn set_holds(&self) -> Vec<String> {
         let mut obstacles = Vec::new();
         for (at, status) in self.statuses().await {
@@ -169,7 +169,7 @@ impl AffectedDaemons {
         obstacles
     }
 
-    /// Sets the hold of one coordinator, and returns its status after that.
+    /// Tells one coordinator to stop dispatching requests, and returns its status after that.
     async fn set_hold(&self, at: &str, status: &ApiStatus) -> io::Result<ApiStatus> {
         if !status.is_held_for_stop() {
             self.change_hold(at, &status.fsname, status.hold_for_stop(), "held before a file system stop")
@@ -205,7 +205,8 @@ impl AffectedDaemons {
             if let Ok(status) = status
                 && let Some(request) = status.release_after_stop()
             {
-                // A failure is recorded as an event, and the coordinator's alert stays active.
+                // Ignore the result. If the hold cannot be ended, `change_hold` records an event, and the
+                // coordinator's alert stays active.
                 let _ = self.change_hold(&at, &status.fsname, request, description).await;
             }
         }

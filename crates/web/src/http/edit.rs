@@ -167,8 +167,9 @@ pub(crate) async fn forget(request: UserRequest) -> HandlerResult {
     request.respond_blocking(forget_targets).await
 }
 
-/// Removes the target that `name` in the URL selects, or the targets of that file system, and deletes their
-/// metric history. Mounted targets are kept. Fails with "not found" if there is nothing to remove.
+/// Removes targets and their metric history. The URL parameter `name` is one target, or a file system that
+/// stands for all its targets. Mounted targets are kept. Fails with "not found" if there is nothing to
+/// remove.
 fn forget_targets(request: &UserRequest, view: &View<'_>) -> HandlerResult {
     let name = request.url.get("name");
     let named =

@@ -145,8 +145,8 @@ impl FromRequest<Arc<App>> for UserRequest {
 /// A browser adds its credentials to any request, also to one that another site has caused. Only our own
 /// forms have the token.
 fn check_csrf_token(user: &User, form: &Url) -> Result<(), ErrorPage> {
-    // A script has no CSRF token and needs none. Unlike a browser, it never sends its credentials for another
-    // site.
+    // A script has no CSRF token and needs none. Another site can make a browser send its credentials, but
+    // cannot make a script do so.
     let Some(expected) = &user.form_token else { return Ok(()) };
 
     if digest(expected) != digest(form.get("token")) {

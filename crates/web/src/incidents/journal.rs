@@ -238,8 +238,8 @@ impl IncidentJournal {
             }
             known.extend(record.open_alerts.keys().map(|identity| (identity, record.id)));
         }
-        // If an incident splits, the group with the more fundamental cause keeps the id. `Fault` declares
-        // that cause first.
+        // If an incident splits, the group with the more fundamental cause keeps the id. More fundamental
+        // causes come earlier in the enum `Fault`, so they sort first.
         let mut order: Vec<usize> = (0..groups.len()).collect();
         order.sort_by_key(|index| groups[*index].cause.kind);
         let mut ids = vec![IncidentId::default(); groups.len()];

@@ -181,8 +181,8 @@ fn current_loads<'a>(scope: &ActivityScope<'a>, actor: &Actor) -> Vec<TargetLoad
     loads.collect()
 }
 
-/// Returns the actor's average load on each of its busiest targets. `row` lists those targets. It is the
-/// actor's average from the history of the file systems.
+/// Returns the actor's average load on each of its busiest targets. `row` is the actor's average from the
+/// history of the file systems, and lists those targets.
 fn average_loads<'a>(view: &View<'_>, actor: &Actor, row: &'a Row) -> Vec<TargetLoad<'a>> {
     let mut loads = Vec::new();
     for (target, listed_rates) in &details(row).targets {

@@ -210,7 +210,7 @@ fn health(view: &View<'_>, name: &str, targets: &[&Target], findings: &Findings)
 fn state_without_incident(site: &Site, targets: &[&Target], findings: &Findings) -> Markup {
     let Findings { slowdowns, errors, checks } = findings;
 
-    // An operator's stop raises no alert, but clients wait for the target all the same.
+    // A target that an operator has stopped raises no alert, but clients still have to wait for it.
     let stopped = targets.iter().filter(|target| site.is_stopped_deliberately(target)).count();
     let has_unknown = checks.iter().any(|check| matches!(check.state, CheckState::Unknown { .. }));
     let has_checked = checks.iter().any(|check| matches!(check.state, CheckState::Checked));

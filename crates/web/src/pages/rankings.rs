@@ -92,7 +92,7 @@ struct Busiest {
     share: f32,
 }
 
-/// Returns the first actors of each ranking by one measure, except those whose load is zero.
+/// Returns the busiest actors of each ranking according to `measure`. Actors without load are left out.
 fn busiest(rankings: &[(ActorKind, Option<Ranking>)], measure: &Measure) -> Vec<Busiest> {
     let mut found = Vec::new();
     for (kind, ranking) in rankings {

@@ -25,7 +25,7 @@ fn search_text(request: &&Request) -> String {
 }
 
 /// Returns the files on the page of the list that the URL selects. Only their names are looked up, because
-/// each lookup loads an MDT.
+/// each lookup puts load on an MDT.
 pub(crate) fn visible_files(view: &View<'_>, requests: &[Request]) -> Vec<HsmFile> {
     let visible = table(view).visible_rows(requests, search_text, |request| request_cells(view, request));
     visible.rows.iter().map(|request| HsmFile::new(view.url.get("name"), request.fid)).collect()

@@ -95,7 +95,8 @@ impl<'a> Cluster<'a> {
 
         let ends = match command.kind() {
             EventKind::SiteStart => Some(seconds(command.at) + MAX_INTERRUPTION_SECONDS),
-            // Without a start command, the shutdown is over when a group runs again.
+            // The latest command is a shutdown of the site. That shutdown is over if a group has run since
+            // then.
             _ if self
                 .events
                 .iter()
@@ -138,7 +139,7 @@ impl<'a> Cluster<'a> {
         let mut targets = self.targets_of_command(command, later_events)?;
         let began = seconds(command.at);
 
-        // A command that only starts targets leaves those alone that were already running.
+        // A command that only starts targets does not affect the targets that were already running.
         let only_starts = matches!(
             command.kind(),
             EventKind::Start

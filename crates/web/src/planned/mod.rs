@@ -95,7 +95,8 @@ pub(crate) fn mark(alerts: &mut [Alert], site: &Site, schedule: &Schedule, now: 
             explanations.push(("an operator's command".to_owned(), default_deadline(alert, site)));
         }
 
-        // Work that had ended before the alert began has not overrun. It is unrelated.
+        // Ignore work that ended before the alert began. Such work is unrelated to the alert, and must not be
+        // reported as taking too long.
         explanations.retain(|(_, until)| alert.since() < *until);
         let last_to_end = explanations.into_iter().max_by_key(|(_, until)| *until);
         alert.planned =
@@ -120,7 +121,7 @@ fn default_deadline(alert: &Alert, site: &Site) -> u64 {
     alert.since().saturating_add(limit)
 }
 
-/// What has to be out of service for an alert to be expected.
+/// The object whose downtime explains an alert. The alert is expected while this object is out of service.
 #[derive(Debug, Clone, Copy)]
 enum Reach {
     /// The server that the alert is about.
@@ -146,7 +147,7 @@ impl Reach {
         use Fault::*;
         match alert.kind {
             ServerDown | HostState | ObserverSilent => Self::Server,
-            // An example is the alert for the fence device of a server that is being repaired.
+            // For example, the alert for a fence device is expected while its server is being repaired.
             Other if alert.targets.is_empty() => Self::Server,
             // The alert is about the LNet interface of one server, or about a router that many servers cannot
             // reach.

@@ -174,8 +174,9 @@ impl Schedule {
         self.work.iter().filter(move |work| work.from <= now)
     }
 
-    /// Describes the work as downtime, which also explains alerts about other objects: the recovery of a
-    /// target on a failover server, or HSM requests that wait for an MDT.
+    /// Returns the downtimes that the scheduled work causes. A downtime also explains alerts about objects
+    /// that the work does not name. Examples are the recovery of a target on a failover server, and HSM
+    /// requests that wait for an MDT.
     pub(super) fn downtimes<'a>(&'a self, site: &'a Site, now: u64) -> Vec<Downtime<'a>> {
         let mut found = Vec::new();
         for work in self.begun(now).filter(|work| now < work.until.saturating_add(RETENTION_SECONDS)) {

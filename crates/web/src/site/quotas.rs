@@ -161,7 +161,7 @@ pub(crate) struct Summary {
     pub targets: Vec<String>,
     /// Whether an observer has omitted the ids with the lowest usage.
     pub is_truncated: bool,
-    /// The usage is unavailable, and the accounts have the granted quota instead.
+    /// Whether `accounts` shows the granted quota in place of the usage, because the usage is unavailable.
     pub is_estimated: bool,
     pub are_limits_known: bool,
 }
@@ -307,7 +307,8 @@ fn current_tables<'a>(site: &'a Site, file_system: &str, kind: &str) -> Vec<&'a 
             if table.file_system != file_system || table.kind != kind {
                 continue;
             }
-            // A sum from before a failover would count the moved target twice.
+            // Use a table only if all its targets are still on this server. Otherwise, the usage of a target
+            // that has failed over would be counted on both servers.
             let mut targets = table.targets.iter().map(|target| site.targets.get(target));
             if targets.all(|target| target.is_some_and(|target| target.server == *name)) {
                 tables.push(table);

@@ -20,7 +20,7 @@ pub(crate) struct Source<'a> {
     pub uptime_ms: Option<u64>,
     pub reading_seconds: Option<f64>,
     pub problem: Option<String>,
-    /// Left unparsed here, and parsed only if the reading is new.
+    /// The raw JSON of the reading. It is parsed later, and only if the reading is new.
     #[serde(borrow)]
     pub facts: Option<&'a RawValue>,
 }

@@ -180,8 +180,8 @@ impl<'a> Node<'a> {
 }
 
 impl Site {
-    /// Returns a placeholder node for each source of each server. Use it only with `all` or `at`, because the
-    /// source may have no components.
+    /// Returns a placeholder node for each source of each server. Call only `Node::all` or `Node::at` on a
+    /// placeholder, because its source may have no components.
     fn storage_sources(&self) -> impl Iterator<Item = Node<'_>> {
         self.servers.iter().flat_map(|(server, reported)| {
             reported.components.iter().map(move |(source, of)| Node { server, source, of, index: 0 })

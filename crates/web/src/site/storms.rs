@@ -112,7 +112,8 @@ impl Mdt {
             }
         }
 
-        // Only the rows of a file system have the job's user.
+        // Take the storm with the highest rate. Look up its user in the ranking of the file system, because
+        // the ranking of a target has no users.
         let storm = storms.into_iter().max_by(|a, b| a.rate.total_cmp(&b.rate))?;
         let row = window.file_systems.get(&target.file_system).and_then(|sums| row_of_job(sums, &storm.job));
         Some(Storm { user: row.and_then(|row| row.user), id_on_node: row.map(|row| row.id.clone()), ..storm })
@@ -193,8 +194,8 @@ impl Mdt {
         self.rates.range(time.start + 1..).take_while(move |(at, _)| **at <= time.end).map(|(_, rate)| *rate)
     }
 
-    /// Returns when the storm began. That is the last time before the MDT's peak rate at which the MDT's rate
-    /// was less than half of `job_rate` above its earlier minimum.
+    /// Returns when the storm began: the last time before the MDT's peak rate at which its rate was below a
+    /// limit. The limit is the MDT's lowest rate before the peak, plus half of `job_rate`.
     fn find_onset(&self, window: &Window, job_rate: f32) -> Option<u64> {
         let (peak_at, _) = self.rates.range(window.time.start..).max_by(|a, b| a.1.total_cmp(b.1))?;
         let earlier = self.rates.range(..*peak_at);

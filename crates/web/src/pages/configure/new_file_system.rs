@@ -56,8 +56,9 @@ fn form(view: &View<'_>, cluster: &Cluster<'_>, free: &[Volume<'_>]) -> Markup {
         choose_rest_as_osts(&mut chosen, free);
     }
 
-    // The name is empty here, because the user types it. With the parameter `disks`, the action `create` uses
-    // the chosen disks instead of a draft from the manager's configuration.
+    // The name of the file system is empty in this URL, because the user types it into the form. The
+    // parameter `disks` tells the action `create` to use the chosen disks. Without that parameter, the action
+    // uses a draft from the manager's configuration.
     let review =
         actions::url(cluster.manager_address, ActionScope::FileSystem, "", "create").with("disks", "chosen");
     html! {

@@ -1,4 +1,4 @@
-//! The pages that list files: the largest ones, and those that a rule would take.
+//! The pages that list files: the largest files, and the files that a policy rule would select.
 
 use coordinatool_policy_core::documents::Mode;
 use coordinatool_policy_core::replies::RulePreview;

@@ -107,7 +107,7 @@ fn chart(view: &View<'_>, query: HistoryQuery, days: &[DailyUsage]) -> Markup {
         }
     }
 
-    // The series are in the order of the last day.
+    // Visit the newest day first, so that the series have the same order as the rows of that day.
     let mut series: Vec<(Option<u32>, Vec<f32>)> = Vec::new();
     for day in days.chunks(1).rev() {
         for (day, id, sum) in rows(query, day) {

@@ -1,4 +1,4 @@
-//! The state of the index, and of the changelogs and engines that maintain it.
+//! Renders the state of the policy engine's file index, and of the changelogs and engines that maintain it.
 
 use coordinatool_policy_core::status::{IndexStatus, Status};
 use maud::{Markup, html};

@@ -76,7 +76,7 @@ fn report_buttons(view: &View<'_>, name: &str) -> Markup {
     }
 }
 
-/// Leads from a report back to the Data page.
+/// Renders the button that leads from a report back to the Data page.
 fn back_button(view: &View<'_>) -> Markup {
     html! { a.button href=(Url::of("/data", view.url.get("name"))) { "Back" } }
 }

@@ -31,7 +31,8 @@ pub(crate) fn form(view: &View<'_>) -> Option<Page> {
     Some(Page::new(format!("Undelete files in {name}"), content))
 }
 
-/// The page has no search and no further pages, because loading it again would repeat the action.
+/// Renders the result of an undelete. The table has no search and no pagination, because reloading the page
+/// would repeat the action.
 pub(crate) fn result(action: &Action, result: &UndeleteResult) -> Page {
     let content = html! {
         div.card.stack #result {

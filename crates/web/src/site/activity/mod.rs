@@ -32,7 +32,7 @@ pub(crate) struct Window {
 /// The state of the `jobs` or `clients` source.
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
-    /// The parts of the latest reading that are not in a window.
+    /// The per-target data of the latest reading, except for the rates, which are in `windows`.
     targets: Vec<TargetReading>,
     read_at: u64,
     /// Oldest first.

@@ -28,7 +28,7 @@ impl Burst {
         }
     }
 
-    /// Returns the increase within the window.
+    /// Returns how much the counter has increased within the time window.
     pub(crate) fn count(&self) -> u64 {
         self.increases.iter().map(|(_, increase)| *increase).fold(0, u64::saturating_add)
     }

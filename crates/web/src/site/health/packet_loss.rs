@@ -1,5 +1,5 @@
-//! The rule for lost packets on a host whose LNet runs over TCP. TCP repeats them, so LNet counts no error,
-//! and users notice only that transfers are slow.
+//! The rule for lost packets on a host whose LNet runs over TCP. TCP retransmits lost packets, so LNet counts
+//! no error, and users notice only that transfers are slow.
 
 use std::collections::BTreeMap;
 

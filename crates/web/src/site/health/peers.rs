@@ -61,7 +61,8 @@ impl PeerGroup {
         median_without(&self.space_usages, Some(own))
     }
 
-    /// Returns whether at least half of the members receive `statfs`. None does while the MDTs are down.
+    /// Returns whether at least half of the members receive `statfs` requests. No member receives them while
+    /// the MDTs are down.
     pub(crate) fn receives_statfs(&self) -> bool {
         2 * self.members_with_statfs >= self.members.len()
     }
@@ -115,7 +116,7 @@ pub(crate) fn median(values: impl Iterator<Item = f64>) -> Option<f64> {
     median_without(&sorted(values), None)
 }
 
-/// Returns the median that `sorted` has without its element `own`.
+/// Returns the median of the values in `sorted`, leaving out the element `own`.
 fn median_without(sorted: &[f64], own: Option<f64>) -> Option<f64> {
     let Some(own) = own else { return sorted.get(sorted.len() / 2).copied() };
     let middle = sorted.len().checked_sub(1)? / 2;

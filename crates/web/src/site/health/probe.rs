@@ -62,7 +62,7 @@ struct RecentFailures {
     latest: ProbeFailure,
 }
 
-/// Follows the probes of one target by one client.
+/// Detects slow attempts and recurring failures in the probes that one client sends to one target.
 #[derive(Debug, Clone, Default)]
 pub(crate) struct ProbeCheck {
     checked_attempts: u64,
@@ -204,7 +204,7 @@ pub(super) fn slowdowns(checks: &ProbeChecks) -> BTreeMap<String, SlowProbe> {
     let mut found = BTreeMap::new();
     for ((_, target), check) in checks {
         let Some((_, probe)) = check.slowdown.confirmed() else { continue };
-        // Opening the file on an OST involves only the MDTs.
+        // Opening a file involves only the MDTs, so a slow open does not show that an OST is slow.
         let is_ost = split_name(target).is_some_and(|(kind, _)| kind == ObjectKind::Ost);
         if !(is_ost && probe.step == ProbeStep::Open) {
             found.insert(target.clone(), probe);

@@ -69,7 +69,8 @@ pub(crate) struct Comparison {
 }
 
 impl Comparison {
-    /// Returns the latency from which the target is slow, or `None` if there is no reference.
+    /// Returns the lowest latency at which the target counts as slow. Returns `None` if neither its usual
+    /// latency nor that of its peers is known.
     pub(crate) fn threshold(self) -> Option<f64> {
         let by_history_alone = self.usual.map(|usual| (usual * PEER_FACTOR).max(VERY_SLOW_MICROSECONDS));
         let Some(peers) = self.peers else { return by_history_alone };
@@ -150,7 +151,7 @@ impl Recent {
     }
 }
 
-/// Follows one [`Measure`] of one target.
+/// Checks one type of latency (a [`Measure`]) of one target, to detect that the target is slow.
 #[derive(Debug, Clone, Copy, Default)]
 pub(crate) struct LatencyCheck {
     /// `None` while the target is idle.
@@ -210,8 +211,8 @@ impl LatencyCheck {
     }
 
     /// Checks whether an interval is much slower than usual. Such an interval still updates the usual
-    /// latency, so that a lasting load becomes usual. Only the intervals that are slow enough for an alert do
-    /// not.
+    /// latency, so that a lasting load becomes usual. An interval is left out of the usual latency only if it
+    /// is slow enough for an alert.
     fn observe_slowdown(&mut self, period: Period, comparison: Comparison) {
         let threshold = comparison.usual.map(|usual| (usual * SLOWDOWN_FACTOR).max(MIN_SLOW_MICROSECONDS));
         let is_slower = threshold.is_some_and(|threshold| comparison.latency >= threshold);
@@ -226,7 +227,7 @@ impl LatencyCheck {
         }
     }
 
-    /// Ends the episodes but keeps the history.
+    /// Forgets that the target was slow, but keeps its usual latency and its recent averages.
     pub(crate) fn restart(&mut self) {
         self.slow = Condition::default();
         self.slowdown = Condition::default();

@@ -13,7 +13,7 @@ pub(crate) enum Stall {
     Disk,
     /// The ZFS pool does not finish writing a transaction group.
     Commit,
-    /// The target has accepted writes and commits none.
+    /// The target has accepted writes, but does not commit any of them.
     Writes,
     /// The OST handles no requests at all. Even an idle OST receives a `statfs` from each MDT every 5 s
     /// (`osp_statfs_interpret`, lustre/osp/osp_precreate.c).
