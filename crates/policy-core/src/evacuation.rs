@@ -18,7 +18,8 @@ pub(crate) fn destinations(mirror: &Mirror, leaving: &[OstIndex], osts: &[Ost], 
         return Vec::new();
     }
 
-    // A file whose layout names no pool should still stay on the same kind of storage.
+    // If the layout names no pool, prefer OSTs that are in the same pools as the OST that the file leaves.
+    // The file then stays on the same kind of storage.
     let source = osts.iter().find(|ost| leaving.contains(&ost.index) && mirror.osts.contains(&ost.index));
     let mut ranked = Vec::new();
     for ost in usable {

@@ -126,7 +126,8 @@ pub struct Attributes {
     /// The number of hard links.
     pub links: u32,
     pub size: u64,
-    /// Read it with [`Self::allocated_bytes`]. The records of deleted files and the catalogs lack it.
+    /// Read this field with [`Self::allocated_bytes`]. It is not stored in catalogs, nor in the records of
+    /// deleted files.
     pub allocation: Allocation,
     pub atime: Timestamp,
     pub mtime: Timestamp,

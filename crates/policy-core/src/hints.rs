@@ -5,7 +5,7 @@ use crate::keywords::{Keywords, UnknownWord};
 use crate::paths;
 
 /// Lustre rejects a request of 1706 bytes or more (`LL_IOC_HSM_REQUEST` in `llite/dir.c`). The header and one
-/// file take 56 of them.
+/// file take 56 bytes of the request.
 pub const MAX_DATA_BYTES: usize = 1600;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
@@ -107,7 +107,8 @@ impl Hints {
 fn check_hint(hint: &str) -> Result<(), HintsError> {
     let name = hint.split_once('=').map_or(hint, |(name, _)| name);
     if name.contains('{') {
-        // A placeholder may not be in the name of a hint, because users could then choose that name.
+        // The name of a hint must not contain a placeholder such as `{project}`, because users could then
+        // choose the name.
         Err(HintsError::PlaceholderInName { name: name.to_owned() })
     } else if name.is_empty() || name.contains(char::is_whitespace) || hint.contains(char::is_control) {
         Err(HintsError::InvalidHint { hint: hint.to_owned() })

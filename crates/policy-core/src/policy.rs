@@ -60,7 +60,8 @@ pub enum Action {
     },
     /// Keeps one fresh mirror per element of `pools`. `None` accepts any pool.
     ///
-    /// With a watermark, the rule adds and resyncs nothing. It only drops further mirrors from full OSTs.
+    /// With a watermark, the rule adds and resyncs nothing. It only drops surplus mirrors that are on full
+    /// OSTs.
     Mirror {
         quiet: Duration,
         pools: Vec<Option<String>>,

@@ -77,7 +77,8 @@ fn protections(policy: &Policy) -> Vec<(Option<&str>, &Predicate)> {
     all
 }
 
-/// Returns the comparisons that can give `condition` the value `result` when they match a file.
+/// Returns the comparisons in `condition` whose match with a file can make the whole condition evaluate to
+/// `result`.
 fn leaves_that_favor(condition: &Condition, result: bool) -> Vec<&Predicate> {
     match condition {
         Condition::Leaf(predicate) if result => vec![predicate],

@@ -109,7 +109,8 @@ impl Reader {
 
         let records = changelog.read()?;
         match (expected_first, records.as_slice()) {
-            // The record is still there, so the MDT has lost nothing that the previous pass has read.
+            // The last record of the previous pass is still in the log, so the MDT has lost nothing that the
+            // previous pass has read.
             (Some(expected), [first, rest @ ..]) if first.position == expected => {
                 self.cursor.verified_until = self.cursor.read_to_end_at;
                 self.enqueue_records(rest, now, transaction);
@@ -217,7 +218,8 @@ impl Reader {
         self.cursor.after_latest_record = self.cursor.after_latest_record.max(position.time.next());
     }
 
-    /// Clears all records but the last one read. If the MDT's reply changes `user_lost`, this commits a gap.
+    /// Clears the records that have been read, except the last one. If the MDT starts or stops rejecting the
+    /// changelog user, updates `user_lost` and stores a gap in the index.
     fn clear(&mut self, changelog: &mut dyn Changelog, index: &dyn Index, now: Timestamp) -> Result<()> {
         let Some(up_to) = NonZeroU64::new(self.last_index().saturating_sub(1)) else { return Ok(()) };
         let user_lost = match changelog.clear(&self.user, up_to)? {

@@ -23,7 +23,8 @@ pub struct RulePreview {
     pub at_watermark: Option<Amount>,
     /// Sentences for people, such as the present usage and the files that still have to wait.
     pub notes: Vec<String>,
-    /// The first files of the next run, or of the one at the watermark.
+    /// The first files of the next run. While usage is below the high watermark, these are the first files of
+    /// the run that would start at the watermark.
     pub files: Vec<NamedFile>,
 }
 

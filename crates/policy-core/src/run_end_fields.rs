@@ -1,5 +1,5 @@
-//! Writes the end of a run as two JSON fields, because released programs reject a value of `end` that they do
-//! not know.
+//! Writes the end of a run as two JSON fields, because earlier versions of coordinatool reject an unknown
+//! value in the field `end`.
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};

@@ -32,7 +32,8 @@ pub enum Undeleted {
     Current,
     /// The file had changed since it was archived, or the copy is not the one that was archived last.
     OlderVersion,
-    /// The file comes back empty, as it was last read. It may have received data after that.
+    /// The file comes back empty, because it was empty when the indexer last read it. It may have received
+    /// data after that.
     Empty,
     Refused(Refusal),
 }
@@ -78,8 +79,8 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
         CopyRecord::Present { generation, checksum } => {
             return checksum != reference.checksum && generation != reference.generation;
         }
-        // The file was a placeholder when the indexer last read it. Since then, `--rebind` may have given it
-        // this copy.
+        // The file was a placeholder when the indexer last read it. Since then, `--rebind` may have moved
+        // this copy to the file's FID.
         CopyRecord::Missing { checksum_of_zeros }
             if reference.size == 0 || reference.checksum == checksum_of_zeros =>
         {
@@ -94,8 +95,8 @@ fn contradicts_reference(copy: StoredCopy, file: &Attributes) -> bool {
     copy.mtime != reference.mtime && !has_mtime_of_file
 }
 
-/// Returns the attributes for the new file. Where the last ones are unknown, it gets less access rather than
-/// more.
+/// Returns the attributes for the new file. If the last owner or permissions of the deleted file are unknown,
+/// the new file is private.
 ///
 /// With a `copy`, the size, the mtime and the archive id are those of the copy. A file whose owner changed
 /// after the indexer last read it belongs to root. So does one that was never read, unless a copy shows its
@@ -369,8 +370,8 @@ impl Undeleter<'_> {
         let unmoved_copy = self.archives.find(file.fid, archive, &file.attributes)?;
         let Some(copy) = unmoved_copy.or(moved_copy) else { return Ok(Undeleted::Refused(Refusal::NoCopy)) };
 
-        // The copy that a recovered file's origin xattr names never moves. It is found through both the old
-        // and the new FID.
+        // The origin xattr of a recovered file names a copy. That copy is never moved, so a search finds it
+        // under both the old and the new FID.
         let uses_origin = file.attributes.origin().is_some() && unmoved_copy == moved_copy;
 
         match names.iter().find(|name| is_hidden_name(paths::split(name).1)) {
@@ -379,8 +380,8 @@ impl Undeleter<'_> {
                 self.archives.rebind(copy.archive, file.fid, placeholder, &file.attributes)?;
                 self.import_and_publish(file, copy, placeholder, hidden_path, path)
             }
-            // A user has renamed the placeholder before it got the copy. Leave it to that user, and create
-            // another.
+            // A user renamed the placeholder before the copy was moved to it. Leave the renamed file alone,
+            // and create a new placeholder.
             None if unmoved_copy.is_some() && !uses_origin => self.start_undelete(file, path),
             // The placeholder no longer has its hidden name. Either the undelete has given it the real name,
             // or a user has renamed it. A user may have done so before the import.
@@ -433,7 +434,8 @@ impl Undeleter<'_> {
     }
 
     fn record_as_undeleted(&self, file: &Deleted, copy: StoredCopy, placeholder: Fid) -> Result<Undeleted> {
-        // If the new file is already deleted, the record stays, and the next undelete takes the copy back.
+        // If the new file is already deleted, the record stays, and the next undelete moves the copy back to
+        // the old FID.
         let Some(Lookup::Found(entry)) = self.file_system.look_up(&[placeholder]).pop().transpose()? else {
             return Ok(Undeleted::Refused(Refusal::Changed));
         };
@@ -447,8 +449,8 @@ impl Undeleter<'_> {
     }
 }
 
-/// Gives a recreated file its row at once. It can then be undeleted again, even if it is deleted before the
-/// indexer has read it.
+/// Adds a recreated file to the index at once. If the file is deleted again before the indexer has read it,
+/// it can then still be undeleted.
 pub fn add_to_index(entry: Entry, index: &dyn Index) -> Result<()> {
     index.add_undeleted(&Row { entry, ..Row::default() })
 }

@@ -28,7 +28,8 @@ struct Shared {
     readers: Pool,
     /// Threads write in the order of arrival, so that a busy indexer cannot starve the changelog readers.
     writer: FairMutex<Option<Box<dyn Connection>>>,
-    /// `None` in a command.
+    /// Identifies this activation of the engine. `None` if a command, and not the engine, has opened the
+    /// index.
     epoch: Option<Epoch>,
     /// Dropped last, because it can hold the engine's lock.
     backend: Box<dyn Backend>,

@@ -150,7 +150,7 @@ pub(crate) fn peek(
         }
     }
 
-    // Read the batches up to that one.
+    // Read the batches up to and including `last_id`.
     let sql = "SELECT id, data FROM batches WHERE queue = $1 AND id > $2 AND id <= $3 ORDER BY id";
     collect(connection, sql, &[Integer(queue.0), Integer(after.0), Integer(last_id)], |columns| {
         Ok(Batch { id: BatchId(columns.integer(0)?), changes: encoding::decode_changes(columns.bytes(1)?)? })

@@ -21,7 +21,8 @@ const CREATE: Dialects = Dialects {
         CREATE TABLE deferrals (rule BLOB, fid BLOB, data BLOB NOT NULL, PRIMARY KEY (rule, fid)) WITHOUT ROWID;
         CREATE TABLE documents (name TEXT PRIMARY KEY, body TEXT NOT NULL);",
     // A B-tree entry of PostgreSQL is limited to a third of a page, so only the start of a path is indexed.
-    // The free space in the pages of `entries` lets most updates leave its indexes alone.
+    // `fillfactor` leaves free space in the pages of `entries`, so that most updates need not change the
+    // indexes of that table.
     postgresql: "
         CREATE TABLE policy_index (version bigint NOT NULL, epoch bigint NOT NULL);
         CREATE TABLE entries (fid bytea PRIMARY KEY, parent bytea NOT NULL, data bytea NOT NULL)
@@ -46,7 +47,8 @@ const UPGRADE_TO_2: Dialects = Dialects {
         UPDATE policy_index SET version = 2;",
 };
 
-/// Version 3 has the same tables, but earlier versions cannot decode its rows.
+/// Version 3 of the index has the same tables as version 2. The number changes because older engines cannot
+/// decode the new rows.
 const UPGRADE_TO_3: &str = "UPDATE policy_index SET version = 3";
 
 const LIST_TABLES: Dialects = Dialects {

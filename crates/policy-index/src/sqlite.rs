@@ -163,8 +163,9 @@ impl Connection for SqliteConnection {
     }
 
     fn put_rows(&mut self, rows: &[EncodedRow]) -> Result {
-        // Assigning `parent` rewrites its index entry even if the value is the same, which would double the
-        // pages that an update writes. `OR FAIL` spares SQLite a journal for undoing each single statement.
+        // Do not assign an unchanged `parent`. SQLite would rewrite the entry in the SQL index on that
+        // column, which would double the pages that an update writes. `OR FAIL` spares SQLite a journal for
+        // undoing each single statement.
         let mut put = self.inner.prepare_cached(
             "INSERT OR FAIL INTO entries VALUES ($1, $2, $3)
              ON CONFLICT (fid) DO UPDATE SET data = excluded.data WHERE parent = excluded.parent",

@@ -106,8 +106,8 @@ fn change_deleted(connection: &mut dyn Connection, transaction: &Transaction) ->
     let expired = transaction.expire_deleted.iter().copied();
     execute_all(connection, sql, expired.clone().map(|fid| [fid.encode(), CopyState::Absent.encode()]))?;
 
-    // The journal is a second copy of these records in a file. The same transaction queues their FIDs for it,
-    // so that a crash cannot skip one.
+    // The journal is a second copy of these records in a file. Queue their FIDs for the journal in the same
+    // transaction, so that the journal misses no record after a crash.
     let written = transaction.add_deleted.iter().chain(&transaction.update_deleted).map(|file| file.fid);
     let changes: Vec<_> = written.chain(expired).map(Change::ReadAgain).collect();
     changes

@@ -108,8 +108,8 @@ fn allocation(dir_entry: &DirectoryEntry<'_>, info: &FileInfo) -> Allocation {
         return allocation;
     }
 
-    // No rule depends on the blocks, so a file on a lost OST must not count as unreadable only because its
-    // blocks are unknown.
+    // If the OSTs cannot be queried, use the MDT's block count instead of failing. No rule depends on the
+    // block count, and a file on a lost OST must not count as unreadable.
     let stat = statat(dir_entry.directory, &dir_entry.name, AtFlags::SYMLINK_NOFOLLOW);
     stat.ok()
         .and_then(|stat| allocated_bytes(&stat))

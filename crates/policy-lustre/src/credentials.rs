@@ -1,5 +1,5 @@
-//! Makes a call with other credentials. They belong to the calling thread. A request carries them to the MDT,
-//! also when it is resent or replayed.
+//! Runs a function with other credentials, which apply only to the thread that runs it. Each request carries
+//! these credentials to the MDT, even if the request is resent or replayed.
 
 use std::io;
 
@@ -9,8 +9,8 @@ use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid,
 };
 
-/// Fails only before the call. The call gets a thread of its own, so that nothing else can run with its
-/// credentials.
+/// Runs `call` with `credentials`. An error means that `call` has not run. Except for root, `call` gets a
+/// thread of its own, so that no other code runs with these credentials.
 pub(crate) fn with_credentials<T: Send>(
     credentials: Credentials,
     call: impl FnOnce() -> T + Send,

@@ -187,8 +187,8 @@ impl Lustre {
         let allocated_bytes = info.allocated_bytes;
         let mut attributes = self.full_attributes(&dir_entry, info)?;
         if attributes.project.is_none() && attributes.file_type == FileType::File {
-            // Before Lustre 2.15, the project needs a call of its own. If that fails, only the rules that
-            // test it are affected.
+            // Before Lustre 2.15, reading the project id needs a separate call. A failure of this call
+            // affects only the rules that test the project.
             attributes.project = self.mount.project_of(fid).ok();
         }
 

@@ -79,7 +79,8 @@ impl ListFiles<'_> {
 
     pub fn add_marker(&self, rule: &str, marker: u64) -> Result<()> {
         let result = self.open_for_writing(rule).and_then(|directory| {
-            // Only the name matters. A symbolic link needs no OST, and a further name for it needs no inode.
+            // A marker is only a name, without content. It is a symbolic link, which needs no OST. Further
+            // markers are hard links to an earlier one, and so need no inode.
             let names = list(&directory)?;
             let name = marker_name(marker);
             match names.iter().find(|name| name.as_bytes().starts_with(MARKER_PREFIX.as_bytes())) {

@@ -47,8 +47,8 @@ impl<'a> Names<'a> {
 
     /// Returns one current name of a file. Its parent is the directory that users see, and not a stripe of
     /// it. The root has an empty name. A stripe is `Internal`, like a file that belongs to Lustre or
-    /// coordinatool. A file whose only names are in the quarantine is `Unlinked`, and for any other file,
-    /// such names are subtracted from its links.
+    /// coordinatool. A file whose only names are in the quarantine is `Unlinked`. For any other file, the
+    /// link count in `file` is reduced by the number of its names in the quarantine.
     pub(crate) fn look_up_name(&self, file: &mut FileInfo) -> io::Result<Lookup<Link>> {
         if file.fid == self.lustre.root {
             return Ok(Lookup::Found(Link::default()));
@@ -74,7 +74,7 @@ impl<'a> Names<'a> {
                 Ok(Some(parent)) => parent,
                 // The parent belongs to Lustre or coordinatool.
                 Ok(None) => return Ok(Lookup::Internal),
-                // The directory of an old name can have been deleted.
+                // The name may be outdated, and its directory may have been deleted.
                 Err(error) if Errno::from_io_error(&error) == Some(Errno::NOENT) => continue,
                 Err(error) => return Err(error),
             };

@@ -18,7 +18,8 @@ use crate::formats::xattrs;
 
 const OWN_PROJECT: &CStr = c"trusted.coordinatool.project";
 
-/// Keeps the file's project, and repairs it after an interrupted call.
+/// Creates the hard link `new` to `file`. The file keeps its project id. If an interrupted call has left the
+/// file with another project id, the original id is restored first.
 pub(crate) fn link(file: &DirectoryEntry<'_>, new: &DirectoryEntry<'_>) -> io::Result<()> {
     repair_project(file)?;
     let attempt = || linkat(file.directory, &file.name, new.directory, &new.name, AtFlags::empty());

@@ -36,8 +36,8 @@ use crate::project_links::repair_project;
 use crate::purge::names_in;
 
 const QUARANTINE: &str = "quarantine";
-/// The directories of a batch belong to `nobody`. The sticky bit does not restrict the owner of a directory
-/// (`mdd_is_sticky`), but `nobody` cannot enter the parent directories.
+/// The directories of a batch belong to `nobody`. The owner of a directory is exempt from the sticky bit
+/// (`mdd_is_sticky`). That is harmless here, because `nobody` cannot enter the parent directories.
 const BATCH_OWNER: u32 = 65534;
 const RECORD_PREFIX: &str = "record.";
 const RETURNED_PREFIX: &str = "returned.";
@@ -154,7 +154,8 @@ impl Quarantine for Lustre {
                 return Ok(());
             }
 
-            // Delete the batch's record last, because another engine can still add a file.
+            // Delete the batch's record last. Another engine can still add a file to the batch until the MDT
+            // directories are gone.
             self.for_each(&names_with_prefix(&top, MDT_PREFIX)?, |name| {
                 unlinkat(open_below(&top, name)?, TEST_LINK, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
                 Ok(unlinkat(&top, name, AtFlags::REMOVEDIR)?)
@@ -338,8 +339,8 @@ impl Lustre {
     }
 }
 
-/// Returns the positions in an order in which the MDTs take turns. Linux adds only one name at a time to a
-/// directory, so the threads would otherwise all wait for the same one.
+/// Returns the indexes into `mdts`, in an order that alternates between the MDTs. Linux adds only one name at
+/// a time to a directory, so in another order all threads could wait for the directory of one MDT.
 fn in_turns(mdts: &[u32]) -> Vec<usize> {
     let mut counts: BTreeMap<u32, usize> = BTreeMap::new();
     let mut turns = Vec::new();

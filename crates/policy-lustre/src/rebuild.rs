@@ -40,7 +40,8 @@ impl Rebuilder for Lustre {
             if let Some(file) = create_file(dir_entry).none_on_errno(Errno::EXIST)? {
                 return attributes::fid(file);
             }
-            // A user could have given this name to the placeholder of another user's file.
+            // The name exists. Do not reuse the file in an ordinary user's undelete: the user could have
+            // renamed the placeholder of another user's file to this name.
             let existing = dir_entry.info()?;
             if self.user.is_none() && is_placeholder(&existing.attributes) && !existing.has_hsm_state {
                 Ok(existing.fid)
@@ -73,7 +74,7 @@ impl Rebuilder for Lustre {
             .or_cannot(|| format!("create {}", quoted(path)))
     }
 
-    /// Links and unlinks, because Lustre rejects `RENAME_NOREPLACE` (`ll_rename`).
+    /// Renames the file with `link` and `unlink`, because Lustre rejects `RENAME_NOREPLACE` (`ll_rename`).
     fn publish(&self, fid: Fid, hidden: &[u8], path: &[u8]) -> Result<Creation> {
         if self.link(fid, path)? == Creation::NameInUse {
             return Ok(Creation::NameInUse);
@@ -319,7 +320,8 @@ fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result
     import_into(&file, prepare_import(&file, current.fid, attributes, InheritedAcls::Possible)?)
 }
 
-/// Gives the open placeholder `file` the attributes that an import does not set, and returns the others.
+/// Gives the open placeholder `file` the attributes that an import does not set. Returns the remaining
+/// attributes, as the argument for the import.
 pub(crate) fn prepare_import(
     file: &File,
     fid: Fid,

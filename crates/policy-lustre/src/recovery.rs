@@ -280,7 +280,7 @@ impl TargetDirectory for OpenDirectory<'_> {
         // Never set a default layout on the root, because it would apply to the whole file system.
         let DirectoryInfo { fid, owner, has_unfinished_mode, .. } = self.info;
         if has_unfinished_mode && owner == ROOT_UID && fid != self.lustre.root {
-            // After an error the files get their layouts one by one.
+            // If the default layout cannot be set, each file gets its layout separately.
             self.released_default.get_or_init(|| ReleasedDefault::set(&self.descriptor, fid).ok().flatten());
         }
     }

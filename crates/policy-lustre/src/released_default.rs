@@ -56,7 +56,8 @@ impl Drop for ReleasedDefault {
             Some(count) if *count > 1 => *count -= 1,
             _ => {
                 fillers.remove(&self.fid);
-                // An error can be ignored: `delete_leftover` must succeed before the directory is finished.
+                // Ignore an error. `delete_leftover` tries again later, and the directory is not finished
+                // until that call succeeds.
                 let _ = released_layout::delete_default(&self.directory);
             }
         }

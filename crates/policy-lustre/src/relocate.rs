@@ -186,8 +186,9 @@ fn layout_options(components: &[Component], pool: Option<&Pool<'_>>) -> Vec<Stri
     options
 }
 
-/// Returns the options that repeat the striping and the pools of a file with one mirror, on `destinations`.
-/// A component gets fewer stripes if its pool has too few of them. Returns `None` if the pool has none.
+/// Returns the `lfs` options that move a file with one mirror to the OSTs in `destinations`, and keep its
+/// striping and its pools. A component gets fewer stripes if too few of these OSTs are in its pool. Returns
+/// `None` if none of them is in that pool.
 fn evacuation_options(components: &[Component], destinations: &[Ost]) -> Option<Vec<String>> {
     let parts: Vec<_> = components
         .iter()
@@ -204,7 +205,8 @@ fn evacuation_options(components: &[Component], destinations: &[Ost]) -> Option<
         options.extend(["-S".into(), striping.bytes.to_string()]);
         options.extend(component.pool.iter().flat_map(|pool| ["-p".into(), pool.clone()]));
 
-        // A component without objects must not be tied to OSTs, because they can be gone at its first write.
+        // Do not choose OSTs for a component that has no objects yet. Those OSTs may be gone when the
+        // component is first written.
         if component.osts.is_empty() {
             options.extend(["-c".into(), striping.count.max(-1).to_string()]);
             continue;

@@ -1,7 +1,8 @@
 //! Lists directories in parallel.
 //!
-//! Each thread takes a directory of its own while there is one, and then helps with the unfinished ones. At
-//! most three batches exist at a time: one in the sink, one waiting for it, and one being filled.
+//! Each thread lists a directory of its own. When no new directory is left, the thread helps to list those
+//! that are unfinished. At most three batches exist at a time: one in the sink, one waiting for it, and one
+//! being filled.
 
 use std::ffi::CStr;
 use std::io;

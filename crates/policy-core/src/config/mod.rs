@@ -158,7 +158,8 @@ pub fn parse_without_rules(text: &str) -> Result<Config, Vec<Problem>> {
     }
 }
 
-/// Empties the lines of `exclude` and `rules`, for a file in which they are not even valid YAML.
+/// Replaces the sections `exclude` and `rules` with empty lines, so that the settings can be parsed even if
+/// these sections are not valid YAML.
 fn blank_out_rules(text: &str) -> String {
     let mut kept = String::new();
     let mut is_in_rules = false;

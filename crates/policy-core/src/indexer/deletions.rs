@@ -207,7 +207,8 @@ fn mark_outdated_attributes(record: &mut Deleted, changes: &[Change]) {
     }
 }
 
-/// Returns the state of a vanished file's copy according to the changelog, if it has a record of the cause.
+/// Returns the state of a vanished file's copy according to the changelog. Returns `None` unless `changes`
+/// show a move to another MDT, or the deletion of a file with a copy.
 pub(super) fn copy_state_from_changelog(changes: &[Change]) -> Option<CopyState> {
     // A migration to another MDT sorts last among the changes, so this reverse search prefers it.
     changes.iter().rev().find_map(|change| match change {
@@ -230,8 +231,8 @@ fn initial_copy_state(
         return Ok(CopyState::Absent);
     }
 
-    // Without its changelog record, a move to another MDT looks like a deletion followed by an identical new
-    // file at the same path.
+    // If the changelog record of a move to another MDT is missing, the move looks like a deletion followed by
+    // an identical new file at the same path.
     let successor = path.map(|path| file_system.entry_at(path)).transpose()?.flatten().filter(|entry| {
         let new = &entry.attributes;
         new.hsm.may_have_copy() && new.size == old.size && new.mtime == old.mtime

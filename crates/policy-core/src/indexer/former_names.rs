@@ -21,7 +21,7 @@ const RETENTION_DURING_ERRORS: Duration = Duration::from_secs(86_400);
 pub(super) struct FormerNames(FxHashMap<Fid, Vec<FormerName>>);
 
 impl FormerNames {
-    /// Adds the names of files that have not been loaded yet.
+    /// Loads the former names of `fids`. Skips the files whose names are already loaded.
     pub(super) fn load(&mut self, fids: &[Fid], index: &dyn Index) -> Result<()> {
         let mut missing: Vec<Fid> = fids.iter().copied().filter(|fid| !self.0.contains_key(fid)).collect();
         missing.sort_unstable();

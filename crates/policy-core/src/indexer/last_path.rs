@@ -123,8 +123,8 @@ impl Resolver<'_> {
             };
             mdts.insert(directory.mdt);
 
-            // If the first pass did not know this rename, the rename may have happened after that pass looked
-            // up the directories. The lookups must then be repeated.
+            // A rename whose changelog record was read only after the first pass may have happened after that
+            // pass looked up the directories. The lookups must then be repeated.
             let former = self.names.name_at(link.parent, unlink.until);
             if former != self.first_pass_names.name_at(link.parent, unlink.until) {
                 return Ok(Resolution::NeedsLookup(link.parent));

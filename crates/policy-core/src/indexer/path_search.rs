@@ -53,7 +53,8 @@ struct SecondPass<'a> {
     ports: Ports<'a>,
 }
 
-/// The result of the second pass for one file. Unless it is finished, the file takes both passes again.
+/// The result of the second pass for one file. With any result other than `Finished`, both passes are
+/// repeated for the file.
 enum SearchResult {
     Finished,
     /// The path depends on a changelog record that the first pass did not have.
@@ -259,7 +260,8 @@ impl Indexer {
                 Resolution::Unknown => self.set_path_and_evidence(&mut record, unlink, None, pass.cursors),
                 Resolution::NeedsLookup(_) => return Ok(SearchResult::NeedsNewLookups),
                 Resolution::Unreadable => return Ok(SearchResult::UnreadableDirectory),
-                // The file belonged to Lustre or coordinatool. Its record is deleted, unless it has a copy.
+                // The file belonged to Lustre or coordinatool. Its record is deleted, unless the file has an
+                // archive copy.
                 Resolution::Internal => transaction.expire_deleted.push(record.fid),
             }
         }

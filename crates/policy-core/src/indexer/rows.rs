@@ -24,8 +24,8 @@ impl NewRows {
 
     pub(super) fn add(&mut self, mut entry: Entry, previous: Option<&Row>) {
         let attributes = &mut entry.attributes;
-        // Each directory is listed once per scan, however it was found. That includes a directory that was
-        // moved from the unscanned to the scanned part of the tree.
+        // Each directory is listed once per scan, no matter how the indexer has found it. That includes a
+        // directory that was moved from the unscanned to the scanned part of the tree.
         if attributes.file_type == FileType::Directory && previous.is_none_or(|row| row.scan < self.scan) {
             self.unlisted_directories.push(Change::ReadAgain(entry.fid));
         }

@@ -47,7 +47,8 @@ impl Indexer {
         self.commit(ports, transaction)
     }
 
-    /// Lists directories and commits their entries. Returns the transaction that queues the failed ones.
+    /// Lists directories and commits their entries. Returns the transaction that queues the directories that
+    /// could not be listed.
     pub(super) fn list(&mut self, changes: &[Change], ports: Ports<'_>) -> Result<Transaction> {
         let mut directories: Vec<_> = changes.iter().map(|change| change.fid()).collect();
         directories.sort_unstable();
@@ -71,8 +72,8 @@ impl Indexer {
             scan.entries += entries.len() as u64;
         }
 
-        // During the first scan, the previous row of a file holds nothing worth a query, so only those of
-        // directories are read.
+        // During the first scan, read the previous rows of directories only. The previous row of a file holds
+        // nothing that is worth a query.
         let is_first_scan = self.state.completed_scan.is_none();
         let needs_previous =
             |entry: &Entry| !is_first_scan || entry.attributes.file_type == FileType::Directory;

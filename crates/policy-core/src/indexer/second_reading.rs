@@ -1,9 +1,9 @@
 //! Reads changed directories a second time.
 //!
-//! A new access ACL leaves only a CTIME record, and the MDT omits that if the file has had any record since
-//! the changelog was last cleared (`mdd_changelog_data_store`). An ACL that is set just after `mkdir` would
-//! stay unknown until the next scan. Files need no second reading: archiving a file leaves changelog records
-//! that make the indexer read it again.
+//! Setting an access ACL causes only a CTIME record. The MDT omits this record if it has logged any record
+//! for the file since the changelog was last cleared (`mdd_changelog_data_store`). An ACL that is set just
+//! after `mkdir` would stay unknown until the next scan. Files need no second reading: archiving a file
+//! leaves changelog records that make the indexer read it again.
 
 use std::collections::VecDeque;
 use std::time::Duration;

@@ -92,7 +92,8 @@ pub struct FormerName {
 /// A reason to read a file again. The order of changes does not matter, and repeating one is harmless.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
 pub enum Change {
-    /// Any other changelog event. The queues also use this variant for a file that has had no event.
+    /// A changelog event that has no variant of its own. This variant is also used to queue a file without
+    /// any changelog event.
     ReadAgain(Fid),
     Restored(Fid),
     /// The file has changed since it was archived.

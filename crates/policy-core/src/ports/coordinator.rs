@@ -39,8 +39,8 @@ pub struct FileRequests {
     pub has_pending_archive: bool,
     /// A remove request is queued or running.
     pub has_pending_remove: bool,
-    /// A remove request may have deleted the copy without the MDT's knowledge, and no archive has succeeded
-    /// since.
+    /// A remove request may have deleted the copy without the MDT's knowledge, and no archive request has
+    /// succeeded since.
     pub copy_may_be_removed: bool,
     /// The latest archive or remove request in the daemon's history.
     pub last: Option<Completion>,

@@ -37,8 +37,9 @@ pub trait Index {
     /// is the root.
     fn deleted_below(&self, path: &[u8], after: Option<&Deleted>) -> Result<Vec<Deleted>>;
 
-    /// Durably changes the state of a record if it is `expected`, and returns whether it was. `None` deletes
-    /// the record. Unlike [`Self::commit`], this is also allowed outside the active engine.
+    /// Durably sets the copy state of a deleted file's record to `new`, if the present state is `expected`.
+    /// Returns whether the state matched. If `new` is `None`, the record is deleted. Unlike [`Self::commit`],
+    /// this is also allowed outside the active engine.
     fn swap_copy_state(&self, fid: Fid, expected: CopyState, new: Option<CopyState>) -> Result<bool>;
 
     /// Stores the row of a file that undelete has created, and queues the file to be read again. Like
@@ -74,13 +75,14 @@ pub trait Index {
         Ok(self.rows(&[fid])?.pop().flatten())
     }
 
-    /// Durably sets the copy state of a deleted file if it is `expected`, and returns whether it was.
+    /// Durably sets the copy state of a deleted file to `new`, if the present state is `expected`. Returns
+    /// whether the state matched.
     fn compare_and_set_copy_state(&self, fid: Fid, expected: CopyState, new: CopyState) -> Result<bool> {
         self.swap_copy_state(fid, expected, Some(new))
     }
 
-    /// Durably deletes the record of a deleted file if its copy state is `expected`, and returns whether it
-    /// was.
+    /// Durably deletes the record of a deleted file if its copy state is `expected`. Returns whether the
+    /// state matched.
     fn drop_record_if_copy_state_is(&self, fid: Fid, expected: CopyState) -> Result<bool> {
         self.swap_copy_state(fid, expected, None)
     }
@@ -142,7 +144,7 @@ pub enum Queue {
     FailedDirectories,
     /// Files that have lost a name, and for which the path of that name is not determined yet.
     PathSearches,
-    /// Files whose entries the next catalogs must have. Only [`crate::catalog`] consumes this queue.
+    /// Files that must be written to the next catalogs. Only [`crate::catalog`] consumes this queue.
     Catalog,
 }
 

@@ -64,8 +64,8 @@ pub trait TargetDirectory {
     fn expect_many_files(&self) {}
 
     /// Creates a placeholder, passes its FID to `attach`, and turns it into a released file. An interrupted
-    /// call can leave the placeholder behind. Only root can open it, and it may already be marked as
-    /// released.
+    /// call can leave the placeholder behind. Only root can open such a placeholder, which may already be
+    /// marked as released.
     fn create_released(
         &self,
         name: &[u8],
@@ -99,7 +99,7 @@ pub struct DirectoryInfo {
     pub has_unfinished_mode: bool,
 }
 
-/// Whether a directory has got the layouts for its new entries.
+/// The result of setting the default layouts of a directory, which its new entries inherit.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum DefaultLayouts {
     Applied,

@@ -175,7 +175,7 @@ fn find_or_create(
         return Ok(Ok(Place::New(info)));
     }
 
-    // A symbolic link to a directory does not count as one.
+    // A symbolic link to a directory does not count as a directory.
     let Some(info) = parent.find_directory(name)? else { return Ok(Err(Obstacle::NameInUse)) };
     if is_unfinished(info, entry) {
         return Ok(Ok(Place::Resumed(info)));

@@ -72,7 +72,7 @@ struct Names<'a> {
     taken: Vec<(&'a [u8], Entry)>,
     /// The files at the paths outside the selection.
     unselected: Vec<Entry>,
-    /// Why a selected name cannot be created, other than that it exists.
+    /// Why a selected name cannot be created. A name that already exists does not count as an obstacle here.
     obstacle: Option<Obstacle>,
 }
 

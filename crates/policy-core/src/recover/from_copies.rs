@@ -15,7 +15,8 @@ use crate::time::Timestamp;
 /// The FID sequence of the directories that this module invents. Real FIDs never have this sequence.
 const DIRECTORY_SEQUENCE: u64 = 0;
 const ROOT: usize = 0;
-/// The former mode of a directory is unknown, and its files may have relied on its protection.
+/// Directories are created private. Their former modes are unknown, and may have been all that kept other
+/// users from reading the files in them.
 const PRIVATE_MODE: u16 = 0o700;
 const ROOT_MODE: u16 = 0o755;
 /// The name for a file without a usable path. It appears after the FID in the directory of the orphans.

@@ -67,7 +67,7 @@ impl Replacer<'_> {
             return Ok(Outcome::Skipped(Obstacle::HasMirror));
         }
 
-        // An outdated copy is not used, because the file's other stripes can hold data that it lacks.
+        // An outdated copy is not used, because the file's other stripes can hold data that the copy lacks.
         let copy = match version::choose(self.copies, file.fid, attributes, Preference::OfCatalog)? {
             Some((copy, age)) if attributes.hsm.has_current_copy() && is_current(&copy, age, attributes) => {
                 copy

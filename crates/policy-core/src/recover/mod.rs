@@ -44,8 +44,8 @@ pub struct Options {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Source {
     CatalogOfOtherFileSystem,
-    /// The catalog describes the target file system itself. A file that still has the FID of its entry is
-    /// then the original.
+    /// The catalog describes the target file system itself. If an existing file has the same FID as its
+    /// catalog entry, it is the original file.
     CatalogOfTarget,
     /// See [`from_copies`]. The owners of directories are guesses.
     Copies,

@@ -15,7 +15,7 @@ pub enum Preference {
     /// The copy that the catalog names, as long as the archive has it.
     OfCatalog,
     /// Accept no copy except the one that the catalog names. The archive now belongs to another file system,
-    /// which uses the same FIDs.
+    /// which uses the same FIDs, so any other copy may be of an unrelated file.
     OnlyOfCatalog,
 }
 
@@ -139,8 +139,9 @@ fn is_suspect(copy: StoredCopy, file: &Attributes) -> bool {
     matches!(copy.record, CopyRecord::Missing { .. }) && file.reference.is_some() && !was_waiting
 }
 
-/// Returns whether a copy that seems to be newer than the catalog can belong to another file with the same
-/// FID: one of an earlier file system, or one that was created after an MDT had been restored from a backup.
+/// Returns whether a copy that seems newer than the catalog may belong to another file with the same FID.
+/// That other file may be from an earlier file system, or may have been created after an MDT was restored
+/// from a backup.
 fn may_be_of_other_file(copy: StoredCopy, file: &Attributes) -> bool {
     if has_referenced_content(copy, file) || has_size_and_mtime_of(copy, file) || !is_newer(copy, file) {
         return false;
@@ -154,7 +155,8 @@ fn may_be_of_other_file(copy: StoredCopy, file: &Attributes) -> bool {
 /// Determines the age of the copy that the catalog names: `Older` if the file may have changed since it was
 /// archived, and otherwise `Same`.
 fn same_unless_changed(copy: OldCopy, file: &Attributes) -> (OldCopy, Age) {
-    // Lustre marks a file as dirty only while it counts as archived.
+    // Lustre sets the `dirty` flag only on files with the `archived` flag. For any other file, compare the
+    // size and the mtime with those of the copy.
     let is_tracked = file.hsm.has(HS_ARCHIVED) || has_size_and_mtime_of(copy.stored, file);
     let has_changed = file.hsm.has(HS_DIRTY) || !is_tracked;
     (copy, if has_changed { Age::Older } else { Age::Same })

@@ -210,7 +210,7 @@ pub(super) fn comparison(term: &Term) -> Result<(String, &'static str, &str)> {
     Ok((name.strip_prefix("lhsm.").unwrap_or(&name).to_owned(), operator, value))
 }
 
-/// `left` is an attribute with its operator.
+/// Returns a comparison with `pattern`. `left` is the attribute and the operator, such as `pool ==`.
 fn pattern_test(left: &str, pattern: &str) -> Formula {
     Formula::Leaf(format!("{left} {}", quoted(pattern)))
 }

@@ -232,8 +232,9 @@ impl Policy<'_> {
                 ignored.push(self.translate(ignore.expression()?)?);
             }
         }
-        // `Ignore` in `FS_Scan` becomes `exclude`. That protects the entries of an ignored directory, but not
-        // always the directory itself.
+        // `Ignore` in `FS_Scan` becomes `exclude`. `exclude` protects the entries of an ignored directory,
+        // but not always the directory itself. A policy that acts on directories therefore repeats the
+        // condition.
         if takes_directories && let Some(scan) = self.site.file.block("FS_Scan")? {
             for ignore in scan.all("Ignore") {
                 ignored.push(self.translate(ignore.expression()?)?);

@@ -9,8 +9,8 @@ use super::space_to_free::SpaceToFree;
 use crate::documents::RunEnd;
 use crate::layout::Ost;
 
-/// The wait ends when the usage has not reached a new low for this long. An OST frees an object after the
-/// MDT's commit and its own, which take about five seconds each.
+/// The wait ends when the usage has not reached a new low for this long. An object's space is freed only
+/// after the MDT and then the OST have committed. Each commit takes about five seconds.
 const QUIET_TIME: Duration = Duration::from_secs(60);
 /// The limit on the whole wait. It is needed because other OSTs can become full meanwhile.
 const MAX_WAIT: Duration = Duration::from_secs(300);

@@ -446,7 +446,8 @@ impl Runner {
         Ok(Some(space_to_free))
     }
 
-    /// Keeps the alert about full OSTs current. An error must not replace the reason why the rule is stopped.
+    /// Measures the OSTs to keep the alert about full OSTs current. An error is only logged, so that the
+    /// status still shows why the rule is stopped.
     fn update_full_osts_for_alert(&mut self, context: &Context<'_>, now: Now) {
         let rule = context.decider.rule;
         if now.mono < self.next_idle_measurement {

@@ -46,7 +46,8 @@ pub(super) fn eligible_living_files(
             }
         };
 
-        // A restore counts as an access, but Lustre does not record its time. Only the index has it.
+        // A restore counts as an access. Lustre does not record the time of a restore, so take it from the
+        // index.
         file.attributes.restored = row.and_then(|row| row.entry.attributes.restored);
 
         match decider.decide_from_lustre(&file) {
@@ -117,8 +118,8 @@ pub(super) fn mark_copies_for_removal(
                 ports.index.drop_record_if_copy_state_is(file.fid, file.copy)?;
                 results.skip(candidate, Reason::NotDeleted);
             }
-            // The index has seen the file alive after its deletion, so the MDT lost that deletion in a crash.
-            // The indexer will record the new one, with a new grace period.
+            // The indexer has seen the file exist after the recorded deletion, so the MDT lost that deletion
+            // in a crash. The indexer will record the second deletion, with a new grace period.
             Ok(Lookup::Gone) if living_row.is_some() => {
                 results.postpone(candidate, "the file was deleted again")
             }

@@ -30,8 +30,8 @@ struct CheckedFile {
     copy_check: Result<CopyCheck>,
 }
 
-/// Releases the files whose copies are safe, and returns them as they were before. A file whose copy is bad
-/// or outdated is marked as dirty instead, so that it is archived again.
+/// Releases the files whose copies are safe, and returns them with their attributes from before the release.
+/// A file whose copy is bad or outdated is marked as dirty instead, so that it is archived again.
 ///
 /// Lustre cannot make a release depend on a path or an xattr. A user can therefore still protect a file after
 /// the last check, and such a file is restored at the end.
@@ -84,7 +84,8 @@ fn keep_files_with_safe_copies(
 ) -> Result<Vec<Inspected>> {
     let ports = context.ports;
 
-    // If this takes long, it also reads the files from Lustre again, and drops those that have changed.
+    // If the checks take long, `check_copies` also reads the files from Lustre again, and leaves out the
+    // files that have changed.
     let checked = check_copies(context, files, results)?;
 
     // The daemon is queried last, to keep the time short in which a remove request can arrive unnoticed.
@@ -113,8 +114,8 @@ fn keep_files_with_safe_copies(
     Ok(safe)
 }
 
-/// Looks for the copy of each file in its archive. If that is slow, this also drops the files that have
-/// changed meanwhile.
+/// Looks for the copy of each file in its archive. If the lookups take long, the files are read from Lustre
+/// again, and those that have changed are left out of the result.
 fn check_copies(
     context: &Context<'_>,
     files: Vec<Inspected>,

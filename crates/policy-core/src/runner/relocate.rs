@@ -16,8 +16,8 @@ use crate::placement::{can_drop, next_operation};
 use crate::policy::Action;
 use crate::ports::{Lookup, Operation, Outcome, Result};
 
-/// Performs one operation per file, and returns the changed files as they were before. A file that needs
-/// several operations gets the next one in the next run.
+/// Performs one operation per file. Returns the files that it has changed, with their attributes from before
+/// the operation. A file that needs several operations gets the next one in the next run.
 pub(super) fn relocate(
     context: &Context<'_>,
     files: Vec<(Candidate, Details)>,

@@ -57,8 +57,9 @@ impl Requests {
         Ok(())
     }
 
-    /// Returns how many requests may be submitted now, at most `BATCH_FILES`. Zero is a normal wait for
-    /// unfinished requests. An error is a reason that the status shows for the blocked rule.
+    /// Returns how many requests may be submitted now, at most `BATCH_FILES`. Zero means that the rule must
+    /// wait for unfinished requests, which is normal. An error means that the rule is blocked, and the status
+    /// shows the reason.
     pub(super) fn capacity(&self, context: &Context<'_>, load: &Load) -> std::result::Result<usize, Blocked> {
         let rule = context.decider.rule;
         if !load.dispatching {
@@ -68,8 +69,9 @@ impl Requests {
             return Err(Blocked::ArchivePaused);
         }
 
-        // Requests go to the MDT, which delivers them to the HSM daemon. Only the newest one shows whether
-        // that still works: an older one can be missing because the MDT has dropped it as unnecessary.
+        // Requests go to the MDT, which delivers them to the HSM daemon. Check only the newest request to see
+        // whether this delivery still works. An older request can be missing because the MDT has dropped it
+        // as unnecessary.
         let now = context.ports.clock.now().mono;
         if self.unfinished.last().is_some_and(|newest| newest.is_delivery_overdue(now)) {
             return Err(Blocked::Undelivered);
@@ -101,7 +103,8 @@ impl Requests {
             return Err(Blocked::SlotsReserved);
         }
 
-        // The daemon cannot count undelivered requests, so each rule takes only its share of the free slots.
+        // The daemon's count lacks the requests that the MDT has not yet delivered to it, so a rule cannot
+        // see those of other rules. Each rule therefore takes only its share of the free slots.
         let rule_count = context.decider.policy.rules.iter().filter(|rule| rule.action.needs_mover()).count();
         let undelivered = self.unfinished.iter().filter(|request| !request.is_delivered()).count();
         let own_slots = free_slots.div_ceil(rule_count.max(1));

@@ -48,7 +48,8 @@ impl<'a> StepResults<'a> {
         self.read_again(file.fid);
     }
 
-    /// Like [`Self::done`], for a change of which the indexer learns in another way.
+    /// Like [`Self::done`], but does not queue the file to be read again. Use it if the indexer learns of the
+    /// change in another way.
     pub(super) fn count_as_done(&mut self, file: &Candidate) {
         tracing::debug!(rule = self.rule.name, fid = %file.fid, "{} succeeded", self.rule.action.name());
         self.report.done.add_file(file.size);

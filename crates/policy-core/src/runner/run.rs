@@ -33,7 +33,8 @@ pub(super) struct Run {
 /// The files for one step of a run.
 struct Batch {
     files: Vec<Candidate>,
-    /// The number of candidates from which `files` were chosen. None of them is needed again.
+    /// The number of candidates from which `files` were chosen. The run removes all these candidates from its
+    /// queue after the batch.
     examined_candidates: usize,
 }
 
@@ -169,9 +170,9 @@ impl Run {
         self.candidates.first(count)
     }
 
-    /// Returns the next files to act on, and the number of candidates that the caller can then remove. A
-    /// watermark run passes over files whose OSTs have enough space by now, and takes no more files than it
-    /// needs.
+    /// Returns the next files to act on, and the number of candidates that the caller can then remove from
+    /// the queue. A watermark run passes over files whose OSTs have enough space by now, and takes no more
+    /// files than it needs.
     fn next_batch(&self, context: &Context<'_>) -> Result<Batch> {
         let next = self.next_candidates(context.decider.rule.limits.parallel);
         let count = next.len();

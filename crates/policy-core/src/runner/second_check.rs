@@ -90,8 +90,8 @@ fn restore_if_protected(
         return Ok(());
     }
 
-    // Judge the file as if it were not released. Its former layout is unknown, and any doubt leads to a
-    // restore.
+    // Judge the file as if it were not released. The layout from before the release is unknown. The file is
+    // restored unless the rule certainly still selects it.
     file.attributes.hsm.flags &= !HS_RELEASED;
     file.attributes.layout = None;
     if context.decider.decide_from_lustre(&file) == Verdict::Eligible {

@@ -220,7 +220,7 @@ impl Selection {
                 self.indexed_files += 1;
             }
 
-            // An unknown attribute of a deleted file stays unknown.
+            // A deleted file cannot be read again, so an unknown verdict does not make it a candidate.
             let verdict = decider.decide_for_deleted(file, changes_applied_until);
             if let Verdict::NotBefore(_) = verdict {
                 self.nominated.waiting.add_file(file.attributes.size);
@@ -348,8 +348,8 @@ fn take_needed_candidates(
     Ok(())
 }
 
-/// Returns how many of `indexed_files` one run may take. `taken` files have already used a part of the share,
-/// and have left the index.
+/// Returns how many of `indexed_files` one run may act on. `taken` is the number of files that earlier runs
+/// have acted on and that have left the index. These files count against `max_share` too.
 pub(super) fn file_limit(indexed_files: u64, taken: u64, limits: &Limits) -> usize {
     let share = (indexed_files.saturating_add(taken) as f64 * limits.max_share_percent / 100.0) as usize;
     limits.max_files.min(share.max(MIN_SHARE_FILES).saturating_sub(taken as usize))

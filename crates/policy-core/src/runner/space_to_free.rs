@@ -14,9 +14,11 @@ use crate::policy::{Action, Watermark};
 use crate::ports::{Error, Result};
 use crate::time::Timestamp;
 
-/// A change of the usage counts as no change if it is less than the expected bytes divided by this number.
+/// A change of the usage is ignored if it is less than the space that should have been freed, divided by this
+/// number.
 const TOLERANCE_DIVISOR: u64 = 10;
-/// An OST need not report a change that is less than its capacity divided by this number.
+/// A change that is less than the capacity divided by this number may not show in the usage that the OSTs
+/// report.
 const PRECISION_DIVISOR: u64 = 10_000;
 /// After this time, a rule tries again on OSTs that have freed no space.
 const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
@@ -26,7 +28,8 @@ const UNFREED_RETRY_DELAY: Duration = Duration::from_secs(86_400);
 pub struct SpaceToFree {
     group_of: BTreeMap<OstIndex, usize>,
     groups: Vec<OstGroup>,
-    /// The `pools` of a mirror rule. Such a rule frees only one surplus mirror of a file at a time.
+    /// The `pools` of a mirror rule. Such a rule keeps one mirror in each of these pools, and drops only one
+    /// surplus mirror of a file at a time.
     kept_mirrors: Option<Vec<Option<String>>>,
 }
 
@@ -160,8 +163,9 @@ impl SpaceToFree {
         self.count_as_freed(&file.attributes, file.allocated_bytes.map_or(size, |bytes| bytes.min(size)));
     }
 
-    /// Counts space that will be freed later, and whose OSTs are unknown. Each group gets a share by its
-    /// size. `bytes` is all such space, so a further call does not count it twice.
+    /// Counts space that will be freed later, and whose OSTs are unknown. The space is divided among the
+    /// groups in proportion to their capacities. `bytes` is the total of such space, so repeating the call
+    /// counts nothing twice.
     pub(super) fn count_as_pending(&mut self, bytes: u64) {
         let capacity: f64 = self.groups.iter().map(|group| group.capacity as f64).sum();
         for group in &mut self.groups {

@@ -101,7 +101,8 @@ impl CatalogStatus {
 fn waiting_since(state: &CatalogState, index: &IndexStatus, is_scan_only: bool) -> Option<Timestamp> {
     match state.last {
         // In scan-only mode, a catalog is only as current as the last scan, and the administrator has chosen
-        // `scan_interval`. The wait therefore starts when the last catalog was written.
+        // `scan_interval`. The time until the next catalog is overdue therefore counts from when the last
+        // catalog was written.
         Some(last) if is_scan_only => Some(last.written),
         Some(last) => Some(last.current_until),
         None if state.error.is_some() => state.since,

@@ -121,7 +121,8 @@ pub struct ChangelogStatus {
     pub user_lost: bool,
     /// The index of the last record read.
     pub last_record: Option<u64>,
-    /// The time since the reader last reached the end. A client cannot query the number of unread records.
+    /// The time since the reader last reached the end of the changelog. A client cannot query the number of
+    /// unread records.
     pub lag_seconds: u64,
     /// The last gap in this changelog. Null once a scan has brought the index up to date again.
     pub gap: Option<Gap>,

@@ -13,7 +13,8 @@ use crate::file::FileType;
 use crate::ports::{Index, Result, Transaction};
 use crate::time::Uptime;
 
-/// Deletions in the same or in adjacent periods can belong to one tree.
+/// Deletions are grouped into periods of this length. Files that were deleted in the same period or in
+/// adjacent periods may belong to one deleted tree.
 const PERIOD: Duration = Duration::from_secs(86_400);
 
 /// No path has this many components. The limit ends the search if the parents in the records form a cycle.
@@ -108,8 +109,8 @@ impl Expiry {
         index.commit(&Transaction { expire_deleted, ..Transaction::default() })
     }
 
-    /// Returns those of `files` that neither are in `directories_with_copies`, nor were deleted below one of
-    /// them.
+    /// Returns the FIDs of the `files` that are outside all `directories_with_copies`. A file is inside if it
+    /// is one of these directories, or was deleted from anywhere below one of them.
     fn outside_trees_with_copies(&self, files: &[&Deleted], index: &dyn Index) -> Result<Vec<Fid>> {
         // Each element is a file, and the directory above it that is tested next.
         let unknown = files.iter().filter(|file| !self.directories_with_copies.contains(&file.fid));

@@ -1,7 +1,8 @@
 //! A year of daily usage per user, group and project.
 //!
 //! Each day has one document per kind of owner, which the last complete survey of that day has written. The
-//! documents form a ring, so their number is fixed, and a wrong clock spoils only the days that it lasts.
+//! documents form a ring, so their number is fixed. A wrong clock spoils only as many documents as the fault
+//! lasts in days.
 
 use std::ops::RangeInclusive;
 

@@ -164,8 +164,8 @@ impl Pass {
             }
             headline.covered.add_file(entry.fid, file.size, since);
 
-            // A rule with a condition on an age selects a file only long after it was written. The file is
-            // therefore overdue only if a rule would already have selected it at `overdue_since`.
+            // A rule that tests the age of files may select a file only long after the file was written. The
+            // file is therefore overdue only if a rule would already have selected it at `overdue_since`.
             if let Some(overdue_since) = overdue_since
                 && since <= overdue_since
                 && is_selected_by_archive_rule(&config.policy, entry, overdue_since, &mut self.paths, index)?
@@ -249,7 +249,7 @@ impl Pass {
     }
 }
 
-/// Returns whether an archive rule selects a file under its indexed name. A file counts as covered if that
+/// Returns whether an archive rule selects a file under its indexed name. Also returns `true` if the result
 /// depends on an attribute that the index lacks, because a missed alert is worse than a needless one.
 fn is_selected_by_archive_rule(
     policy: &Policy,
@@ -262,7 +262,7 @@ fn is_selected_by_archive_rule(
         return Ok(false);
     }
 
-    // The path is built only if the name alone does not decide, because that needs queries.
+    // Building the path needs queries, so first try to decide from the name alone.
     let verdict = match best_archive_verdict(policy, entry, None, now) {
         Some(Verdict::Unknown) => best_archive_verdict(policy, entry, paths.of(entry, index)?, now),
         verdict => verdict,

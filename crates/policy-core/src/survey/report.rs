@@ -38,7 +38,8 @@ impl Report {
     }
 }
 
-/// The regular files in the index, grouped in several ways. This names no file or directory.
+/// The regular files in the index, grouped in several ways. The result contains no names of files or
+/// directories.
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct Profiles {
     /// The start of the survey. All ages are relative to it.

@@ -48,8 +48,8 @@ impl Server {
         let Url { mut config, root_certificates } =
             Url::parse(&files::read_secret(url_file)?).map_err(|error| FileError::new(url_file, error))?;
 
-        // A server that has failed must be noticed soon, and among several hosts only the writable one is of
-        // use.
+        // Set timeouts and keepalives, so that a failed server is noticed soon. If the URL has several hosts,
+        // connect only to the one that accepts writes.
         let connect_timeout = config.get_connect_timeout().copied().unwrap_or(CONNECT_TIMEOUT);
         config
             .application_name("coordinatool-policy")

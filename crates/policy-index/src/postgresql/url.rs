@@ -50,7 +50,8 @@ impl Url {
             return Err(InvalidUrl::UnescapedCharacter);
         }
 
-        // The client library does not know all TLS options, so it gets only the others.
+        // The client library does not support all TLS options, so remove `sslmode` and `sslrootcert` before
+        // it parses the URL.
         let Options { ssl_mode, root_certificates, others } = Options::parse(query)?;
         let mut config: Config = format!("{address}?{}", others.join("&")).parse()?;
         if config.get_hosts().is_empty() {
@@ -65,8 +66,8 @@ impl Url {
     }
 }
 
-/// The options of a URL. The client library knows neither `sslrootcert` nor the modes that verify a
-/// certificate, so it gets only the others.
+/// The options of a URL. The client library supports neither `sslrootcert` nor the values of `sslmode` that
+/// verify a certificate. Only the options in `others` are therefore passed to it.
 #[derive(Default)]
 struct Options<'a> {
     ssl_mode: Option<SslMode>,

@@ -132,8 +132,8 @@ impl<'a> RawRecord<'a> {
 
         let mut xattr = None;
         if flags & CLF_EXTRA_FLAGS != 0 {
-            // Each bit adds a further extension. An unknown one has an unknown length, so the names cannot be
-            // found.
+            // Each bit adds a further extension. If a bit is unknown, so is the length of its extension, and
+            // the file names after the extensions cannot be found.
             let extra_flags = u64_at(bytes, names_offset)?;
             let has_unknown_extension = extra_flags >> EXTRA_BYTES.len() != 0;
             if has_unknown_extension {

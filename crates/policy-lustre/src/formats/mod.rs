@@ -35,7 +35,8 @@ fn fid_at(bytes: &[u8], offset: usize) -> Option<Fid> {
     Some(Fid::new(u64_at(bytes, offset)?, u32_at(bytes, offset + 8)?, u32_at(bytes, offset + 12)?))
 }
 
-/// Returns the text before the first NUL, if there is one.
+/// Returns the text before the first NUL, or the whole text if there is no NUL. Returns `None` for invalid
+/// UTF-8.
 fn text(bytes: &[u8]) -> Option<&str> {
     str::from_utf8(bytes.split(|byte| *byte == 0).next()?).ok()
 }

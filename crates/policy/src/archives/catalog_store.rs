@@ -61,7 +61,8 @@ impl OwnedCatalogs<'_> {
 
 impl CatalogDestination for OwnedCatalogs<'_> {
     fn check_owner(&self) -> Result<u128> {
-        // Like a mover, this records the owner of an archive that has copies of this file system.
+        // As in a mover, the probe records this file system as the owner of a destination that has none,
+        // unless the copies in the destination seem to come from another file system.
         self.archive.probe_destination(self.index, Adopt::IfItHoldsCopies).map_err(archive_error)?;
 
         let DestinationCatalogs(destination) = self.store_to_change()?;

@@ -101,7 +101,7 @@ impl Destinations {
 
     /// Returns the newest copy that fits `expected` in the archive `id`, or in all archives if `id` is
     /// unspecified. The checksums of the data are not verified. A damaged copy is an error only if there is
-    /// no good one, whereas an unreadable destination always is.
+    /// no good copy. An unreadable destination is always an error.
     fn newest_copy_matching(
         &self,
         fid: Fid,
@@ -165,8 +165,8 @@ impl Destinations {
             problems.extend(findings.into_iter().filter_map(|finding| finding.result.err()));
         }
 
-        // A bad copy makes the engine archive the file again. An unavailable destination is no reason for
-        // that.
+        // A bad copy makes the engine archive the file again. An unavailable destination must not have that
+        // effect, so return an error for it.
         let text = problems.iter().map(ToString::to_string).collect::<Vec<_>>().join("; ");
         if problems.iter().all(archive::Error::is_missing_or_damaged) {
             Ok(CopyCheck::Bad(text))

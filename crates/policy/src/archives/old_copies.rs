@@ -148,7 +148,7 @@ impl KnownDestinations {
     }
 }
 
-/// What a new file needs from the archive of its own file system.
+/// How a recovered file is attached to its old copy in the archive of the target file system.
 pub enum Attachment {
     /// The copies are those of another file system, so no request can remove them.
     Nothing,

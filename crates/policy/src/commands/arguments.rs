@@ -26,7 +26,8 @@ pub(super) enum Error {
     OutsideMount,
 }
 
-/// Returns the path relative to the root of the file system. A user's link stays in it as a plain name.
+/// Returns the path relative to the root of the file system. A symbolic link that a user could have made is
+/// not followed, and stays in the path as an ordinary component.
 pub(super) fn relative_to(mount: &Path, path: &Path) -> Result<Vec<u8>, Error> {
     let root = mount.canonicalize()?;
     let absolute = std::path::absolute(path)?;

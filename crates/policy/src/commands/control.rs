@@ -37,8 +37,8 @@ pub(super) fn enable(RuleOptions { rule: name, engine: options }: &RuleOptions) 
     let running = find_rule(&status, name)?;
     let file = options.common.policy.as_deref();
 
-    // Approve the rule as the policy file defines it, because that is the version that `preview` shows. The
-    // approval must not apply to another version that the engine has loaded.
+    // Approve the rule as the policy file defines it, because that is the version that `preview` shows. If
+    // the engine has loaded a different version, the approval must not apply to it.
     let definition = if file.is_some() || (options.socket.is_none() && options.remote.server.is_none()) {
         let policy = load_policy(file)?.policy;
         let rule = policy.rules.iter().find(|rule| rule.name == *name);

@@ -72,8 +72,8 @@ fn describe_staleness(site: &Site, indexer: &IndexerState) -> Option<String> {
 
 /// Waits until the index has all deletions from before this call, with their final paths.
 ///
-/// Returns at once without changelogs. Fails if the engine is stopped or behind, and at the latest after
-/// `MAX_DELAY`.
+/// Returns at once if the engine reads no changelogs. Fails if the engine is stopped or behind, or if the
+/// wait exceeds `MAX_DELAY`.
 pub(super) fn wait_for_recent_deletions(site: &Site) -> Result<()> {
     if site.config.changelog_user == ChangelogUser::None {
         return Ok(());

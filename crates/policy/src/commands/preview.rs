@@ -200,7 +200,7 @@ impl<'a> Preview<'a> {
         }
     }
 
-    /// Explains why the next run takes other files than those that match.
+    /// Explains why the files of the next run differ from the files that match the rule.
     fn notes(&self) -> Vec<String> {
         let mut notes = Vec::new();
         if let Some(level) = &self.watermark {

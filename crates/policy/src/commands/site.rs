@@ -53,7 +53,7 @@ impl Site {
         Self::with_config(load_policy(policy)?)
     }
 
-    /// For the commands that do not use the rules, and must work whatever is wrong with them.
+    /// Opens the site without reading the rules, for commands that must work even if the rules are invalid.
     pub(super) fn open_ignoring_rules(policy: Option<&Path>) -> Result<Self> {
         Self::with_config(load_settings(policy)?)
     }
@@ -89,7 +89,7 @@ impl Site {
         FilePath(if path.is_empty() { mount.to_owned() } else { mount.join(OsStr::from_bytes(path)) })
     }
 
-    /// Names a file whose path is unknown by its FID.
+    /// Returns the absolute path of a file, or its FID if the path is unknown.
     pub(super) fn path_or_fid(&self, path: Option<&[u8]>, fid: Fid) -> FilePath {
         path.map_or_else(|| FilePath(fid.to_string().into()), |path| self.absolute(path))
     }

@@ -11,7 +11,7 @@ use coordinatool_policy_core::ports::{Actions, Error, Result};
 use super::engine::Engine;
 use super::term::Term;
 
-/// The settings of the writer for one destination.
+/// The settings of the worker that writes catalogs to one archive destination.
 #[derive(Debug, Clone, PartialEq)]
 pub(super) struct CatalogJob {
     pub destination: String,

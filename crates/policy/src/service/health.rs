@@ -14,7 +14,7 @@ struct Entry {
 }
 
 impl Entry {
-    /// A step that hangs now matters more than the error of an earlier one.
+    /// If the current step hangs, reports the hang instead of the error of an earlier step.
     fn problem(&self, worker: &str, now: Instant) -> Option<Problem> {
         if let Some((started, max_time)) = self.step
             && now - started > max_time

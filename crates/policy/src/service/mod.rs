@@ -66,8 +66,9 @@ fn system_failure(error: impl Display) -> Failure {
 }
 
 /// Starts the API and the supervisor, and runs until a stop signal. SIGHUP requests a reload. systemd is told
-/// that the service is ready without waiting for this engine to become the active one. At the end, the
-/// workers get at most `STOP_TIMEOUT`. A purge and running undeletes get time to end.
+/// that the service is ready without waiting for this engine to become the active one. After the stop signal,
+/// this waits at most `STOP_TIMEOUT` for the workers. It then waits for a running purge and for running
+/// undeletes.
 async fn serve(engine: &Arc<Engine>) -> io::Result<()> {
     let mut stop = std::pin::pin!(service::stop()?);
     let mut hangups = signal(SignalKind::hangup())?;

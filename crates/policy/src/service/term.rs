@@ -48,7 +48,8 @@ impl Term {
             return Ok(StartOutcome::Standby("another engine has locked the index".to_owned()));
         };
         let identity = lustre.identity()?;
-        // This binds a new index to the file system, and rejects the index of another one.
+        // Creating an indexer binds a new index to this file system, and fails if the index belongs to
+        // another file system.
         Indexer::new(
             indexer::Settings { file_system: identity.clone(), mdts: Vec::new(), scan_interval: None },
             indexer::Ports { index: &index, file_system: lustre, clock: &engine.clock },

@@ -43,7 +43,8 @@ impl Workers {
         }
     }
 
-    /// Skips a job whose predecessor is still running, because both would write the same document.
+    /// Starts a worker for each job that has none. Skips a job while an earlier worker of the same name is
+    /// still running, because both workers would write the same document.
     pub(super) fn start_missing(
         &mut self,
         jobs: Vec<Job>,
@@ -65,7 +66,7 @@ impl Workers {
     pub(super) fn stop_all(&mut self) {
         self.stop_others(&[]);
         for handle in std::mem::take(&mut self.0).into_values() {
-            // A panic has already ended the process.
+            // `join` cannot fail here, because a panic in the thread would have ended the whole process.
             let _ = handle.thread.join();
         }
     }

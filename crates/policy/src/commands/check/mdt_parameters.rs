@@ -42,8 +42,8 @@ impl MdtParameters {
     /// checked only if the policy has a user for this MDT, and its mask is skipped if that user is not
     /// registered. `name` is the MDT's full name, such as `lustre-MDT0000`.
     pub(super) fn check(&self, config: &Config, mdt: MdtIndex, name: &str, findings: &mut Findings<'_>) {
-        // With this parameter, the MDT removes a copy at once, however long the `grace` of a remove rule
-        // would keep it.
+        // With `remove_archive_on_last_unlink`, the MDT removes a copy as soon as its file is deleted,
+        // regardless of the `grace` of a remove rule.
         let has_grace_period =
             config.policy.rules.iter().any(|rule| matches!(rule.action, Action::Remove { .. }));
         if has_grace_period && is_set(&self.remove_archive_on_last_unlink) {
@@ -72,8 +72,8 @@ impl MdtParameters {
                 "changelog_user: {name} has no user {user}; run `lctl --device {name} changelog_register`"
             );
             findings.error("changelog_user", message);
-            // The mask is not checked: without a user it shows only MARK, and registering one adds the
-            // default types.
+            // Do not check the changelog mask. Without a registered user, the mask shows only MARK.
+            // Registering a user adds the default record types.
             return;
         }
 

@@ -25,7 +25,7 @@ pub(in crate::commands) struct Report<'a> {
     pub(super) options: &'a DuReportOptions,
     pub(super) mount: &'a Path,
     pub(super) now: Timestamp,
-    /// The start of the survey, if the numbers are from one.
+    /// The start of the survey from which the numbers come. `None` if they do not come from a survey.
     pub(super) surveyed: Option<Timestamp>,
     pub(super) is_complete: bool,
     pub(super) content: Content,

@@ -12,7 +12,8 @@ use crate::commands::Result;
 use crate::commands::site::Site;
 use crate::setup;
 
-/// Reads the whole index, and can wait for Lustre. The call opens both by itself, as a command does.
+/// Reads the whole index, and can wait for Lustre. Like a command, this function opens the index and Lustre
+/// itself.
 pub(crate) fn preview_rule(config: Config, rule: &Rule) -> coordinatool_base::error::Result<RulePreview> {
     Site::with_config(config).and_then(|site| count(&site, rule)).map_err(|error| error.message.into())
 }

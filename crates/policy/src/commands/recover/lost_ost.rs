@@ -67,8 +67,8 @@ pub(super) fn run(site: &mut Site<'_>) -> Result<Exit> {
     Ok(report.finish())
 }
 
-/// A file on a working OST can be open for writing without being marked as dirty yet, and would lose that
-/// data.
+/// Fails if one of `lost_osts` responds. A file on a working OST can be open for writing and not yet be
+/// marked as dirty. Replacing that file with its copy would lose the new data.
 fn check_that_osts_are_down(site: &Site<'_>, lost_osts: &[OstIndex]) -> Result<()> {
     for ost in site.lustre.osts()? {
         if lost_osts.contains(&ost.index) && (ost.used_bytes > 0 || ost.available_bytes > 0) {

@@ -152,7 +152,8 @@ impl<'a> Site<'a> {
     }
 }
 
-/// Recovers the tree of a catalog, or else the one that the copies show.
+/// Recovers the tree that a catalog describes. Without a catalog, derives the tree from the paths that are
+/// stored with the copies.
 fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) -> Result<Exit> {
     let options = site.options;
     let subtree = subtree(options.path.as_deref())?;
@@ -206,8 +207,8 @@ fn recover_from(site: &mut Site<'_>, location: &str, archive: &dyn Destination) 
     Threads { site, copies, report }.run(&plan, tree, entries)
 }
 
-/// Returns the number of files and directories that are to come back. Fails if there is none, before anything
-/// is created for a mistyped path.
+/// Returns the number of files and directories that are to come back. Fails if the number is zero, so that a
+/// mistyped path creates nothing.
 fn count_selected(
     plan: &Options,
     tree: &Tree,

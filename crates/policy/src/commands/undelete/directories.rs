@@ -38,11 +38,13 @@ pub(super) struct Directories<'a> {
 struct Directory {
     fid: Fid,
     owner: u32,
-    /// Present if this or an interrupted command has recreated the directory.
+    /// Present if the directory was recreated, either by this command or by an earlier one that was
+    /// interrupted.
     record: Option<Deleted>,
 }
 
-/// The directory from which a file was deleted. It has been deleted too, or exists under some name.
+/// The directory from which a file was deleted. The directory may have been deleted too, or may still exist
+/// under any name.
 struct Original {
     parent: Fid,
     attributes: Attributes,
@@ -242,7 +244,8 @@ impl<'a> Directories<'a> {
         Ok(fid)
     }
 
-    /// Stores the new FID in the record of the deleted directory, so that a repeated command recognizes it.
+    /// Stores the new FID in the record of the deleted directory, so that a repeated command recognizes the
+    /// recreated directory.
     fn mark_as_undeleting(&self, directory: Directory) -> Result<Directory> {
         if let Some(record) = &directory.record {
             self.site.index.swap_copy_state(
@@ -266,8 +269,8 @@ impl<'a> Directories<'a> {
         Original { parent: Fid::default(), attributes, record: None }
     }
 
-    /// Finishes the directories that no path after `last_path` can be in, or all if it is `None`. Returns the
-    /// errors.
+    /// Finishes each directory that cannot contain a path that sorts after `last_path`. If `last_path` is
+    /// `None`, finishes all directories. Returns the errors.
     pub(super) fn finish_before(&mut self, last_path: Option<&[u8]>) -> Vec<ports::Error> {
         let mut errors = Vec::new();
         for (path, directory) in std::mem::take(&mut self.unfinished).into_iter().rev() {

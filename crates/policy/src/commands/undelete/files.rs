@@ -122,9 +122,9 @@ impl FileRecreator<'_> {
         })
     }
 
-    /// Recreates the deleted `file` at `target`, or predicts the result in a dry run. It need not have a
-    /// copy. `name_record` is the record of the name that comes back: that of `file` itself, or of one of its
-    /// hard links.
+    /// Recreates the deleted `file` at `target`, or predicts the result in a dry run. The file need not have
+    /// an archive copy. `name_record` is the record of the name that comes back: that of `file` itself, or of
+    /// one of its hard links.
     fn recreate_deleted_file(
         &self,
         name_record: &Deleted,

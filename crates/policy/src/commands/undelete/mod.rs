@@ -193,8 +193,8 @@ fn newest_versions(
     })
 }
 
-/// Takes the further records with the path of `newest`. Returns the newest of all, and the others, newest
-/// first.
+/// Consumes the following records that have the same path as `newest`. Returns the newest of all these
+/// versions, and a list of the older versions, newest first.
 fn take_versions(mut newest: Deleted, records: &mut Peekable<Records<'_>>) -> (Deleted, Vec<Deleted>) {
     let mut older = Vec::new();
     while let Some(Ok(mut other)) =
@@ -245,13 +245,14 @@ fn recreate_all(
     let recreator = FileRecreator { site, archives: &archives, options };
     loop {
         let batch = items.by_ref().take(BATCH_PATHS).collect::<ports::Result<Vec<_>>>()?;
-        // A user holds this lock for one batch only, so that an administrator never waits longer.
+        // The undelete of an ordinary user holds this lock for one batch only, so that an administrator waits
+        // for one batch at most.
         let needs_lock = site.requester.is_some() && !options.dry_run;
         let _batch_lock = if needs_lock { Some(site.lustre.lock_undelete_batch()?) } else { None };
         recreate_batch(&batch, &mut directories, &recreator, &mut report);
 
-        // Creating an entry changes the times of its directory, so these are set only when no later path can
-        // be in it. The final batch is empty, and finishes all directories.
+        // Creating an entry changes the times of its directory, so set the times only when no remaining path
+        // can be in that directory. The final batch is empty, and finishes all directories.
         let last_path = batch.last().map(|item| item.target.as_slice());
         for error in directories.finish_before(last_path) {
             warn(&error.to_string());
@@ -273,8 +274,8 @@ fn recreate_batch(
 ) {
     let mut files: Vec<&PathToRecreate> = Vec::new();
     for item in batch {
-        // A deleted file can have replaced a directory of the same name. Recreate that file first, before the
-        // entries of the old directory take its name for their parent.
+        // A deleted file may have replaced a directory at the same path. Recreate that file first. Otherwise
+        // the old directory would be recreated for its entries, and would occupy the path.
         if files.iter().any(|file| paths::is_at_or_below(&item.target, &file.target)) {
             recreate_files(recreator, std::mem::take(&mut files), report);
         }

@@ -182,8 +182,9 @@ impl<'a> RecordFilter<'a> {
         Ok(owner == Some(self.requester.uid()) && may_learn(&mut view, self.start, directory)?)
     }
 
-    /// Returns the path that the file would have now, if the user could then find it. The directories are
-    /// followed by FID, because their names can have passed to other directories.
+    /// Returns the path that the file would have now if it had not been deleted. Returns `None` if the user
+    /// could not find the file at that path. The directories are followed by FID, because other directories
+    /// may have their names by now.
     fn present_path(&mut self, record: &Deleted, depth: usize) -> ports::Result<Option<Vec<u8>>> {
         let Some((_, name)) = record.path.as_deref().map(paths::split) else { return Ok(None) };
         let Some(Place { mut path, permissions }) = self.place(record.parent, depth)? else {

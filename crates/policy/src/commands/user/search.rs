@@ -135,8 +135,8 @@ impl Requester {
         Ok(site.lustre.entry_at(path)?.is_some_and(|entry| entry.fid == fid))
     }
 
-    /// Returns whether a walk from `start` would find the file at `path`, which is the one that the index
-    /// has.
+    /// Returns whether a walk from `start` would find the file at `path`. `path` is the file's path according
+    /// to the index.
     pub(in crate::commands) fn may_see_at(
         &self,
         site: &Site,
