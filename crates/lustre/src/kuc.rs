@@ -496,7 +496,8 @@ impl PipeReader {
         let mut health = self.mount.health();
         health.unregistered = None;
         health.registered_at = Some(started_at);
-        // No coordinator is stopped, because a stopped coordinator would have rejected the registration.
+        // The registration has succeeded, so all HSM coordinators are running. A stopped one would have
+        // rejected it.
         health.stopped_mdts.clear();
     }
 

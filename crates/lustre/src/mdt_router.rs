@@ -17,7 +17,8 @@ use super::mdt_queue::{Execute, MdtQueue};
 
 /// Number of concurrent sequence lookups.
 const LOOKUP_THREADS: usize = 4;
-/// Maximum number of cached sequences. One sequence covers about 100,000 files created by one client.
+/// Maximum number of FID sequences whose MDT is cached. One sequence covers about 100,000 files created by
+/// one client.
 const MAX_CACHED_SEQUENCES: usize = 100_000;
 /// Maximum number of calls that wait for a sequence lookup.
 const MAX_WAITING_CALLS: usize = 8_192;

@@ -47,7 +47,7 @@ pub enum MountError {
         path: PathBuf,
         /// The name of the mounted file system.
         found: String,
-        /// The name in the configuration.
+        /// The file system name that the configuration specifies.
         told: String,
     },
     #[error("cannot register as a copytool on {path}: {source}{}", registration_hint(.source))]

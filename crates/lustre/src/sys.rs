@@ -203,7 +203,7 @@ pub(super) fn kill_with_parent(command: &mut Command) {
     let parent = getpid();
     let arm = move || {
         set_parent_process_death_signal(Some(Signal::KILL))?;
-        // The parent may have died before the signal was set.
+        // The parent may have died before the call above, and the kernel then sends no signal.
         if getppid() == Some(parent) { Ok(()) } else { Err(io::Error::from_raw_os_error(libc::ESRCH)) }
     };
     // SAFETY: the closure only makes system calls. It neither allocates nor locks.

@@ -75,7 +75,8 @@ impl Servers {
         address_count
     }
 
-    /// Uses the local host in place of a default name that does not exist.
+    /// Resolves the name of a server. If the server has the default name and that name does not exist, falls
+    /// back to the local host.
     fn resolve_server(&self, server: &Server) -> Result<Vec<Address>, ResolveError> {
         let error = match net::resolve(server) {
             Ok(addresses) => return Ok(addresses),

@@ -83,8 +83,8 @@ pub fn print(root: &Path, fsname: &str, list: HsmList) -> Result<(), ListError> 
     let mut output = BufWriter::with_capacity(BUFFER_BYTES, io::stdout().lock());
     for (path, file) in files {
         if let Err(source) = copy_parameter(&path, file, &mut output) {
-            // Discard the buffer: while nothing has been printed, the server can still respond with the
-            // cause.
+            // Discard the buffered output. If nothing has been printed yet, the HTTP server can still send an
+            // error response that gives the cause.
             drop(output.into_parts());
             return Err(ListError::Read { path, source });
         }

@@ -108,7 +108,7 @@ fn why_logs_are_forbidden(access: LogAccess, role: Option<Role>) -> &'static str
     }
 }
 
-/// The paths that a client may request.
+/// Which URL paths a client may request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum Access {
     Metrics,

@@ -47,7 +47,7 @@ pub struct User {
     pub uid: u32,
     /// The primary and the supplementary groups.
     pub groups: Vec<u32>,
-    /// The names of the user and of these groups.
+    /// The name of the user, and the names of the user's groups.
     pub account_names: Vec<String>,
 }
 
@@ -85,8 +85,8 @@ impl User {
 
     /// Returns whether the user could find the entry `name` of a directory, and read its attributes.
     ///
-    /// Many sites let users pass through the top directories, but not list them. Users can still try their
-    /// own account names there.
+    /// Many sites let users pass through the top directories, but not list them. A user can still guess an
+    /// entry that is named after the user or after one of the user's groups.
     pub fn may_find(&self, name: &[u8], directory: &FilePermissions) -> bool {
         let is_account_name = self.account_names.iter().any(|known| known.as_bytes() == name);
         self.may(Access::SEARCH, directory) && (is_account_name || self.may(Access::READ, directory))

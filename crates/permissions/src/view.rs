@@ -130,8 +130,9 @@ impl UserView {
         self.may_learn_below(&[], path)
     }
 
-    /// Like [`Self::may_learn`], for a user who has supplied the path `start`. The names that `path` shares
-    /// with `start` need only the permission to search.
+    /// Like [`Self::may_learn`], for a user who has supplied the path `start`. The user already knows the
+    /// leading names that `path` shares with `start`. To find these names, the user needs only the permission
+    /// to search their directories, and not the permission to list them.
     pub fn may_learn_below(&mut self, start: &[u8], path: &[u8]) -> io::Result<bool> {
         if let Err(error) = self.directory_for(Access::SEARCH, split(path).0) {
             return match Errno::from_io_error(&error) {
@@ -156,7 +157,8 @@ impl UserView {
             return Err(Errno::ACCESS.into());
         }
 
-        // `..` could leave the tree, and `.lustre/fid` leads to any file without passing its directories.
+        // `..` could leave the tree. `.lustre/fid` leads to any file, and bypasses the permissions of the
+        // directories above that file.
         if name == b".." || name == b"." || (depth == 0 && name == b".lustre") {
             return Err(Errno::ACCESS.into());
         }

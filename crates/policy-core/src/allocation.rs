@@ -14,7 +14,8 @@ use crate::time::Timestamp;
 /// If the MDT's lazy block count is at most this many bytes below the file's size, the file is assumed to
 /// have no holes. This saves a query to the OSTs for each small file.
 const MAX_ASSUMED_BYTES: u64 = 256 << 10;
-/// Clients write dirty pages back after about 30 s, and ZFS then counts them within 5 s.
+/// The time after a write until the OSTs count the new blocks. Clients write dirty pages back after about 30
+/// s, and ZFS includes them in the block count within another 5 s.
 const WRITEBACK_TIME: Duration = Duration::from_secs(60);
 
 /// The bytes in the blocks of a file.

@@ -19,8 +19,8 @@ pub fn mount_id(fd: BorrowedFd<'_>) -> u64 {
 pub struct Mount {
     dir: PathBuf,
     bound: bool,
-    /// A shell that unmounts when its standard input is closed, which also happens if the server gets
-    /// SIGKILL.
+    /// A shell process that unmounts `dir` when its standard input is closed. The input is also closed if the
+    /// server gets SIGKILL.
     guard: Option<Child>,
 }
 

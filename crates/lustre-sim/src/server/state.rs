@@ -309,9 +309,9 @@ impl State {
         }
         let pipes: Vec<_> = receiving.pipes().cloned().collect();
         if pipes.is_empty() {
-            // If only broken pipes remain, the list is lost, but the MDT is told that the delivery succeeded.
-            // Only the first MDT that writes to a broken pipe gets an error and unregisters the copytool. The
-            // other MDTs lose the lists that they send (`libcfs_kkuc_group_put`).
+            // Only the first MDT that writes to a broken pipe gets an error, and unregisters the copytool.
+            // Later deliveries to that pipe are reported as successful, but their lists are lost
+            // (`libcfs_kkuc_group_put`). This happens here if the client has only broken pipes.
             let lost = !receiving.receivers.is_empty();
             let outcome = if lost { Outcome::Accepted } else { Outcome::Failed(Errno::AGAIN) };
             return self.report_later(delivery, outcome);
@@ -392,7 +392,7 @@ impl State {
                 return;
             };
             // EPIPE makes the MDT unregister the client. If another copytool has registered on the client in
-            // the meantime, it must stay registered, so report a transient error instead.
+            // the meantime, that registration must stay. Report a transient error in that case.
             let current = state.clients.get(&client).is_some_and(Client::is_registered);
             let outcome = match outcome {
                 Outcome::Failed(Errno::PIPE) if current => Outcome::Failed(Errno::NOTCONN),

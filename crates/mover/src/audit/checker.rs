@@ -191,7 +191,8 @@ fn add_missing_reference(
     }
     let Some(version) = version_of_all_copies(findings) else { return Ok(()) };
 
-    // Since the check, the name can have gone to another file, and the file can have been archived again.
+    // Two things can have changed since the check: the path can now lead to another file, or the file can
+    // have been archived again.
     let file = open(path)?;
     let references = References::read(&file, fid)?;
     // `expected.size` is `None` only for an empty file.

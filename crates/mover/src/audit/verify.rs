@@ -52,8 +52,8 @@ pub(super) fn run(options: &VerifyOptions) -> Result<ExitCode> {
     let depth = if options.checksum { Depth::Checksum } else { Depth::Length };
     let checker = Arc::new(Checker::new(&options.common, &options.archive, depth, control)?);
 
-    // Keep the file systems open, so that they cannot be unmounted. The remaining files would then appear
-    // deleted.
+    // Keep the file systems open, so that they cannot be unmounted. After an unmount, the remaining files
+    // would appear deleted.
     let roots = walk::roots(&options.paths)?;
     let (mounts, destinations) = open_file_systems(&roots, &checker)?;
 
@@ -224,7 +224,7 @@ impl<'a> Run<'a> {
     }
 }
 
-/// Gives files to the workers at the limited rate.
+/// Gives files to the workers, at most one per `interval`.
 struct Queue {
     walk: Walk,
     interval: Duration,

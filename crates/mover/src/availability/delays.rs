@@ -52,7 +52,7 @@ impl Delays {
 }
 
 /// The restores that went back to the daemon after an error, by the location that has failed. There can be
-/// millions, so only the latest one is kept.
+/// millions of such restores, so only the latest one is kept for each location.
 #[derive(Debug, Default)]
 pub(crate) struct Deferrals(BTreeMap<String, FailureSeries>);
 

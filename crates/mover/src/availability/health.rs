@@ -127,11 +127,12 @@ impl<Thread: Copy + Eq> Health<Thread> {
         self.adoption_permitted_at = Some(now);
     }
 
-    /// Returns `None` if no probe is due. Otherwise, returns in which case the probe may mark the destination
-    /// as an archive.
+    /// Returns `None` if no probe is due. Otherwise, returns the condition under which the probe may mark the
+    /// destination as an archive.
     pub(crate) fn due_probe(&self, now: Mono) -> Option<Adopt> {
-        // A call on a mount that was detached and replaced never returns, so only a new probe can find the
-        // new mount. Each probe that hangs costs a thread, so the intervals grow.
+        // An earlier probe has not returned. If the destination's mount was detached and replaced, that probe
+        // never returns, and only a new probe can reach the new mount. Each hanging probe occupies a thread,
+        // so the interval grows with their number.
         if let Some(latest) = self.probes.last() {
             let interval = HEALTHY_PROBE_INTERVAL * self.probes.len() as u32;
             if now.since(latest.started_at) < interval {
@@ -189,7 +190,8 @@ impl<Thread: Copy + Eq> Health<Thread> {
         self.probed_at = Some(now);
     }
 
-    /// Refuses the call if the destination is unavailable, unless it is part of a probe.
+    /// Records the start of a call. If the destination is unavailable, refuses all calls except those of a
+    /// probe.
     pub(crate) fn begin_call(&mut self, now: Mono, thread: Thread) -> Result<(), Problem> {
         if !self.is_probe(thread)
             && let Some(problem) = self.problem(now)

@@ -25,10 +25,11 @@ use self::watched::Watched;
 
 const CLEAN_INTERVAL: Duration = Duration::from_secs(3600);
 const AVAILABILITY_POLL_INTERVAL: Duration = Duration::from_millis(250);
-/// Younger leftovers may belong to a running request of another mover.
+/// The minimum age at which the leftovers of a crash are deleted from a destination. Newer files may belong
+/// to a running request of another mover.
 const MIN_LEFTOVER_AGE: Duration = Duration::from_secs(24 * 3600);
-/// The name that an alert uses for an unknown old destination. This is the case if no probe shows which old
-/// destination fails, or if the configuration lacks the `old_destination` line.
+/// The name that an alert uses if the failing old destination is unknown. It is unknown if no probe has found
+/// a problem with an old destination, or if the configuration lacks the `old_destination` line.
 const UNKNOWN_OLD_DESTINATION: &str = "an old_destination";
 
 pub(crate) struct ServedArchive {

@@ -85,7 +85,8 @@ fn source_path(
     Ok(Path::new(&archive.first).join(source))
 }
 
-/// The root itself is excluded, because the import would find its own links there.
+/// Returns false for the archive's root itself, because an import of the root would also find the hard links
+/// that the import creates.
 fn is_below_root(source: &Path) -> bool {
     source.file_name().is_some()
         && source.components().all(|part| matches!(part, Component::Normal(_) | Component::CurDir))

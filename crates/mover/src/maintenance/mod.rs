@@ -20,8 +20,8 @@ use crate::{system_failure, user_failure};
 const LIST_PAGE_SIZE: usize = 10_000;
 
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
-    // Accept only one archive per command. A further archive could appear empty only because its file system
-    // is not mounted, and must not be marked by accident.
+    // Accept only one archive per command. With several, one of them could appear empty only because its file
+    // system is not mounted, and would be marked by accident.
     let archive =
         locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
     for (index, destination) in archive.destinations().iter().enumerate() {
@@ -35,8 +35,8 @@ pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> R
     Ok(())
 }
 
-/// Marks the destinations of all selected archives as handed over. After a failure, the remaining
-/// destinations are still marked.
+/// Marks the destinations of all selected archives as handed over. If marking one destination fails,
+/// continues with the others, except with `--abort-on-error`.
 pub(crate) fn hand_over(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     let mount = crate::open_mount(mount)?;
     let mut results = ResultCounter::new(options);

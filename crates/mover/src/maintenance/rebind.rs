@@ -85,7 +85,7 @@ pub(crate) fn rebind(
     counter.finish("rebound")
 }
 
-/// The operands are one old and one new FID, or the name of a list.
+/// Parses the operands of `--rebind`: either an old and a new FID, or the path of a file with such pairs.
 fn read_pairs(operands: &[PathBuf]) -> Result<Vec<(Fid, Fid)>> {
     if let [old, new] = operands {
         return Ok(vec![(parse_fid(&old.to_string_lossy())?, parse_fid(&new.to_string_lossy())?)]);
@@ -118,8 +118,8 @@ fn plan_unless_file_changes<'a>(
     Ok(rebind)
 }
 
-/// Rejects a list in which a line would use the copy that an earlier line has bound to a FID. Old and new
-/// FIDs overlap after a reformat.
+/// Rejects a list in which the new FID of one line appears again in a later line, as the old or the new FID.
+/// This can happen after a reformat, because the new file system uses the same FIDs again.
 fn check_no_fid_is_reused(pairs: &[(Fid, Fid)]) -> Result<(), OrderError> {
     let mut new_fids = HashSet::new();
     for &(old, new) in pairs {

@@ -15,8 +15,8 @@ const READ_BUFFER_BYTES: usize = 64 << 10;
 
 pub(super) struct CoordinatorLink {
     pub shim: Shim,
-    /// If set, warnings are logged at the level `info`, because the mover reconnects on purpose when it
-    /// stops.
+    /// Whether the mover is shutting down. Warnings are then logged at the level `info`, because the mover
+    /// reconnects on purpose during its shutdown.
     pub is_stopping: bool,
     servers: Servers,
     connection: Option<Connection>,
@@ -124,8 +124,8 @@ impl CoordinatorLink {
             Effect::Refused { key } => revoked.push(key),
             Effect::Log { level: Level::Warn, text } if self.is_stopping => log(Level::Info, &text),
             Effect::Log { level, text } => log(level, &text),
-            // These effects are only for other copytools. This mover starts a new attempt for each dispatch,
-            // and has turned `begin_timeout` off.
+            // Only the preload library needs these effects. This mover starts a new attempt for each
+            // dispatch, and has turned `begin_timeout` off.
             Effect::Revived { .. } | Effect::Probe { .. } | Effect::EndAtLustre { .. } => {}
         }
     }

@@ -81,9 +81,9 @@ impl<'a> MainLoop<'a> {
         // The first report is due at once.
         let mut next_tick = Mono::default();
         loop {
-            // First end the requests that have completed, and those that cannot continue. The mailbox
-            // delivers signals and the workers' results. A request that hangs in an unavailable archive goes
-            // back to the HSM daemon, and its thread is abandoned.
+            // First end the requests that have completed, and those that cannot continue. The workers'
+            // results arrive through the mailbox, as do signals. A request that hangs in an unavailable
+            // archive goes back to the HSM daemon, and its thread is abandoned.
             let now = self.shared.lease.clock.now().mono;
             self.stop_requests_if_lease_expired(now);
             for message in self.mailbox.take() {
@@ -208,7 +208,7 @@ impl<'a> MainLoop<'a> {
     fn accept(&mut self, item: ActionItem) {
         let key = item.key();
         if item.action == Action::Cancel {
-            // The completion of the request also completes its cancel.
+            // A cancel needs no completion of its own. Completing the cancelled request also ends the cancel.
             self.requests.stop(StopReason::Cancelled, |item| item.key() == key);
         } else if self.shutdown.is_some() {
             self.link.feed(Event::Abandoned { key });

@@ -34,7 +34,8 @@ use crate::options::Options;
 use crate::worker::Shared;
 use crate::{system_failure, user_failure};
 
-/// The default of `max_archive` and `max_restore`. Concurrent small files share their syncs.
+/// The default of `max_archive` and `max_restore`. It is high because one sync can serve many small files
+/// that are copied at the same time.
 const DEFAULT_MAX_TRANSFERS: u32 = 64;
 const DEFAULT_MAX_REMOVES: u32 = 16;
 

@@ -19,7 +19,7 @@ const STARTUP_PERIOD: Duration = Duration::from_secs(3);
 
 struct ServedDestination {
     archive_index: usize,
-    /// The position within the archive.
+    /// The position of this destination among the destinations of its archive.
     index: usize,
     /// All archive ids with a copy in this destination; empty for all ids.
     archive_ids: Vec<u32>,

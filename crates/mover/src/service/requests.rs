@@ -58,7 +58,7 @@ impl Requests {
     /// could be mistaken for the result of a later attempt at the same request.
     pub(super) fn finish(&mut self, attempt: &Arc<Attempt>) -> bool {
         let fid = attempt.item.fid;
-        // An abandoned attempt may have a successor by now.
+        // If this attempt was abandoned, another attempt for the same file may be running by now.
         if !self.running.get(&fid).is_some_and(|running| Arc::ptr_eq(&running.attempt, attempt)) {
             return false;
         }

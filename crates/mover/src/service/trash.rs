@@ -9,7 +9,7 @@ use coordinatool_archive::Error;
 use crate::availability::ServedArchive;
 use crate::worker::Shared;
 
-/// The number of passes over the trash while a copy waits there for its deletion. Each pass reads the whole
+/// How many times the trash is checked for expired copies during one trash period. Each pass reads the whole
 /// trash.
 const PASSES_PER_TRASH_PERIOD: u32 = 8;
 const MIN_INTERVAL: Duration = Duration::from_secs(60);
@@ -40,7 +40,7 @@ fn empty_forever(served: &ServedArchive, destination_index: usize, trash_period:
         if emptied.deleted > 0 {
             tracing::info!("deleted {} copies from the trash of {name}", emptied.deleted);
         }
-        // A late or repeated remove request had moved these copies to the trash.
+        // A copy that a file still needs can be in the trash after a late or repeated remove request.
         if emptied.reinstated > 0 {
             tracing::warn!(
                 "moved {} copies back from the trash of {name}, because files still need them",

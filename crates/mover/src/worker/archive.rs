@@ -94,7 +94,8 @@ impl Worker<'_> {
     fn metadata(&self, file: &File) -> Result<Metadata> {
         Ok(Metadata {
             attributes: file_properties::current_attributes(file)?,
-            // A deleted file has no path, and a path can exceed PATH_MAX. A copy does not need one.
+            // The path is optional in a copy, so ignore errors: a deleted file has no path, and a path can
+            // exceed PATH_MAX.
             path: self.mount.path_of(self.item.fid).ok(),
             layout: attributes::layout(file).or_cannot("read the layout")?,
             xattrs: if self.shared.copies_xattrs { file_properties::xattrs(file)? } else { Vec::new() },

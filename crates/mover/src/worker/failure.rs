@@ -103,8 +103,8 @@ fn mdt_errno(action: Action, status: i32, context: FailureContext) -> i32 {
         // released file could then not be restored.
         EALREADY
     } else if status == ECANCELED && context.mdt_reply != ECANCELED {
-        // The MDT has no record of a cancel by an operator of the HSM daemon. With ECANCELED, the MDT would
-        // show the request as succeeded.
+        // The MDT does not know that the request was cancelled, because an operator cancelled it in the HSM
+        // daemon. With ECANCELED, the MDT would show the request as succeeded.
         ENOSYS
     } else {
         status

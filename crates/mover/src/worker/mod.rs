@@ -35,7 +35,7 @@ pub(crate) struct Shared {
     pub mount: Mount,
     pub archives: Vec<ServedArchive>,
     pub lease: Lease,
-    /// The coordinator takes back restores whose copy cannot be read yet.
+    /// Whether the mover may give a restore back to the coordinator if its copy cannot be read yet.
     pub can_defer: AtomicBool,
     pub events: EventFifo,
     pub copies_xattrs: bool,
@@ -100,8 +100,9 @@ impl<'a> Worker<'a> {
                 Err(error) => error,
             };
 
-            // A restore that waits for an old destination goes back to the coordinator at once. Otherwise it
-            // would occupy a slot that the mover needs for restores from its own destinations.
+            // If a restore needs an `old_destination` that is unavailable, it goes back to the coordinator at
+            // once. Otherwise it would occupy a slot that the mover needs for restores from its own
+            // destinations.
             let is_of_old_destination = matches!(error, Error::OldDestinationUnavailable(_));
             if is_of_old_destination {
                 self.archives_of_request()
@@ -326,8 +327,8 @@ impl<'a> Worker<'a> {
     /// Queries the MDT and the lease for [`failure::decide`].
     fn failure_context(&self) -> FailureContext {
         let mut context = FailureContext::default();
-        // Skip the queries if the request goes back to the coordinator in any case, because they can wait for
-        // the MDT.
+        // The queries can block on the MDT. Skip them if the request goes back to the coordinator in any
+        // case.
         if self.attempt.stop_reason() < Some(StopReason::Returned) {
             let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
             context.has_current_copy =

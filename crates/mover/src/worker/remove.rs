@@ -16,11 +16,11 @@ const SUCCESS: i32 = 0;
 
 impl Worker<'_> {
     /// Moves the file's copies to the trash, in all archives if the request names none (id 0), and reports
-    /// the success to the MDT. Fails if the file is released, or if no copy exists. A file that still exists
-    /// and is archived first gets the flag `lost`, so that it cannot be released any more.
+    /// the success to the MDT. Fails if the file is released, or if no copy exists. Before the copies are
+    /// moved, an existing archived file gets the flag `lost`, so that it cannot be released any more.
     pub(super) fn remove(&self) -> Result<MdtReply> {
-        // Keep the file open until the end, because Lustre cannot release an open file. Usually it is already
-        // deleted.
+        // If the file still exists, keep it open until the end, because Lustre cannot release an open file.
+        // For most remove requests, the file is already deleted.
         let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
@@ -83,8 +83,9 @@ impl Worker<'_> {
         }
         attributes::mark_lost(file).or_cannot("protect the file from a release")?;
 
-        // An eviction of this client closes the file, so a user may have released the file after all. Then
-        // clear the flag `lost` again, because Lustre refuses to restore a file with that flag.
+        // A user may have released the file although it was open, because an eviction of this client closes
+        // the file. In that case, clear the flag `lost` again, because Lustre refuses to restore a file with
+        // that flag.
         if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
             attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
             return Err(is_only_data());

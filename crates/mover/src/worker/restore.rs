@@ -14,7 +14,8 @@ use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
 
-/// No MDT restarts faster than this, so a quicker restore need not confirm its request with the MDT again.
+/// The shortest time in which an MDT can restart. A restore that takes less time need not confirm its request
+/// with the MDT again.
 const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
 
 impl Worker<'_> {
@@ -184,8 +185,8 @@ impl Worker<'_> {
 fn expected_copy(released: &File, fid: Fid, metadata: &Metadata) -> Result<Expected> {
     let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
     Ok(Expected {
-        // An empty file can be a placeholder for `--rebind`, whose copy may have any size (test 14 of
-        // Lustre's sanity-hsm.sh).
+        // Do not check the size for an empty file. It can be a placeholder to which `--rebind` has attached a
+        // copy of any size (test 14 of Lustre's sanity-hsm.sh).
         size: file_properties::size_of_copy(released, has_reference)?.filter(|size| *size > 0),
         mtime: Some(metadata.attributes.mtime),
         stamp: metadata.stamp,

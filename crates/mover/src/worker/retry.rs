@@ -9,7 +9,8 @@ const MIN_DELAY: Duration = Duration::from_millis(250);
 const MAX_DELAY: Duration = Duration::from_secs(5);
 /// After this time another mover gets a chance, because the fault may be local to this host.
 const RETRY_PERIOD: Duration = Duration::from_secs(30);
-/// Long enough for a probe to confirm that a destination is still unavailable.
+/// How long an archive request is retried while only some of its destinations are available. This gives a
+/// probe the time to confirm that a destination is still unavailable.
 const CONFIRMATION_PERIOD: Duration = Duration::from_secs(3);
 /// A Lustre client fails calls with these errors when a server has evicted it, until it has reconnected.
 const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::ESTALE, libc::ETIMEDOUT];
@@ -47,7 +48,7 @@ pub(super) fn next_step(
         // The coordinator resubmits a failed archive or remove. A failed restore fails a user's read, so it
         // is retried here.
         Error::Lustre { errno, .. } => action == Action::Restore && TEMPORARY_LUSTRE_ERRNOS.contains(errno),
-        // The permissions of an archive can be wrong for a moment, for example while its keys are replaced.
+        // An archive can deny access for a moment, for example while its access keys are replaced.
         Error::Other { errno, .. } => action == Action::Restore && *errno == libc::EACCES,
         _ => false,
     };
@@ -56,11 +57,12 @@ pub(super) fn next_step(
     }
 
     match (action, available) {
-        // The mover has stopped requesting work for this archive, so the request does not come straight back.
+        // The coordinator will not send the request to this mover again at once, because the mover has
+        // stopped requesting work for this archive.
         (_, AvailableDestinations::None) => NextStep::ReturnToCoordinator,
         // An archive request needs both destinations, and one is down. Fail the request instead of returning
-        // it to the coordinator. Only failures make the coordinator stop sending archive requests to this
-        // mover, while it still sends restores. The coordinator resubmits the request.
+        // it to the coordinator. Only after failures does the coordinator stop sending archive requests to
+        // this mover. It still sends restores, and it resubmits the failed request.
         (Action::Archive, AvailableDestinations::Some) if failing_for >= CONFIRMATION_PERIOD => {
             NextStep::Fail
         }

@@ -128,7 +128,8 @@ fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str])
     };
     vdev.set_state(health, [&[state], remark].concat().join(" "));
 
-    // ZFS reports such a device as failing (`ZPOOL_STATUS_FAILING_DEV`), although it stays ONLINE.
+    // ZFS reports a device with errors as failing (`ZPOOL_STATUS_FAILING_DEV`), although the device stays
+    // ONLINE.
     if let Some(errors) = describe_errors(&vdev) {
         degrade(&mut vdev, format!("{errors}; replace the device, or run `zpool clear`"));
     }

@@ -138,8 +138,8 @@ impl Entry {
     }
 }
 
-/// Returns `None` for a message that stays on the server: an informational one of no known source, or a
-/// record of the firewall or of auditing.
+/// Returns the source of a kernel message, or `None` if the observer does not serve the message. It serves
+/// neither informational messages of an unknown source, nor records of the firewall or of auditing.
 fn kernel_source(text: &str, severity: Severity) -> Option<&'static str> {
     let known = KERNEL_PREFIXES.iter().find(|(_, all)| all.iter().any(|prefix| text.starts_with(prefix)));
     match known {

@@ -68,7 +68,8 @@ pub(crate) async fn follow_forever(stream: Stream, root: PathBuf, logs: Logs) {
 enum Purpose {
     /// Reads the entries after the cursor.
     NewEntries,
-    /// Reads old entries only for the faults that last until the reboot. It does not move the cursor.
+    /// Searches old entries for faults that last until the host reboots, such as an LBUG. This run does not
+    /// move the cursor.
     PermanentFaults,
 }
 
@@ -197,7 +198,8 @@ impl Sink for Reader {
                 self.partial.clear();
             }
         }
-        // During a storm the pipe is never empty. Let the HTTP requests run.
+        // During a flood of log messages, the pipe is never empty. Yield, so that HTTP requests are still
+        // served.
         tokio::task::yield_now().await;
         Ok(())
     }

@@ -1,5 +1,6 @@
 //! Limits the rate of log lines. Similar lines have a lower limit of their own, so that a rare message still
-//! passes during a storm. Rates are measured on the lines' own times, so reading a backlog is not a storm.
+//! passes during a flood of other messages. Rates are computed from the lines' timestamps, so reading many
+//! old lines at once does not count as a flood.
 
 use std::collections::HashMap;
 
@@ -56,8 +57,8 @@ impl Limiter {
     }
 
     /// Gives the line a later time than the previous line. journald gives the same time to lines that it
-    /// reads together, but clients order and identify lines by their time. A step back of `WINDOW_US` or more
-    /// comes from setting the clock, and is kept.
+    /// reads together, but clients order and identify lines by their time. If the line is older than the
+    /// previous line by `WINDOW_US` or more, the clock was set back, and the line keeps its time.
     fn with_unique_time(&mut self, mut line: Line) -> Line {
         if self.last_time_us.checked_sub(line.time_us).is_some_and(|behind| behind < WINDOW_US) {
             line.time_us = self.last_time_us.saturating_add(1);

@@ -8,14 +8,15 @@ use serde::Serialize;
 
 use super::faults::{LOG_WARNING, first_target, lustre_message};
 
-/// A series is reported once it has `MIN_MESSAGES` messages with different times, which span at least
-/// `MIN_SECONDS`.
+/// A series (the repetitions of one kind of message) is reported once it has `MIN_MESSAGES` messages with
+/// different times, which span at least `MIN_SECONDS`.
 const MIN_MESSAGES: u32 = 3;
 const MIN_SECONDS: u64 = 10;
-/// The limits of the pause that ends a series. See [`Series::has_ended`].
+/// A series of repeated messages ends after a pause. These are the lower and the upper bound for the length
+/// of that pause. See [`Series::has_ended`].
 const MIN_PAUSE_SECONDS: u64 = 60;
 const MAX_PAUSE_SECONDS: u64 = 660;
-/// A series that has lasted this long is usual for the host, and is no longer reported.
+/// If a message has been repeating for this long, it counts as normal for the host and is no longer reported.
 const USUAL_AFTER_SECONDS: u64 = 3600;
 const MAX_SERIES: usize = 256;
 const MAX_ORIGIN_BYTES: usize = 128;
@@ -36,7 +37,7 @@ impl MessageKind {
             return None;
         }
 
-        // The place follows the process ids: `PID:PID:(FILE:LINE:FUNCTION())`.
+        // The place in Lustre's source comes after the process ids: `PID:PID:(FILE:LINE:FUNCTION())`.
         let first_word = lustre_message(text)?.split(' ').next()?;
         let origin = first_word.split_once(":(").map_or(first_word, |(_, place)| place);
 
@@ -62,8 +63,10 @@ impl Series {
         self.last.saturating_sub(self.first)
     }
 
-    /// Lustre doubles the pause between two messages from one place, up to 10 minutes (`libcfs_debug_msg`,
-    /// libcfs/libcfs/tracefile.c). While a fault lasts, each pause is about as long as the series before it.
+    /// Returns whether the pause since the last message is too long for the series to continue. Lustre
+    /// doubles the pause between two messages from one place in its source, up to 10 minutes
+    /// (`libcfs_debug_msg`, libcfs/libcfs/tracefile.c). While a fault lasts, the next pause is therefore
+    /// about as long as the whole series has lasted so far.
     fn has_ended(self, now: u64) -> bool {
         let expected_pause = self.seconds().saturating_add(MIN_PAUSE_SECONDS / 2);
         now.abs_diff(self.last) > expected_pause.clamp(MIN_PAUSE_SECONDS, MAX_PAUSE_SECONDS)
@@ -74,7 +77,8 @@ impl Series {
     }
 }
 
-/// The JSON of a series. The times are relative to now, as they are in the JSON of a fault.
+/// The JSON of a series of repeated messages. The times are relative to now, as they are in the JSON of a
+/// fault.
 #[derive(Debug, PartialEq, Eq, Serialize)]
 pub(super) struct SeriesReport<'a> {
     target: Option<&'a str>,

@@ -16,7 +16,8 @@ const MAX_NAME_BYTES: usize = 200;
 /// Limit for a problem description or an attribute value.
 const MAX_TEXT_BYTES: usize = 2000;
 
-/// The reason why a plugin's output is rejected. Ids of unchecked length are shortened.
+/// The reason why a plugin's output is rejected. The messages shorten an id whose length has not been
+/// validated.
 #[derive(Debug, thiserror::Error)]
 pub enum OutputError {
     #[error("cannot parse the plugin's output: {0}")]

@@ -113,7 +113,8 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
     request_status(target)?;
     let request_seconds = step.elapsed_seconds();
 
-    // The file is opened for each attempt, so that the client can still be unmounted.
+    // Open the file anew for each attempt, because a file that stays open would prevent an unmount of the
+    // client.
     let path = target.directory.join(&target.name);
     let file = open_or_create(&path, target, step)?;
     let open_seconds = step.elapsed_seconds();
@@ -157,7 +158,8 @@ fn open_or_create(path: &Path, target: &Target, step: &CurrentStep) -> Result<Fi
     };
     let file = file.map_err(|errno| directory::open_error(errno, path))?;
 
-    // An administrator who empties an OST also moves the probe's file, which would then test another OST.
+    // When an administrator empties an OST, the probe's file is migrated too. Delete such a file, because the
+    // probe would otherwise test the wrong OST.
     if target.kind == TargetKind::Ost && ost_of(&file).is_some_and(|index| index != target.index) {
         step.begin(Step::Create);
         rustix::fs::unlinkat(&parent, &target.name, AtFlags::empty()).map_err(io::Error::from)?;
@@ -174,7 +176,8 @@ fn open(parent: &File, target: &Target) -> Result<File, Errno> {
     match target.kind {
         TargetKind::Mdt => open_with(OFlags::RDONLY | OFlags::DIRECTORY),
         TargetKind::Ost => {
-            // The open must not wait if the entry is a named pipe, but the write must wait for its lock.
+            // `NONBLOCK` keeps the open from blocking if the entry is a named pipe. Clear the flag
+            // afterwards, because the write must wait for its lock.
             let file = open_with(OFlags::RDWR | OFlags::DIRECT | OFlags::NONBLOCK)?;
             rustix::fs::fcntl_setfl(&file, OFlags::DIRECT)?;
             Ok(file)

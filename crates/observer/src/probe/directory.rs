@@ -93,7 +93,8 @@ fn check_owner(metadata: &Metadata) -> Result<(), Hazard> {
     }
 }
 
-/// Tells an entry of the wrong type from a fault of the file system. `ENXIO` is for a named pipe or a socket.
+/// Converts the errno of a failed open. It distinguishes an entry of the wrong type from a fault of the file
+/// system. `ENXIO` means that the entry is a named pipe or a socket.
 pub(super) fn open_error(errno: Errno, path: &Path) -> AttemptError {
     match errno {
         Errno::LOOP | Errno::NOTDIR | Errno::ISDIR | Errno::NXIO => Hazard::WrongType.at(path),

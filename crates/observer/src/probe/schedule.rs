@@ -33,7 +33,8 @@ pub(super) struct TargetReport {
 pub(super) struct Failure {
     step: Step,
     error: String,
-    /// The time from the start of the first consecutive failed attempt to the latest evidence of failure.
+    /// How long the target has been failing: from the start of the first attempt in the current run of
+    /// failures, to the latest evidence of failure.
     lasted_seconds: u64,
 }
 

@@ -144,7 +144,8 @@ impl Ranker {
             entry_count += 1;
             let key = keys.assign(&entry);
             let counts = Counts::of(&entry.operations);
-            // An entry beyond these limits is still ranked now, but has no rates in the next reading.
+            // If the baseline has no room for the entry, the entry is still ranked in this reading. It then
+            // has no rates in the next reading.
             if entry_count <= MAX_ENTRIES_PER_TARGET && next.entries.len() < self.free_baseline_bytes {
                 next.push(key, &counts);
             } else {
@@ -194,8 +195,8 @@ impl Ranker {
         self.next.0.insert(target.to_owned(), baseline);
     }
 
-    /// Returns the JSON of the sums over the targets since the last call, or `None` if none of them has
-    /// rates.
+    /// Returns the JSON of the rates, summed over the targets that were ranked since the last call. Returns
+    /// `None` if none of these targets has rates.
     pub fn finish_file_system(&mut self) -> Option<Value> {
         let sums = self.file_system.take()?;
         let top = sums
@@ -249,8 +250,8 @@ impl<'a> Interval<'a> {
         {
             return Some(rates);
         }
-        // The entry may be old, and the previous reading may just have missed it. Its totals would then
-        // appear as a spike, so compute rates only for an entry that is new.
+        // There are no usable earlier counters. The entry may still be old, if the previous reading missed
+        // it. Counting from zero would then show its totals as a spike, so do that only for a new entry.
         let is_new =
             entry.elapsed_seconds.is_none_or(|elapsed| elapsed as f32 <= self.seconds + READ_DELAY_SECONDS);
         if !is_new || self.is_truncated {

@@ -82,7 +82,8 @@ pub(crate) fn restriction(
 /// Removes the restrictions of the MDTs that are not running. An MDT deactivates all its OSTs while it is
 /// being unmounted (`osp_disconnect`, lustre/osp/osp_dev.c), which can take minutes.
 ///
-/// The restrictions must have been read first, because an MDT is marked as stopping before it does that.
+/// Read the restrictions before calling this function. That order is safe, because an MDT is marked as
+/// stopping before it deactivates its OSTs.
 pub(crate) fn retain_of_running_mdts(parameters: &Parameters, restrictions: &mut Vec<Restriction>) {
     if restrictions.is_empty() {
         return;

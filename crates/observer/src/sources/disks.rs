@@ -103,7 +103,7 @@ fn kernel_name(parameters: &Parameters, root: &Path, device: &str) -> Option<Str
 }
 
 /// Returns whether the journal thread is in uninterruptible sleep. This reveals I/O that a suspended device
-/// mapper device holds back, which does not count as in flight.
+/// mapper device holds back. The block statistics do not count such I/O as in flight.
 fn is_journal_blocked(root: &Path, device: &str) -> Option<bool> {
     let task = fs::read_to_string(root.join(format!("sys/fs/ldiskfs/{device}/journal_task"))).ok()?;
     let pid: u32 = task.trim().parse().ok()?;

@@ -125,8 +125,9 @@ fn read_services(parameters: &Parameters, metrics: &mut Metrics) -> BTreeMap<&'s
     queue_waits
 }
 
-/// Returns the services in which an NRS policy is holding requests back. Requests also queue up in such a
-/// policy if no thread is free. A service therefore counts only if most of its threads are idle.
+/// Returns the services in which an NRS policy is holding requests back on purpose. A lack of free threads
+/// also makes requests wait in the policy's queue. A service is therefore returned only if most of its
+/// threads are idle.
 fn rate_limited_services(parameters: &Parameters) -> Vec<&'static str> {
     let mut services = Vec::new();
     for directory in SERVICES.iter().filter_map(|(path, _)| path.strip_suffix("/stats")) {

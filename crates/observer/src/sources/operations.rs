@@ -191,7 +191,8 @@ impl BulkIo {
         match title {
             REQUEST_PAGES => self.request_pages.push([size, reads, writes]),
             DISK_BYTES => self.disk_bytes.push([size, reads, writes]),
-            // The first bucket starts at 0. Counting it would overstate the latency of flash.
+            // Skip the first bucket, which covers 0 to 1 ms. Counting it would overstate the latency of flash
+            // devices.
             DISK_TIME if size > 1 => {
                 let wait = writes.saturating_mul(size).saturating_mul(MIDDLE_MICROSECONDS);
                 self.write_wait_microseconds = self.write_wait_microseconds.saturating_add(wait);

@@ -22,7 +22,7 @@ struct Table {
     targets: Vec<String>,
     /// KiB and files, by id.
     usage: BTreeMap<u64, [u64; 2]>,
-    /// This version of Lustre cannot report the usage on one of the server's targets.
+    /// Whether this server has a target whose usage this version of Lustre cannot report.
     is_usage_unavailable: bool,
     /// The KiB and files that the quota master has granted, by id. They replace the usage where Lustre cannot
     /// report it, which happens only for projects.
@@ -47,9 +47,9 @@ struct Pool {
 }
 
 impl Pool {
-    /// Parses a pool's `glb-*` file. Returns `None` if the file sets no limit. Records alone do not show a
-    /// limit, because every pool has a record for each id that writes to its OSTs (`qmt_lqe_read`,
-    /// lustre/quota/qmt_entry.c).
+    /// Parses a pool's `glb-*` file. Returns `None` if the file sets no limit. A file without limits can
+    /// still have records, because every pool has a record for each id that writes to its OSTs
+    /// (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
     fn parse(name: &str, text: &str) -> Option<Self> {
         let limits = records(text, LIMIT_FIELDS);
         if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {

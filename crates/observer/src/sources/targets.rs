@@ -181,8 +181,8 @@ fn add_lock_metrics(parameters: &Parameters, metrics: &mut Metrics) {
     }
 }
 
-/// Adds the metrics of the MDTs' connections to other targets, and returns those on which no objects are
-/// created.
+/// Adds the metrics of the MDTs' connections to other targets. Returns the targets on which an MDT of this
+/// server creates no objects.
 fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<allocation::Restriction> {
     let mut restrictions = Vec::new();
     for name in parameters.names("osp") {

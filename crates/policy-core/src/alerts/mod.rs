@@ -25,10 +25,11 @@ use crate::status::{
 };
 use crate::survey::Headline;
 
-/// Longer than a failover of an MDT. Lustre drops an idle changelog user after 30 days, or earlier if the log
-/// takes a quarter of the MDT's free space (LU-12871, LU-15524).
+/// The lag of a changelog reader that raises an alert. It is longer than a failover of an MDT. Lustre drops
+/// an idle changelog user after 30 days, or earlier if the log takes a quarter of the MDT's free space
+/// (LU-12871, LU-15524).
 const MAX_READER_LAG: Duration = Duration::from_secs(900);
-/// How long a new engine waits for an MDT's first record.
+/// How long an engine waits after its start for the first changelog record of an MDT, before it warns.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
 
 pub type PolicyAlert = alert::Alert<AlertKind, SuggestedAction>;
@@ -114,7 +115,8 @@ impl StartTimes {
     }
 }
 
-/// Returns the critical alerts first. Each starts at the time of `status`; see [`StartTimes`].
+/// Returns the alerts for `status`, the critical ones first. The start time of each alert is the time of
+/// `status`; [`StartTimes`] replaces it with the time at which the alert was first seen.
 pub fn find(status: &Status) -> Vec<StatusAlert> {
     let mut alerts: Vec<_> = status.engine.problems.iter().filter_map(engine_alert).collect();
     if let Some(index) = &status.index {
@@ -211,7 +213,8 @@ fn incomplete_mask(fault: &ChangelogFault) -> Option<PolicyAlert> {
     Some(AlertKind::ChangelogMask.critical(&fault.mdt, fault.to_string(), Some(action)))
 }
 
-/// Returns the result of the last probe if it found no record at all.
+/// Returns the result of the engine's last test of the MDT's changelog, if that test found no changelog
+/// record at all.
 fn probe_without_records<'a>(engine: &'a EngineStatus, mdt: &str) -> Option<&'a ChangelogFault> {
     engine.problems.iter().find_map(|problem| match problem {
         Problem::ChangelogFault(fault) if fault.mdt == mdt && fault.missing == MissingRecords::All => {

@@ -13,7 +13,7 @@ use crate::ports::{BatchId, Error, PAGE_ROWS, Queue, Result};
 use crate::time::Timestamp;
 use crate::{Fid, documents};
 
-/// The FIDs of a layer are sorted in memory.
+/// The size of a layer is limited, because its FIDs are sorted in memory.
 const MAX_CHANGES_PER_LAYER: usize = 1 << 20;
 /// With more unreadable entries than this, a server is probably down, and the catalog fails. The previous
 /// catalog is then better than a new one that lacks hard links.
@@ -57,7 +57,7 @@ impl Draft {
     /// Starts a full catalog. The caller must already have stopped the deletion of old batches from the queue
     /// of changes, by storing `is_writing_full`.
     pub(super) fn full(id: CatalogId, current_until: Timestamp, ports: Ports<'_>) -> Result<Self> {
-        // Skip the changes that are in the queue now, because the rows already include them.
+        // Skip the changes that are in the queue now, because the rows of the index already include them.
         let mut position = BatchId::default();
         loop {
             let batches = ports.index.peek_after(Queue::Catalog, position, MAX_CHANGES_PER_LAYER)?;

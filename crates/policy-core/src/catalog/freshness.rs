@@ -36,8 +36,8 @@ impl Freshness {
             return Ok(());
         }
 
-        // An incomplete index needs a scan, which can take hours. Do not note a time now: a time noted after
-        // the scan is more recent.
+        // An incomplete index needs a scan, which can take hours. Set `awaited` only after the scan, so that
+        // `current_until` then gets a recent time.
         if !self.is_complete {
             self.awaited = None;
             return Ok(());

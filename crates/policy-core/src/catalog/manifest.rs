@@ -13,7 +13,8 @@ use crate::ports::{self, CatalogStore};
 use crate::time::Timestamp;
 
 pub(super) const VERSION: u64 = 1;
-/// Enough for the parts of ten billion files.
+/// The maximum size of a decompressed manifest. It is enough to list the parts of a catalog with ten billion
+/// files.
 const MAX_JSON_BYTES: u64 = 256 << 20;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]

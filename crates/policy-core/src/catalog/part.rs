@@ -15,7 +15,8 @@ use crate::ports::{self, CatalogStore};
 /// A part ends with the line that reaches this size before compression. A reader holds one compressed part of
 /// each layer in memory.
 const PART_BYTES: usize = 4 << 20;
-/// Far more than the names and xattrs that the engine puts into one entry.
+/// The maximum length of a line that is read. The names and xattrs that the engine puts into one entry need
+/// far less.
 const MAX_LINE_BYTES: u64 = 16 << 20;
 /// Higher levels take several times as long, and save a few bytes per file.
 const COMPRESSION_LEVEL: u32 = 3;

@@ -12,7 +12,7 @@ use crate::ports::CatalogStore;
 /// reader's memory.
 pub(super) const MAX_LAYERS: usize = 2048;
 
-/// The namespace at one time. It holds no entries in memory.
+/// A snapshot of the file system's namespace. This struct holds none of the entries in memory.
 #[derive(Debug, Clone)]
 pub struct Catalog {
     manifest: Manifest,
@@ -117,7 +117,7 @@ impl Entries<'_> {
                 }
             }
 
-            // The latest layer hides what the earlier ones state about the same FID.
+            // If several layers have an item for the same FID, only the item in the latest layer counts.
             let Some((fid, latest)) = self.order.pop() else { return Ok(None) };
             self.consumed_layers.push(latest);
             while let Some(&(other_fid, earlier)) = self.order.peek()
@@ -140,7 +140,8 @@ impl Iterator for Entries<'_> {
     fn next(&mut self) -> Option<Self::Item> {
         let result = self.next_entry();
 
-        // Without the failed layer, the others would show outdated entries.
+        // Stop after an error. Without the layer that has failed, the other layers would yield outdated
+        // entries.
         if result.is_err() {
             self.order.clear();
             self.consumed_layers.clear();

@@ -59,9 +59,9 @@ impl Retention {
 
     /// Returns the series that describes the file system as it was `keep` ago, or `None` if all must be kept.
     ///
-    /// The returned series must be old enough, and enough later series must exist. With only the test of the
-    /// age, a clock that is ahead would delete the history. With only the test of the number, a burst of full
-    /// catalogs would delete it.
+    /// The returned series must be old enough, and enough later series must exist. If only the age were
+    /// tested, a clock that is ahead would cause the history to be deleted. If only the later series were
+    /// counted, a burst of full catalogs would have the same effect.
     fn oldest_kept_series(
         self,
         catalogs: &[CatalogId],

@@ -156,8 +156,8 @@ impl Tree {
         tree.push(root.unwrap_or_else(stand_in), ROOT, Vec::new());
         tree.place_descendants(ROOT, &mut unplaced);
 
-        // The directories whose parent is missing come first, so that the trees below them stay whole. What
-        // is left then is a cycle, or lies below a cycle.
+        // First place the directories whose parent is missing, so that the trees below them stay whole. Each
+        // directory that remains after that is part of a cycle, or lies below a cycle.
         let mut groups: Vec<Fid> = unplaced.keys().copied().collect();
         groups.sort_unstable_by_key(|parent| (parents.contains_key(parent), *parent));
         for parent in groups {

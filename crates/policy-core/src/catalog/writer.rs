@@ -117,8 +117,8 @@ impl Writer {
 
     /// Starts the catalogs that are due, or continues one, or deletes expired files.
     ///
-    /// A failure of the destination or of Lustre is no error of the worker. It is stored for the status, and
-    /// ends only the catalog that has met it.
+    /// If the destination or Lustre fails, this function does not return an error. It stores the failure for
+    /// the status, and abandons only the catalog that it was writing.
     pub fn step(&mut self, ports: Ports<'_>) -> Result<Step> {
         self.freshness.update(&self.settings.mdts, ports.index, ports.clock)?;
 
@@ -185,8 +185,8 @@ impl Writer {
             }
         }
 
-        // If there is no previous catalog, no incremental one has started. Check again soon, because the
-        // index may then be ready for a full catalog.
+        // If there is no catalog to build on, no incremental catalog was started above. Check again soon,
+        // because the index may then be ready for a full catalog.
         let now = ports.clock.now();
         self.next_catalog = now.mono + self.settings.interval.min(MAX_RETRY_DELAY);
 
@@ -194,8 +194,9 @@ impl Writer {
         // the previous series has.
         let is_full_due = base.is_none_or(|base| self.needs_successor(base, now.into()));
         if is_full_due && can_start_full && self.full.is_none() && now.mono >= self.next_full_attempt {
-            // The listing can be outdated and lack the last catalog. Its series number must not be used
-            // again, because its parts would then be deleted as the remains of a failed attempt.
+            // The listing can be outdated and lack the last catalog. The series number of that catalog must
+            // not be used again. Otherwise the catalog's parts would be deleted as the remains of a failed
+            // attempt.
             let last = self.state.last.map(|last| last.id).filter(|id| id.source == source);
             let series = catalogs.last().copied().max(last).map_or(1, |id| id.series.saturating_add(1));
             self.start_full(source, series.max(listing.first_series(source)), ports)?;
@@ -213,7 +214,8 @@ impl Writer {
         self.commit(ports, Transaction::default())
     }
 
-    /// Returns the last catalog, if an incremental one can build on it. `catalogs` are those of the source.
+    /// Returns the last catalog, if an incremental catalog can build on it. `catalogs` lists the catalogs
+    /// that the destination has for this file system.
     fn continuable_catalog(&self, catalogs: &[CatalogId], ports: Ports<'_>) -> Result<Option<Published>> {
         let Some(last) = self.state.last else { return Ok(None) };
         let CatalogId { source, series, number, .. } = last.id;
@@ -284,7 +286,8 @@ impl Writer {
         self.full_retry_delay = (2 * self.full_retry_delay).clamp(first_delay, MAX_FULL_RETRY_DELAY);
     }
 
-    /// Returns the draft, unless it is published.
+    /// Writes the next piece of the draft, and returns the draft. If the draft is already complete, publishes
+    /// it instead and returns `None`.
     fn advance(&mut self, mut draft: Draft, ports: Ports<'_>) -> Result<Option<Draft>> {
         if !draft.is_done() {
             draft.advance(self.freshness.current_until, ports)?;

@@ -231,7 +231,8 @@ impl PathGlob {
         path
     }
 
-    /// Returns whether the pattern looks like an attempt to match a whole tree, such as `scratch` or `*.tmp`.
+    /// Returns whether the user probably meant the pattern to match a whole tree, although it matches no
+    /// files at deeper levels. Examples are `scratch` and `*.tmp`.
     pub(crate) fn is_suspiciously_shallow(&self) -> bool {
         match self.0.as_slice() {
             [Element::One(only)] if !only.is_literal() => true,

@@ -26,7 +26,7 @@ use crate::time::Timestamp;
 #[derive(Debug, Clone, Copy)]
 pub struct FileView<'a> {
     pub attributes: &'a Attributes,
-    /// Always [`Accuracy::Current`], unless the file is deleted.
+    /// [`Accuracy::Current`] for every file that still exists. Only a deleted file can have another value.
     pub accuracy: Accuracy,
     pub name: Option<&'a [u8]>,
     /// Relative to the root of the file system.

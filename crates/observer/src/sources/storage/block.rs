@@ -233,7 +233,7 @@ fn tolerated_failures(raid_level: Option<&str>) -> u64 {
     match raid_level {
         Some("raid4" | "raid5") => 1,
         Some("raid6") => 2,
-        // md never removes the last working copy of a mirror.
+        // No limit for the other levels. In a mirror, md never removes the last working disk.
         _ => u64::MAX,
     }
 }
