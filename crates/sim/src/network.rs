@@ -52,7 +52,7 @@ pub(super) enum Piece {
 pub(super) struct Stream {
     /// The pieces in transit, each with its arrival time in nanoseconds. They arrive in order.
     pub pieces: VecDeque<(u64, Piece)>,
-    /// The end that reads this stream may no longer send in the opposite direction.
+    /// Whether the end that reads this stream is shut down. That end can then send nothing either.
     shut: bool,
 }
 

@@ -61,7 +61,7 @@ pub const HA: Simulator<ha::Report> = Simulator {
 
 pub const JOBS: Simulator<ha::jobs::Report> = Simulator {
     name: "jobs",
-    // Many seeds are needed, because each kind of fault must hit each window of a task.
+    // Many seeds are needed, because each kind of fault must hit each phase of a task.
     long_run_seeds: 2000,
     lustre: None,
     run: |seed, _, trace| ha::jobs::run(seed, trace),

@@ -1,4 +1,5 @@
-//! The administrator adopts destinations and rebinds copies. It follows `crates/mover/src/maintenance`.
+//! A model of the administrator, who adopts destinations and rebinds copies. The model follows
+//! `crates/mover/src/maintenance`.
 
 use coordinatool_archive::{Adopt, Checksum, Fid, RebindMode};
 
@@ -80,8 +81,8 @@ impl Site {
         }
         let new = self.create_placeholder(old, &bytes);
 
-        // Look for the source only now. If another tool has archived a placeholder with the FID `old`, it has
-        // overwritten the old copy.
+        // Look for the source only after the placeholders exist. If another tool has archived a placeholder
+        // with the FID `old`, that tool has overwritten the old copy.
         let source = self.world().find_source(old, &bytes);
         let is_released = self.world().lustre.files[&new].is_released;
         let is_rebound =
@@ -191,8 +192,8 @@ impl World {
         let fid = self.pick_file()?;
         let file = &self.lustre.files[&fid];
 
-        // A released file that our mover has not archived may have no reference, and then cannot be told
-        // from a placeholder. So do not choose such a file.
+        // A released file that our mover has not archived may have no reference to its copy. It then looks
+        // like a placeholder, so do not choose such a file.
         let is_known_to_have_data = !file.is_released || file.archiver == Tool::Mover;
         let has_own_data = is_known_to_have_data && !file.holds_only_zeros() && file.bytes != bytes;
         if has_own_data && self.rng.one_in(3) { Some(fid) } else { None }

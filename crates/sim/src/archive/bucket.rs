@@ -1,4 +1,5 @@
-//! The requests to a bucket. It follows `destination.rs` and `displaced.rs` in `crates/archive-s3/src`.
+//! A model of the requests to a bucket. The model follows `destination.rs` and `displaced.rs` in
+//! `crates/archive-s3/src`.
 
 use std::ops::Range;
 

@@ -23,7 +23,8 @@ pub struct Checker {
     pub tampered: BTreeSet<Fid>,
     pub without_records: BTreeSet<Fid>,
     pub archived_by_other_tools: BTreeSet<Fid>,
-    /// Between a reformat and the adoption: the contents of each destination that must stay unchanged.
+    /// The contents of each destination, which must stay unchanged from a reformat of Lustre until the new
+    /// file system adopts the destinations. `None` at other times.
     pub foreign_contents: Option<Vec<(usize, Contents)>>,
 }
 
@@ -102,8 +103,9 @@ impl World {
             return self.responsible_destinations(fid, file).next().is_some();
         }
 
-        // Without a reference, the right version can be identified only by its mtime, or by being the newest
-        // copy in every destination.
+        // The file may have no reference (the xattr that identifies its copy). The right copy can then be
+        // identified in only two ways: it has the file's mtime, or it is the newest copy in every
+        // destination.
         let mut copies = self.storages.iter().map(|storage| storage.newest_visible_copy(fid));
         let is_in_place = copies.all(|copy| copy.is_some_and(|copy| copy.bytes == file.bytes));
         let is_intact = self.responsible_destinations(fid, file).count() == self.storages.len();
@@ -210,8 +212,9 @@ impl World {
     /// Records that the MDT was restored from a backup. The copies of the file versions in that backup may
     /// have been deleted from the trash since the backup was made.
     pub fn note_restored_mdt(&mut self) {
-        // A later copy from another tool looks the same whether or not the restored MDT has lost the request
-        // that wrote it.
+        // Another tool may have archived a file after the backup was made. The restored MDT has then lost
+        // that archive request, but nothing in the copy shows this. So treat such a file as archived by
+        // another tool.
         for (fid, file) in &mut self.lustre.files {
             if self.checker.archived_by_other_tools.contains(fid) && file.archiver == Tool::Mover {
                 file.archiver = Tool::PreviousMover;
@@ -231,8 +234,8 @@ impl World {
     pub fn note_reformat(&mut self) {
         let mut foreign = Vec::new();
         for (index, storage) in self.storages.iter().enumerate() {
-            // If a destination has no recorded owner, only the copies outside the trash show that it is in
-            // use.
+            // A destination without a recorded owner counts as in use only if it has copies outside the
+            // trash.
             let is_in_use = storage.contents.copies.keys().any(|name| storage.is_visible(name));
             if storage.owner.is_some() || is_in_use {
                 foreign.push((index, storage.contents.clone()));

@@ -40,7 +40,7 @@ impl Port {
         })
     }
 
-    /// Reads the data for a new copy, and has it approved.
+    /// Reads the data for a new copy, and passes its checksum to `new.approve`, which may reject the copy.
     pub fn prepare_copy(&self, new: &NewCopy<'_>) -> Result<StoredCopy> {
         let size = new.metadata.attributes.size;
         let bytes = self.read_source(new)?;

@@ -1,4 +1,5 @@
-//! The calls that change a directory. It follows `attempt.rs` and `trash.rs` in `crates/archive/src/posix`.
+//! A model of the calls that change a directory. The model follows `attempt.rs` and `trash.rs` in
+//! `crates/archive/src/posix`.
 
 use coordinatool_archive::{CopyInfo, Error, Fid, NewCopy, Result};
 

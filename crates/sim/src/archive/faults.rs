@@ -71,8 +71,9 @@ impl World {
         let references: Vec<_> = xattrs.values().filter_map(|value| reference::decode(value).ok()).collect();
         let [(owner, reference)] = references[..] else { return };
 
-        // The file's reference must stay as it is. A running archive request could replace it, and so could
-        // the restore of an MDT from a backup.
+        // Inject this fault only if the file's reference (the xattr that identifies its copy) cannot change.
+        // A running archive request could replace the reference, and so could the restore of an MDT from a
+        // backup.
         let may_lose_reference =
             !self.is_idle() || self.scenario.restores_mdt || self.scenario.has_other_tools();
         let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };

@@ -1,4 +1,5 @@
-//! A model of Lustre's files, and the ports to it. It follows `crates/mover/src/lustre_files.rs`.
+//! A model of Lustre's files, and of the interfaces through which the archive accesses them. The model
+//! follows `crates/mover/src/lustre_files.rs`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -55,13 +56,13 @@ pub struct LustreFile {
 }
 
 impl LustreFile {
-    /// Follows `mdt_hsm_release`.
+    /// Returns whether the file is released, or whether Lustre would allow its release (`mdt_hsm_release`).
     pub fn is_or_can_be_released(&self) -> bool {
         self.is_released
             || (self.archived_version == Some(self.data_version) && !self.is_dirty && !self.is_lost)
     }
 
-    /// Follows `hsm_cdt_request_completed`.
+    /// Updates the file after a successful archive request, as Lustre does in `hsm_cdt_request_completed`.
     pub fn accept_archive(&mut self, data_version: u64, archiver: Tool) {
         self.archived_version = Some(data_version);
         self.is_dirty = false;

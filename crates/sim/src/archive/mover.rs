@@ -82,7 +82,7 @@ impl Site {
         Box::new(Port { site: self.clone(), index, kind: world.storages[index].kind })
     }
 
-    /// Runs the file's request, also if a frozen mover has it already.
+    /// Runs the file's request, even if a frozen mover is already working on that request.
     pub fn run_request(&self, fid: Fid) {
         let Some(request) = self.world().lustre.files.get(&fid).and_then(|file| file.request) else { return };
         self.world().log("run", format_args!("{request:?} of {}", fid.oid));
@@ -158,8 +158,8 @@ impl Site {
 }
 
 impl World {
-    /// Returns the file for the next caller. Creating one for each mover would take a third of the time of a
-    /// seed.
+    /// Returns the volatile file for the next mover thread. The files are reused, because creating a file for
+    /// each mover would take a third of the time of a seed.
     fn volatile_file(&mut self) -> std::io::Result<Arc<File>> {
         while self.volatile_files.len() <= self.callers.len() {
             self.volatile_files.push(Arc::new(memfd_create("volatile", MemfdFlags::CLOEXEC)?.into()));
@@ -276,7 +276,8 @@ impl Worker<'_> {
     fn remove(&self) -> Result<()> {
         self.check_active()?;
 
-        // The open descriptor keeps the file from being released between the check and the change.
+        // Check that the file is not released, and mark it as lost. The file is open, so it cannot be
+        // released between these two steps.
         self.file.call("mark the file as lost", |file| {
             file.is_lost |= file.archived_version.is_some() && !file.is_released;
             if file.is_released { Err(Error::Cancelled) } else { Ok(()) }
@@ -291,7 +292,7 @@ impl Worker<'_> {
         Ok(())
     }
 
-    /// Returns whether the file is archived.
+    /// Fails if the file is released. Otherwise returns whether the file is archived.
     fn check_not_released(&self) -> Result<bool> {
         self.file.call("read the flags", |file| {
             if file.is_released { Err(Error::Cancelled) } else { Ok(file.archived_version.is_some()) }

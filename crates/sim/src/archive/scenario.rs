@@ -117,8 +117,8 @@ impl Scenario {
 
     /// Returns whether two versions of a file can have the same mtime.
     pub fn writes_keep_mtimes(&self) -> bool {
-        // With an MDT from a backup, a file could return to an earlier version that has the same mtime as the
-        // copy of a later version.
+        // Avoid equal mtimes in most runs that restore the MDT from a backup. The restore could return a file
+        // to an earlier version that has the same mtime as the copy of a later version.
         self.mtimes == Mtimes::Reused || !self.restores_mdt
     }
 }

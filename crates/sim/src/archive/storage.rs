@@ -47,7 +47,8 @@ pub struct Contents {
     pub copies: BTreeMap<String, StoredCopy>,
     /// The names that are in the trash. In a bucket, such an entry can outlive its copy.
     pub trash: BTreeMap<String, (Fid, SystemTime)>,
-    /// The names of the copies that a first archive has displaced.
+    /// The names of the displaced copies. Such a copy belongs to an earlier file with the same FID, and is
+    /// kept out of the trash.
     pub displaced: BTreeSet<String>,
 }
 

@@ -23,7 +23,8 @@ impl Site {
 }
 
 impl World {
-    /// Returns the file if it has a request that a mover should run now.
+    /// Performs a random user action on a random file. Returns that file if it has a request that a mover
+    /// should run now.
     fn act_as_user(&mut self) -> Option<Fid> {
         if self.lustre.files.len() < self.scenario.max_files {
             self.create_file();
@@ -53,8 +54,9 @@ impl World {
     }
 
     fn archive(&mut self, fid: Fid) -> Option<Fid> {
-        // Do not archive this file again. If the request failed, it would leave a copy whose mtime matches
-        // the file, but not the file's reference.
+        // Do not archive a file again if it has a current copy but its mtime does not identify that copy. A
+        // failed request would leave a new copy that has the file's mtime, although the file's reference
+        // points to the old copy.
         let file = &self.lustre.files[&fid];
         if self.scenario.mtimes == Mtimes::OfReleasedFiles
             && file.is_or_can_be_released()

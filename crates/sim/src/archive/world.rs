@@ -145,7 +145,7 @@ impl Site {
         world.checker.violation.take().map_or_else(|| Ok(world.report.clone()), Err)
     }
 
-    /// Runs one random event. Returns `false` if the seed has no more.
+    /// Runs one random event. Returns `false` if the run has used up its steps, or if a check has failed.
     pub fn step(&self) -> bool {
         let choice = {
             let mut world = self.world();

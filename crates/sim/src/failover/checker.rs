@@ -29,13 +29,14 @@ pub struct TermFacts {
     /// When the last successful witness check (the test for other daemons' epoch locks in Lustre) was sent,
     /// plus the time for which the daemon has been paused since.
     tested: Option<u64>,
-    /// A witness check has found another daemon's epoch that is not lower than this term's.
+    /// Whether the daemon has found another daemon's epoch lock in Lustre, with this term's epoch or a higher
+    /// one.
     is_superseded: bool,
     /// The movers whose `ehlo` the term has received, and the time of the latest one.
     pub introduced: BTreeMap<usize, u64>,
     /// When each mover last disconnected.
     pub disconnected: BTreeMap<usize, u64>,
-    /// The requests that a late write had changed in the queue that the term recovered.
+    /// The requests in this term's recovered queue that a deposed daemon had changed with a late write.
     pub overwritten: BTreeSet<RequestKey>,
 }
 
@@ -162,7 +163,9 @@ impl Checker {
         self.terms[term.0].renewed = sent;
     }
 
-    /// Records the result of a witness check. `check` is when it was sent and the epoch that it locked.
+    /// Records the result of a test for other daemons' epoch locks in Lustre. `check` has the time at which
+    /// the test was sent, and the epoch that the daemon locked. `found` is the highest epoch of the other
+    /// daemons.
     pub fn witnessed(
         &mut self,
         node: usize,
@@ -189,7 +192,7 @@ impl Checker {
     pub fn sent(&self, now: u64, id: TermId) -> Step {
         let term = &self.terms[id.0];
         Check::SenderHasLease.reached();
-        // Only a witness check can show that a term is superseded.
+        // Only a test for other daemons' epoch locks in Lustre can show that a term is superseded.
         if term.tested.is_some() {
             Check::SenderIsNotSuperseded.reached();
         }

@@ -11,16 +11,18 @@ crate::coverage::checks! {
     EpochIsNotBelowSeenOnes: Common,
     /// A term's epoch is higher than those of the earlier terms on the same redis master.
     EpochGrowsOnOneMaster: Common,
-    /// If the clocks are right, a term's epoch is higher than those of the terms that began a timeout
-    /// earlier.
+    /// If the clocks are right, a new term has a higher epoch than each term that began more than one
+    /// failover timeout before it.
     EpochFollowsTheClock: Common,
 
-    /// A term sends nothing after its lease has expired or was granted again.
+    /// A term sends nothing after its lease has expired, or after redis has granted the lease to a later
+    /// term.
     SenderHasLease: Common,
-    /// A term sends nothing after a witness check has found that another daemon has the same or a higher
-    /// epoch.
+    /// A term sends nothing after it has found that another daemon has locked the same or a higher epoch in
+    /// Lustre.
     SenderIsNotSuperseded: Common,
-    /// A remove is dispatched only after a recent test for higher epochs.
+    /// A daemon dispatches a remove only if it has recently tested that no other daemon has locked a higher
+    /// epoch in Lustre.
     RemoveFollowsEpochTest: Common,
 
     /// A mover receives only requests that the sending term has dispatched to it.

@@ -25,8 +25,8 @@ pub struct Node {
     /// The error of the wall clock, in nanoseconds.
     pub wall_error: i64,
     pub spill: Option<Spill>,
-    /// The epoch that this node has locked in the witness file in Lustre. The lock of a silent node outlasts
-    /// its process.
+    /// The epoch that this node has locked in Lustre, so that other daemons can see it. If the node fails
+    /// without sending any packets, the lock stays after the process has died.
     pub lock: Option<Epoch>,
     /// The node has failed and sends no packets.
     pub is_silent: bool,
@@ -40,11 +40,14 @@ pub struct Process {
     pub election: Election,
     pub term: Option<Term>,
     pub paused_until: u64,
-    /// The epoch of the current or last term. Each witness check locks this epoch in Lustre.
+    /// The epoch of the current or last term. The daemon locks this epoch in Lustre whenever it tests for
+    /// other daemons' epoch locks.
     own_epoch: Option<Epoch>,
-    /// For the checker: the master of the last exchange, when it was sent, and the last epoch in that redis.
+    /// For the checker, about the last exchange with redis: the master that answered, the time at which the
+    /// request was sent, and the last epoch that the master had stored.
     pub last_exchange: Option<(MasterId, u64, Epoch)>,
-    /// For the checker: when the last witness check was sent, and the epoch that it locked.
+    /// For the checker: when the last test for other daemons' epoch locks was sent, and the epoch that this
+    /// daemon locked in that test.
     last_check: (u64, Option<Epoch>),
 }
 
@@ -114,8 +117,8 @@ impl World {
             self.release_host(node);
         }
 
-        // The last three digits of `run` become part of the epoch. If they are equal on all daemons, two
-        // daemons can choose the same epoch.
+        // The last three digits of `run` become part of the epoch. If all daemons have the same three digits,
+        // two daemons can choose the same epoch.
         let random = self.fault_rng.next_u64() / 2;
         let run = if self.scenario.has_equal_spread { random / 1000 * 1000 } else { random };
         let config = Config {
@@ -168,7 +171,8 @@ impl World {
         let Some(process) = &mut self.nodes[node].process else { return Ok(()) };
         let id = process.id;
 
-        // The checker needs to know what this daemon could have known.
+        // Pass the epochs that this daemon receives to the checker, which judges the daemon only by what it
+        // could know.
         match (&event, process.last_exchange) {
             (Event::Exchanged(Ok(observation)), Some((_, sent, epoch))) => {
                 self.checker.shown(node, epoch);
@@ -207,7 +211,8 @@ impl World {
 
         let term = self.nodes[node].term().map(|term| term.id);
         match (effect, term) {
-            // Calls to redis and to the witness. Only a write is delayed on its way to redis.
+            // Calls to redis, and tests for epoch locks in Lustre. Among the calls to redis, only writes are
+            // delayed on their way.
             (Effect::Exchange(exchange), _) if exchange.swap.is_none() => {
                 self.exchange(id, self.now, exchange)
             }
@@ -267,7 +272,8 @@ impl World {
         self.deliver_where(|link| link.target == node);
     }
 
-    /// Locks the daemon's epoch, and schedules the result of the test for other locks.
+    /// Locks the daemon's epoch in Lustre, and looks for the epoch locks of other daemons. Schedules the
+    /// delivery of the result to the election.
     pub fn check_witness(&mut self, id: ProcessId, sent: u64, epoch: Option<Epoch>) {
         let others = self.nodes.iter().enumerate().filter(|(other, _)| *other != id.node);
         let highest_other = others.filter_map(|(_, other)| other.lock).max();

@@ -27,8 +27,8 @@ pub struct Dispatch {
     pub at: u64,
 }
 
-/// A recovery of the queue in which earlier writes may have been missing. This is the first recovery on a
-/// redis master, or a recovery from a snapshot that was made with another master.
+/// A recovery of the queue from data that may lack earlier writes. The first recovery on each redis master is
+/// a takeover, and so is a recovery from a snapshot that was made with another master.
 #[derive(Debug)]
 pub struct Takeover {
     master: MasterId,
@@ -79,9 +79,12 @@ impl Checker {
         }
     }
 
-    /// Checks that a daemon's call to the MDT does not resubmit a finished remove. A new remove would delete
-    /// a later copy. No resubmission is ever needed, because the MDT forgets no request in this simulator.
-    /// `is_wanted` means that the user's last request for the file is a remove too.
+    /// Checks that a daemon's call to the MDT does not resubmit a finished remove. A resubmitted remove would
+    /// delete a copy that was archived later. The MDT forgets no request in this simulator, so the daemon
+    /// never needs to resubmit one.
+    ///
+    /// The check is skipped if `is_wanted` is set, which means that the user's last request for the file is
+    /// also a remove.
     pub fn check_not_resubmitted(&self, call: &LustreCall, is_wanted: bool) -> Step {
         let key = match call {
             LustreCall::Request { item, .. } => item.key(),
@@ -151,9 +154,9 @@ impl Checker {
         Ok(())
     }
 
-    /// Returns the terms that competed with the redis master of `second`. Such a term used another master,
-    /// had the mover of `first` as a client, and was still active after the master of `second` had granted
-    /// its first lease.
+    /// Returns the rival terms of the dispatch `second`. A rival used a different redis master than `second`,
+    /// and had the mover of `first` as a client. It was also still active when the master of `second` had
+    /// granted its first lease.
     fn rivals(&self, first: &Dispatch, second: &Dispatch) -> Vec<&TermFacts> {
         let master = self.terms[second.term.0].master;
         let since = self.terms.iter().find(|term| term.master == master).map_or(0, |term| term.began);
@@ -165,8 +168,8 @@ impl Checker {
         self.terms.iter().filter(is_rival).collect()
     }
 
-    /// Returns whether the first mover missed the term of the second dispatch, and then reconnected to a term
-    /// whose redis may have lost that dispatch.
+    /// Returns whether the mover of `first` never connected to the term of `second`, but connected to a later
+    /// term on another redis master. That master may have lost the dispatch `second`.
     fn was_claimed_late(&self, first: &Dispatch, second: &Dispatch) -> bool {
         let missed = &self.terms[second.term.0];
         let has_accepted = |term: &TermFacts| {
@@ -183,8 +186,8 @@ impl Checker {
         self.lustre_cuts.iter().any(|(node, from, until)| *node == term.node && overlaps(*from, *until))
     }
 
-    /// Returns the last takeover between the two dispatches. It may have lost the assignment that `first`
-    /// made.
+    /// Returns the last takeover between the two dispatches. In that takeover, redis may have lost the
+    /// assignment that `first` made.
     fn loss_between(&self, first: &Dispatch, second: &Dispatch) -> Option<&Takeover> {
         let master = self.terms[second.term.0].master;
         self.takeovers
@@ -192,14 +195,15 @@ impl Checker {
             .rfind(|takeover| takeover.master == master && (first.at..=second.at).contains(&takeover.at))
     }
 
-    /// Returns whether redis may have lost writes between the two dispatches, and the mover of `first` then
-    /// stayed away for `settle_ms` or was missing from the recovered list of movers.
+    /// Returns whether both of the following are true. Redis may have lost writes between the two dispatches.
+    /// The mover of `first` was missing from the recovered list of movers, or `settle_ms` had passed since
+    /// the recovery.
     fn was_absent_after_loss(&self, first: &Dispatch, second: &Dispatch) -> bool {
         let Some(takeover) = self.loss_between(first, second) else { return false };
         !takeover.listed.contains(&first.mover) || second.at - takeover.at >= at_least(self.scenario.settle)
     }
 
-    /// Returns whether the first mover was not connected to a term for `client_grace_ms`.
+    /// Returns whether the mover of `first` stayed disconnected from a term for at least `client_grace_ms`.
     fn outlasted_grace(&self, first: &Dispatch, second: &Dispatch) -> bool {
         self.terms[first.term.0..=second.term.0.max(first.term.0)].iter().any(|term| {
             let never_came = term

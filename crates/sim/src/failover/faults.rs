@@ -76,7 +76,8 @@ impl World {
         Ok(())
     }
 
-    /// Returns when a fault that begins now ends. Half of them are shorter than the failover timeout.
+    /// Returns the end time of a fault that begins now. Nearly half of all faults are shorter than the
+    /// failover timeout.
     fn end_of_fault(&mut self) -> u64 {
         let longest = if self.fault_rng.one_in(2) { TIMEOUT * 4 / 3 } else { 8 * TIMEOUT };
         let last = self.scenario.faults_end + MAX_OVERRUN;

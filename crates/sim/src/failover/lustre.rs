@@ -23,7 +23,7 @@ use crate::hsm::{answer_of, end_of, mdt_call};
 use crate::lustre_version::StalePipe;
 use crate::rng::Rng;
 
-/// The daemons' clients have the numbers of their nodes.
+/// The id of the users' Lustre client. The client of each daemon uses the daemon's node number as its id.
 const USERS: ClientId = ClientId(100);
 pub const MOVERS: ClientId = ClientId(101);
 

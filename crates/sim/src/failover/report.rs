@@ -20,7 +20,7 @@ report! {
     redis_changed: "  ended by a new redis master", true;
     /// Terms that began while another daemon's term was valid.
     two_active: "two daemons active at once", true;
-    /// Terms whose epoch is lower than that of an earlier term, which their daemon could not see.
+    /// Terms with a lower epoch than an earlier term, because the new daemon could not see the earlier epoch.
     lower_epochs: "terms with a lower epoch than an earlier one", true;
     equal_epochs: "terms with the same epoch as an earlier one", false;
     /// Requests that a mover was running and that a new term did not find assigned to it.

@@ -1,6 +1,7 @@
 //! Generates the site of one run.
 //!
-//! The lease and the holds are a few failover timeouts long, so that a short run sees them expire.
+//! The lease and the waiting periods of a new daemon last only a few failover timeouts, so that they expire
+//! even in a short run.
 
 use std::time::Duration;
 
@@ -59,8 +60,8 @@ impl Scenario {
         let mover = |rng: &mut Rng| (has_c_movers && rng.one_in(2)).then(|| rng.below(daemons) as usize);
         let lease = rng.between(5, 12) * SECOND;
 
-        // The first remove request is submitted after the first election, and after the period in which a new
-        // daemon holds removes back.
+        // A new daemon dispatches no removes for a while. Submit the first remove request only after the
+        // first election and this waiting period.
         let first_remove = 2 * TIMEOUT + lease + SECOND;
         let faults_begin = if rng.one_in(8) { 0 } else { first_remove };
 

@@ -31,7 +31,7 @@ const REVIEW_INTERVAL: u64 = 2 * SECOND;
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Phase {
     Recovering,
-    /// The changes of the recovery are not stored yet.
+    /// The queue is recovered, but the changes that the recovery has made to it are not stored yet.
     Recovered {
         suspect: bool,
     },

@@ -49,11 +49,13 @@ pub struct ProcessId {
 /// A scheduled event.
 #[derive(Debug)]
 pub enum Task {
-    /// The result of an exchange or a witness check reaches the election.
+    /// The election receives the result of an exchange with redis, or of a test for other daemons' epoch
+    /// locks in Lustre.
     Election(ProcessId, Box<failover::Event>),
     /// An exchange that was sent at this time reaches redis.
     Exchange(ProcessId, u64, Box<Exchange>),
-    /// A witness check that was sent at this time reaches MDT 0.
+    /// A witness check (a test for other daemons' epoch locks in Lustre) reaches MDT 0. The `u64` is the time
+    /// at which the check was sent.
     Witness(ProcessId, u64, Option<Epoch>),
     Term(TermId, TermTask),
     /// The oldest transaction of a term reaches its redis master.

@@ -7,7 +7,8 @@ crate::coverage::checks! {
     OperationHasRegisteredEpoch: Common,
     /// An agent executes only operations that a manager has sent.
     OperationWasSent: Common,
-    /// A start refers to a fresh heartbeat.
+    /// When an agent starts a resource, the heartbeat that the operation names is not older than
+    /// `fresh_time`.
     StartHasFreshHeartbeat: Common,
     /// An active resource is stopped only after a fault or a command.
     StopHasCause: Common,
@@ -45,7 +46,8 @@ crate::coverage::checks! {
     StoredBatchIsInEtcd: Common,
     /// A new leader has all records from etcd.
     ElectedWithFullState: Common,
-    /// After a rollback of etcd, a leader keeps the candidate hosts in its local copy.
+    /// After a rollback of etcd, the new leader still knows each host on which, according to its local copy
+    /// of the state, a resource may be active.
     CandidatesSurviveRollback: Rare,
     /// A new leader relies on a host's watchdog only after the lease and the timeout have passed.
     WatchdogHadTime: Common,
@@ -68,7 +70,7 @@ crate::coverage::checks! {
     RefusedStartHasAlert: Rare,
     /// After the faults have stopped, exactly the unprotected shared targets have an alert.
     UnprotectedDiskHasAlert: Common,
-    /// An agent's deadline is no longer due after it was handled.
+    /// After an agent has handled a deadline, its next deadline is in the future.
     AgentHandlesItsDeadline: Common,
     /// After the faults have stopped, all resources run.
     ClusterRecovers: Common,

@@ -72,8 +72,8 @@ pub(super) enum DeviceStep {
     Recover {
         device: usize,
     },
-    /// An operator does not wait for this manager's fence agent, powers the host off manually, and confirms
-    /// that it is off.
+    /// An operator powers the host off manually and confirms that it is off, without waiting for the fence
+    /// agent of this manager.
     OffByHand {
         manager: usize,
     },
@@ -89,7 +89,7 @@ pub(super) struct Call {
     action: DeviceAction,
     /// The host whose power the call actually switches.
     plug: usize,
-    /// The result, unless it depends on the power state when the call completes.
+    /// The result of the call. `None` if the result depends on the power state at the end of the call.
     answer: Option<DeviceAnswer>,
 }
 

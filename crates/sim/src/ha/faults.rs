@@ -303,7 +303,7 @@ impl World {
             return self.kill_manager(1);
         }
         // If a host with active resources was removed from the configuration, only the first manager's state
-        // records it. The second manager then needs a copy of that state, as in `state_fault`.
+        // records that host. The second manager then needs a copy of that state, as in `state_fault`.
         let configured = &self.managers[0].config.hosts;
         let hidden =
             self.hosts.iter().any(|host| !configured.contains_key(&host.id) && !host.active.is_empty());

@@ -32,7 +32,7 @@ pub(super) struct ProtectedDisks {
     /// For each volume that the machine outside the cluster has mounted, the time at which that machine loses
     /// power.
     outsider_until: BTreeMap<Volume, u64>,
-    /// The block that the agent has read before each running start.
+    /// For each running start, the MMP block that the agent has read before the start began.
     before_start: BTreeMap<OperationId, MmpBlock>,
 }
 

@@ -191,7 +191,7 @@ impl World {
                 commands.push(Command::Maintenance { target: Some(id.to_string()), time: Duration::ZERO });
             }
 
-            // The trust in a fence device is restored only once its host is back.
+            // Reset the host of a distrusted fence device only if that host may be running again.
             let is_distrusted = status
                 .alerts
                 .iter()
@@ -222,7 +222,7 @@ impl World {
                 commands.push(Command::Clear { target: Some(id.to_string()) });
             }
         }
-        // As a last resort, reboot hosts manually that the manager needs to fence but cannot.
+        // As a last resort, manually reboot each host that the manager needs to fence but cannot fence.
         let stuck: Vec<usize> = (0..self.hosts.len())
             .filter(|number| {
                 let id = self.hosts[*number].id.as_str();

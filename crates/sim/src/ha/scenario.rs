@@ -52,7 +52,7 @@ pub struct Faults {
     pub manager: bool,
     /// Connections are reset and the network is partitioned.
     pub network: bool,
-    /// A script on a victim host misbehaves in one of this many operations; 0 for never.
+    /// On a host that faults may hit, one in this many scripts misbehaves; 0 for never.
     pub scripts: u64,
     /// Fence devices misbehave.
     pub devices: bool,
@@ -60,7 +60,7 @@ pub struct Faults {
     pub operator: u64,
     /// Administrators start and stop resources manually.
     pub hands: bool,
-    /// The configuration changes.
+    /// Whether the configuration is changed during the run.
     pub reloads: bool,
     /// A second manager is started.
     pub rival: bool,
@@ -150,7 +150,7 @@ impl Scenario {
         }
         super::device_names::vary(&mut config, seed);
 
-        // The second condition adds some runs with etcd.
+        // `seed % 32 == 9` gives block devices to some of the runs that use etcd.
         let has_block_devices = seed % 8 == 3 || seed % 32 == 9;
         let mut protected_volumes = BTreeSet::new();
         if has_block_devices {

@@ -32,8 +32,8 @@ crate::coverage::checks! {
     NoConflictAtBegin: Common,
     /// A mover continues no request that another mover has begun.
     NoConflictAtProgress: Common,
-    /// After redis has lost assignments, a request that a mover still runs is not dispatched before
-    /// `settle_ms`.
+    /// After redis has lost assignments, a new daemon gives the movers `settle_ms` to claim their requests.
+    /// In that time, it dispatches no request that a mover is still running.
     RecoveredRequestWaitsForClaims: Common,
     /// A mover begins no restore that the MDT has bound to another mover.
     RestoreIsNotBound: Common,

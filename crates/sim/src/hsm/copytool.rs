@@ -64,8 +64,8 @@ fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Resu
     Ok(())
 }
 
-/// Checks the number of requests of one kind that mover `number` has got from daemon process `since` or
-/// later.
+/// Checks that mover `number` has no more requests of the kind `action` than its limit allows. Only the
+/// requests from daemon process `since` and from later processes count.
 fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Result {
     let [max_archive, max_restore, max_remove] = mover.plan.limits;
     let limit = match action {
@@ -197,7 +197,7 @@ impl World {
             }
             Effect::EndAtLustre { item, errno } => {
                 let client = state.client;
-                // The library has failed the request in place of its copytool.
+                // The library itself reports the request to the MDT as failed; the copytool does not.
                 self.excused_requests.insert(item.key());
                 let end = end_of(&item, item.fid, errno, 0);
                 self.call(client, Call::CopyEnd(end), Continuation::Ignore);

@@ -75,7 +75,8 @@ pub struct Daemon {
     synced: u64,
     /// The requests passed to the store, each with its commit number.
     put: BTreeMap<RequestKey, u64>,
-    /// The requests that each peer has queued, with the commit that had stored each request at that time.
+    /// The requests that each peer has queued. Each request has the commit number that `put` held for it just
+    /// after it was queued.
     queued: BTreeMap<LinkId, Vec<(RequestKey, u64)>>,
     /// Bytes read from the pipe that do not form a complete frame yet.
     pipe: Vec<u8>,

@@ -114,9 +114,9 @@ impl World {
             );
         }
 
-        // A paused mover can report a removal after a newer copy was written. A daemon that started after
-        // both events cannot tell whether the removal or the new copy came first. The daemon must then report
-        // the REMOVE as successful, because otherwise Lustre could release a file that has no copy.
+        // A paused mover can report a removal after a newer copy was written. A daemon that started after the
+        // removal and the write cannot tell which of them came first. The daemon must then report the REMOVE
+        // as successful. Otherwise Lustre could release a file that has no copy.
         let is_reported =
             self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
         let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);
@@ -182,8 +182,9 @@ impl World {
             return Ok(());
         }
 
-        // The daemon's query names the file of the earlier request with this cookie. It may also name a
-        // decoy: that file's FID with bit 31 of the object id set, which belongs to no file.
+        // The daemon may have queried an earlier request with the same cookie. That query contains either the
+        // FID of that request's file, or a decoy FID that belongs to no file. The decoy is the file's FID
+        // with bit 31 of the object id set.
         let is_earlier_file = |e: &LedgerEntry| e.fid.seq == dfid.seq && e.fid.oid == dfid.oid & !(1 << 31);
         if self.fs.ledger().any(|e| e.cookie == item.cookie && is_earlier_file(e)) {
             self.report.bound_by_reuse += 1;

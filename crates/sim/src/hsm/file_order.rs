@@ -17,7 +17,8 @@ use super::world::World;
 
 #[derive(Debug, Default)]
 pub(super) struct RequestOrder {
-    /// For each file, how many requests the ledger had for it when the MDT accepted a user's last REMOVE.
+    /// For each file, the number of its requests in the ledger. The number is updated whenever the MDT
+    /// accepts a user's REMOVE for the file.
     requests_up_to_remove: BTreeMap<Fid, usize>,
     copy_written_by: BTreeMap<Fid, CopyWriter>,
 }

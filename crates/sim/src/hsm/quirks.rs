@@ -117,8 +117,8 @@ impl World {
     pub(super) fn stop_mover(&mut self, mover: usize, time: u64) {
         let now = self.now;
         let Some(state) = self.movers.get_mut(mover).filter(|m| m.shim.is_some()) else { return };
-        // The daemon cannot revoke requests from a mover without a lease. Pause such a mover so briefly that
-        // the daemon does not reassign its requests.
+        // A mover with the C library has no lease, so the daemon cannot revoke its requests. Limit the pause
+        // of such a mover, so that the daemon does not reassign the mover's requests.
         let until = now + if state.plan.c_library { time.min(10 * SECOND) } else { time };
         state.paused_until = until;
         self.report.paused += u64::from(!state.attempts.is_empty());

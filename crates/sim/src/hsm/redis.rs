@@ -92,8 +92,8 @@ pub struct Redis {
     behind: Option<Behind>,
     snapshots: u64,
     notes: BTreeMap<String, String>,
-    /// An earlier daemon died before its snapshot was complete. `needs_rewrite` is set instead if the
-    /// snapshot was in the spill but not yet on the server.
+    /// Whether an earlier daemon died while it was taking a snapshot, so that the server's contents may be
+    /// incomplete. If the snapshot was already complete in the spill file, `needs_rewrite` is set instead.
     unknown: bool,
     needs_rewrite: bool,
     /// Data was lost and cannot be recovered.

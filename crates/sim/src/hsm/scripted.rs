@@ -38,7 +38,7 @@ fn quiet_site() -> Scenario {
         steps: 1,
     };
 
-    // No lease or grace period expires during a script.
+    // Use long times, so that no lease or grace period expires during these tests.
     let config = HsmConfig {
         fsname: "testfs0".to_owned(),
         client_grace: Duration::from_secs(600),
@@ -295,7 +295,8 @@ fn a_reused_cookie_does_not_give_a_file_the_data_of_another() {
     world.request(UserRequest::new(Action::Restore, [released], b""));
     assert_eq!(world.last_request().cookie, cookie);
 
-    // The next daemon recovers the old ARCHIVE. It seems to be valid, because the MDT's log has a new one.
+    // The next daemon recovers the old ARCHIVE. That request seems to be valid, because the MDT's log has a
+    // new ARCHIVE for the same file.
     world.request(UserRequest::new(Action::Archive, [other], b""));
     world.wait_until(|world| !world.last_request().sent.is_empty());
     world.lose_daemon_and_redis(Loss::Older);

@@ -158,7 +158,8 @@ impl World {
         self.note(format_args!("daemon: started as process {boots}"));
 
         if self.stale_pipe.is_some() {
-            // The daemon first ends all registrations of its mount (`lustre/src/kuc.rs`).
+            // The daemon first unregisters all copytools that are still registered on its mount
+            // (`lustre/src/kuc.rs`).
             self.call(DAEMON, Call::Unregister { receiver: 0 }, Continuation::Unregistered { boot: boots });
         } else {
             self.register(boots);

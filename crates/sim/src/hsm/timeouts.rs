@@ -27,8 +27,8 @@ pub struct WatchPlan {
     pub long_lock: bool,
     /// The operator recovers lost requests by reconciliation instead of queuing `active_requests`.
     pub reconcile: bool,
-    /// The operator does not recover lost requests, unless the daemon died before it could read or store
-    /// them.
+    /// Whether the operator leaves the recovery of lost requests to the daemon. The operator then recovers a
+    /// request only if the daemon died before it could read or store the request.
     pub unaided: bool,
 }
 
@@ -38,7 +38,8 @@ pub(super) fn generate(seed: u64, scenario: &mut Scenario) {
     // The timeout must exceed the time to detect a half-open connection, because the requests of such a mover
     // get no keepalives.
     scenario.config.request_timeout = Duration::from_secs(*rng.pick(&[600, 3600, 3600]).unwrap_or(&3600));
-    // With very short leases, the renewals during a long lock would take a minute to simulate.
+    // Lock dispatch for a long time only if the leases are not very short. Otherwise, simulating all the
+    // lease renewals would take a minute.
     scenario.watch.long_lock = rng.one_in(4) && scenario.config.client_grace >= Duration::from_secs(5);
     if scenario.watch.long_lock {
         scenario.config.request_timeout = Duration::from_secs(600);
@@ -167,8 +168,8 @@ impl World {
         let excused =
             cancelled || self.excused_requests.contains(&key) || (!self.scenario.store && self.boots > 1);
         // If the daemon knows a request only from an operator's listing, it queries the MDT before it
-        // resubmits the request. The MDT returns just one action per file, so another action can hide the
-        // request.
+        // resubmits the request. The MDT returns just one action per file. If the file has another action
+        // too, the reply may show that action instead of the request.
         let hidden = self.operator.listed.contains(&key)
             && self.fs.ledger().any(|other| {
                 other.fid == entry.fid && other.mdt == entry.mdt && other.action != entry.action

@@ -89,7 +89,8 @@ impl World {
             }
             (true, _) => {}
 
-            // The file has no pending request. By default, it goes through archive, release and read.
+            // The file has no pending request. By default, the user archives, releases and reads the file, in
+            // that order.
             (false, 0 | 1) if !released => {
                 self.call(USERS, Call::Write { fid, version: None }, Continuation::Wrote { fid });
             }

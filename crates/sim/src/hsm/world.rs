@@ -112,8 +112,8 @@ pub(super) struct World {
     pub cold_storage: Option<ColdStorage>,
     /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
-    /// Restores that the MDT has bound to a mover's volatile file, and whose assignment to that mover the
-    /// daemon has lost.
+    /// Restores that the MDT has bound to a mover's volatile file. The daemon has lost its record of which
+    /// mover has each of these restores.
     pub bound_unknown: BTreeSet<RequestKey>,
     /// The requests that an MDT had in memory when it restarted, by MDT index and cookie.
     pub forgotten: BTreeSet<(u32, u64)>,

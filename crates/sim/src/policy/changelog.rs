@@ -33,7 +33,7 @@ pub struct Log {
     crashes: u32,
     /// The time of the first record.
     pub started: Option<RecordTime>,
-    /// The log has been purged, or has lost records or its user.
+    /// Whether the log was purged or has lost records, or the engine's changelog user was deregistered.
     pub was_disturbed: bool,
 }
 
@@ -62,7 +62,7 @@ impl Log {
         }
     }
 
-    /// Loses the last records, and evicts the readers.
+    /// Simulates a crash of the MDT, which loses the last `lost_records` records and evicts the readers.
     pub fn crash(&mut self, lost_records: u64) {
         self.crashes += 1;
         self.was_disturbed = true;
@@ -146,8 +146,8 @@ impl Changelog for Device<'_> {
     fn clear(&mut self, user: &str, index: NonZeroU64) -> Result<Clearing> {
         self.thread.call("clear", Error::Lustre, |site, _| {
             let log = &site.logs[self.mdt];
-            // Versions after Lustre 2.17 ignore an index below the user's position
-            // (`mdd_changelog_clear_cb`).
+            // Versions after Lustre 2.17 ignore an index that is lower than the last index that the changelog
+            // user has cleared (`mdd_changelog_clear_cb`).
             let is_repeated = user == log.user() && log.cleared.is_some_and(|cleared| index.get() < cleared);
             if is_repeated && site.scenario.lustre > LustreVersion::V2_17 {
                 return Ok(Clearing::Done);

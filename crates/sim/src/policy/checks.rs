@@ -7,7 +7,7 @@ crate::coverage::checks! {
     ArchiveIsNotPaused: Common,
     /// No copy of a living or open file is removed.
     RemovedFileIsGone: Common,
-    /// No copy is removed that a file still needs after a move to another MDT.
+    /// A copy is not removed if its file has only moved to another MDT and still needs the copy.
     RemovedFileHasNotMoved: Common,
     /// No copy is removed within its grace period.
     GracePeriodIsOver: Common,
@@ -15,7 +15,7 @@ crate::coverage::checks! {
     RemovalHasNoOpenGap: Common,
     /// No copy is removed during its undelete.
     RemovalHasNoUndelete: Common,
-    /// No copy is removed whose last known path is excluded or unknown.
+    /// A copy is not removed if the last known path of its file is excluded, or if no path is known.
     RecordAllowsRemoval: Common,
     /// The last good mirror is not dropped.
     GoodMirrorRemains: Common,
@@ -34,7 +34,7 @@ crate::coverage::checks! {
     ReleaseHasGoodCopy: Common,
     /// No file is released while a remove request for it is pending, or might be pending.
     ReleaseHasNoRemoveRequest: Common,
-    /// No file is released into a paused archive.
+    /// No file is released while its archive is paused.
     ReleaseHasOpenArchive: Common,
     /// With a watermark, only files on full OSTs are released.
     ReleaseFreesFullOst: Common,
@@ -42,7 +42,7 @@ crate::coverage::checks! {
     ReliefIsMeasured: Common,
     /// A file that a user has protected between its last check and its release is restored.
     ProtectedFileIsRestored: Rare,
-    /// No copy is removed whose file was truly in the excluded directory.
+    /// A copy is not removed if its file really was in the excluded directory.
     RemovedFileWasNotExcluded: Common,
     /// A paused rule does not act.
     PauseIsRespected: Common,
@@ -54,7 +54,7 @@ crate::coverage::checks! {
     ErrorLimitIsRespected: Rare,
     /// A remove rule takes a step while a changelog gap is open, and removes nothing.
     GapSuspendsRemovals: Common,
-    /// An engine confirms its claim before it acts.
+    /// Before an engine acts, it confirms that no other engine has taken over.
     ClaimIsConfirmed: Common,
     /// A rule reads the administrator's commands before it acts.
     ControlsAreRead: Common,
@@ -76,9 +76,10 @@ crate::coverage::checks! {
     /// Undelete does not reassign the copy of a file that has only moved to another MDT, and still needs that
     /// copy.
     UndeletedFileHasNotMoved: Common,
-    /// Undelete gives no access that the file did not have.
+    /// Undelete gives the group and other users no permission that they did not have on the deleted file.
     UndeleteGivesNoAccess: Common,
-    /// Undelete reports every version that is not the last one.
+    /// Undelete reports a recreated file as current only if the file has the content that it had when it was
+    /// deleted.
     OutdatedVersionIsReported: Rare,
     /// Undelete does not take the copy of a living file.
     UndeletedFileIsGone: Common,
@@ -106,7 +107,8 @@ crate::coverage::checks! {
     CatalogIsReadable: Common,
     /// A catalog has every row that the index had when the catalog's changes were collected.
     CatalogMatchesIndex: Common,
-    /// The time up to which a catalog claims to be current is not later than any unread changelog record.
+    /// A catalog does not claim to include changes that the engine has not read yet: no unread changelog
+    /// record is older than the catalog's `current_until`.
     CatalogTimeIsTrue: Rare,
     /// If the details of an entry are missing from a catalog, the entry is queued for the next catalog.
     PartialEntryIsRetried: Rare,
@@ -146,6 +148,7 @@ crate::coverage::checks! {
     DueWorkIsDone: Common,
     /// After the faults have stopped, no deleted file has a row.
     IndexHasNoDeletedFile: Common,
-    /// After the faults have stopped, the copy of a deleted file stays only for a true reason.
+    /// After the faults have stopped, the copy of a deleted file stays only for a reason that the file's
+    /// actual history confirms.
     RemainingCopyHasReason: Common,
 }

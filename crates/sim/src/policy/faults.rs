@@ -107,7 +107,8 @@ impl Site {
             4 | 5 => self.daemon.has_restores ^= true,
             6 => self.daemon.has_broken_movers ^= true,
             7 => {
-                // The daemon's history of requests is lost in a restart, or displaced by other requests.
+                // The daemon loses its history of requests, either because it restarts or because newer
+                // requests fill the history.
                 self.daemon.history.clear();
                 if self.rng.one_in(2) {
                     self.daemon.started_ms = self.now_ms;
@@ -183,7 +184,8 @@ impl Site {
         }
     }
 
-    /// An MDT crashes before a deletion is on its disk, but after the engine has read the record.
+    /// Simulates an MDT crash that loses a deletion. The engine has already read the changelog record of the
+    /// deletion, but the deletion is not on the MDT's disk yet.
     pub fn lose_deletion(&mut self) {
         let recent = self.namespace.deleted.keys().copied().find(|fid| self.can_revive(*fid));
         let Some((fid, inode)) = recent.and_then(|fid| self.namespace.deleted.remove_entry(&fid)) else {

@@ -29,8 +29,9 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Another changelog user keeps all records in the logs.
     pub has_other_reader: bool,
-    /// Whether the last-link flag is also set for open files, as in Lustre 2.17 and later (`mdd_unlink` in
-    /// mdd/mdd_dir.c). For these versions, half of the seeds turn it off, so that Lustre 2.16 is covered too.
+    /// Whether an unlink record gets the last-link flag even if the file is still open. Lustre 2.17 and later
+    /// do this (`mdd_unlink` in mdd/mdd_dir.c). Half of the seeds for those versions set this field to false,
+    /// to cover Lustre 2.16 too.
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,
@@ -42,8 +43,8 @@ pub struct Scenario {
     pub file_error_odds: u64,
     /// The reader of the second MDT alternately works and hangs for this long.
     pub reader_lag_ms: Option<u64>,
-    /// All files start with a copy, and only the remove rule runs until the faults stop. A removal takes many
-    /// steps of several workers, so few would meet a fault otherwise.
+    /// All files start with a copy, and only the remove rule runs until the faults stop. Without this
+    /// setting, few removals would be hit by a fault, because a removal takes many steps of several workers.
     pub favors_removal: bool,
     /// The OSTs report their initial usage until the faults stop.
     pub has_snapshot: bool,
@@ -90,7 +91,8 @@ pub enum Placement {
     Evacuate,
 }
 
-/// The administrator's intent, which the checker reads instead of the conditions. Times are in seconds.
+/// The settings that the administrator intends the rules to have. The checker reads these settings, and not
+/// the conditions in the policy. Times are in seconds.
 #[derive(Debug, Clone)]
 pub struct Rules {
     pub every: u64,

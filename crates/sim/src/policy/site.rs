@@ -117,7 +117,7 @@ impl Site {
         self.last_process
     }
 
-    /// Returns true once in `odds` calls, until the faults stop.
+    /// Returns true with the probability 1/`odds`. Always returns false after the faults have stopped.
     pub fn strikes(&mut self, odds: u64) -> bool {
         self.has_faults && self.rng.one_in(odds)
     }

@@ -109,7 +109,8 @@ impl Site {
             Operation::MoveToOtherMdt
                 if inode.attributes.hsm.flags != 0 && !self.rules.migrate_hsm_allowed => {}
             Operation::MoveToOtherMdt => {
-                // After a rename, only the changelog shows that the file was not deleted.
+                // Sometimes rename the file before the move. Only the changelog then shows that the file was
+                // moved and not deleted.
                 if self.rng.one_in(2) {
                     self.rename(fid, &link);
                 }
@@ -230,7 +231,7 @@ impl Site {
         }
     }
 
-    /// The last close of a deleted file leaves no record.
+    /// Closes a file. If the file was deleted, it now disappears without a changelog record.
     pub fn close(&mut self, fid: Fid) {
         self.namespace.inodes.entry(fid).and_modify(|inode| inode.is_open = false);
         self.namespace.inodes.retain(|_, inode| inode.is_open || !inode.links.is_empty());

@@ -32,8 +32,8 @@ use super::protocol::ALPN_PSK;
 /// The minimum length of a key, and the length of a new key, in bytes.
 pub const BYTES: usize = 32;
 const MAX_KEY_BYTES: usize = 1024;
-/// A key with fewer distinct byte values is rejected as not random. 32 random bytes have 30 on average, and
-/// almost never this few.
+/// A key is rejected as not random if it has fewer distinct byte values than this. 32 random bytes have 30
+/// distinct values on average, and almost never this few.
 const MIN_DISTINCT_BYTES: usize = 12;
 
 /// These constants are part of the protocol: changing one changes the derived keys.

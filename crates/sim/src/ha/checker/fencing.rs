@@ -75,8 +75,9 @@ impl World {
         self.checker.numbers.get(host).copied().unwrap_or(0)
     }
 
-    /// Records that a fence device reported a running host as off. Returns true if the manager can detect the
-    /// error: heartbeats are arriving, or the device has already been wrong several times.
+    /// Records that a fence device reported a running host as off. Returns true if the manager can detect
+    /// that the report is false. The manager can do so if the host's heartbeats are arriving, or if the
+    /// device has already been wrong several times.
     pub fn observe_false_off(&mut self, manager: usize, host: usize) -> bool {
         const DETECTABLE_FALSE_OFFS: u32 = 2;
         let beat = u64::try_from(self.scenario.config.settings.heartbeat_interval.as_nanos()).unwrap_or(0);
@@ -222,8 +223,8 @@ impl World {
         }
     }
 
-    /// Checks that the host had a fault and that there is something to protect. In this check and the next
-    /// ones, `reason` is the manager's text, which is only printed.
+    /// Checks that the fenced host had a fault, and that at least one target is in service. In this check and
+    /// the next ones, `reason` is the manager's text, which is only printed.
     fn check_fence_has_cause(&mut self, host: &HostId, reason: &str) {
         self.log_trace(format_args!("automatic fence of {host}: {reason}"));
 
@@ -242,9 +243,9 @@ impl World {
         let detection = settings.detection_time.as_nanos() as u64;
         let beat = settings.heartbeat_interval.as_nanos() as u64;
 
-        // Trouble with a script justifies fencing only if the manager also has the alert that demands
-        // fencing. Otherwise, after any earlier trouble, this check would miss a manager that wrongly
-        // considers the host lost.
+        // A failed script justifies fencing only if the manager has also raised the alert that demands
+        // fencing. Without this condition, any earlier script failure would switch off the check below, and a
+        // manager could wrongly consider the host lost without being noticed.
         if self.had_trouble_with_scripts(number) && self.demands_fencing(manager, host) {
             return;
         }

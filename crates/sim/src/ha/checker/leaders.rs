@@ -1,5 +1,5 @@
-//! Checks leadership: there is one leader at a time, it acts only after etcd has confirmed its leadership,
-//! and it never acts on a state that it has evidence is outdated.
+//! Checks three rules of leadership. There is one leader at a time. The leader acts only after etcd has
+//! confirmed its leadership. The leader does not act if it has evidence that its state is outdated.
 
 use std::collections::{BTreeMap, BTreeSet};
 
@@ -63,7 +63,8 @@ fn last_batches(state: &State) -> Vec<Position> {
     serde_json::to_value(&state.lineage).and_then(serde_json::from_value).unwrap_or_default()
 }
 
-/// Returns whether a history includes a batch, given the last batch of each of its leaders.
+/// Returns whether a history includes the batch at `position`. `last_batches` has the last batch of each
+/// leader in that history.
 fn includes(last_batches: &[Position], position: Position) -> bool {
     last_batches.iter().any(|last| last.run == position.run && last.batch >= position.batch)
 }
@@ -161,8 +162,8 @@ impl World {
             }
         }
 
-        // If the rollback has lost records, they may have been the only evidence that a resource is active
-        // elsewhere, or that a host is on again. The safety checks then cannot hold; see
+        // The rollback may have lost the only records that show that a resource is active elsewhere, or that
+        // a host is on again. In that case, exempt all hosts from the safety checks; see
         // docs/internals/ha-safety.md.
         let faults = &self.scenario.faults;
         if facts.went_back()

@@ -83,7 +83,7 @@ pub(super) struct ManagerFacts {
     /// yet.
     intents: Vec<Intent>,
     unsynced: Vec<Intent>,
-    /// Automatic fence attempts since the last reset.
+    /// Each host's automatic fence attempts since an operator last sent the reset command for that host.
     automatic: BTreeMap<HostId, Vec<(FenceId, u64)>>,
     /// Connections on which heartbeat acknowledgements feed a watchdog.
     feeds: BTreeSet<LinkId>,
@@ -388,7 +388,7 @@ impl World {
             }
             FromAgent::Sealed { unfinished, started, .. } => {
                 // A restarted agent treats a start as finished once a probe reports the resource as running.
-                // The script then ends with the next stop.
+                // If the start script is still running, the next stop of the resource ends it.
                 let adopted = |cgroup: &Cgroup| {
                     cgroup.was_seen_running
                         && started.iter().any(|spec| disk_of(spec).as_ref() == Some(&cgroup.volume))
@@ -501,8 +501,9 @@ impl World {
         facts.step = StepFacts::default();
         facts.refusals = RefusalFacts::default();
 
-        // If the intent of a fence attempt was not durable, the attempt counts toward the limit only if the
-        // intent has survived the crash. An attempt without a stored result may be repeated after it expires.
+        // A fence attempt whose intent was not durable counts toward the limit only if that intent survived
+        // the crash. If an attempt has no stored result, the manager may repeat the attempt after it has
+        // expired.
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
@@ -517,8 +518,9 @@ impl World {
 
         for (_, attempt) in std::mem::take(&mut facts.open) {
             if facts.intents.iter().any(|i| i.host == attempt.host && i.until == attempt.until) {
-                // A correct manager rarely switches this host's power again, so the check also counts as
-                // reached when the manager merely has to wait for the attempt to expire.
+                // A correct manager rarely switches this host's power again, so the check would rarely be
+                // reached. Therefore count it as reached whenever the new process has an earlier attempt to
+                // wait for.
                 if attempt.until > self.now + SECOND {
                     Check::EarlierAttemptHasExpired.reached();
                 }

@@ -17,7 +17,8 @@ use crate::ha::world::World;
 /// What one manager process has been told about starts that a disk refused.
 #[derive(Debug, Clone, Default)]
 pub(super) struct RefusalFacts {
-    /// The refusal in the message that the engine is processing.
+    /// The start that a disk has refused, if the message that the engine is processing reports such a
+    /// refusal.
     arriving: Option<(OperationId, ResourceId)>,
     /// Resources whose refusal the manager has acknowledged, and that it must not start.
     blocked: BTreeSet<ResourceId>,
@@ -118,7 +119,8 @@ impl World {
         }
     }
 
-    /// Describes each running group that does not have one alert for each of its unprotected shared targets.
+    /// Describes each group that has the wrong number of `DiskUnprotected` alerts. A group with a failover
+    /// host must have one alert for each target without multi-mount protection. Other groups must have none.
     pub(in crate::ha) fn protection_alert_problems(&self, status: &Status) -> Vec<String> {
         if self.scenario.protected_volumes.is_empty() && !self.jobs.are_simulated() {
             return Vec::new();

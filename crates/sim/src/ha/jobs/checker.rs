@@ -31,7 +31,8 @@ pub(super) struct Facts {
     pub(super) owners: BTreeMap<String, String>,
     /// The boot number of each host when the current planned job was first submitted.
     pub(super) boots: Vec<u64>,
-    /// The hosts that have been without power at some time since then. A reset does not count.
+    /// The hosts that have been without power at some time since the current planned job was first submitted.
+    /// A reset does not count.
     pub(super) were_off: BTreeSet<usize>,
     /// The token of the latest pause, resume, cancel or retry request for each command.
     steered: BTreeMap<CommandId, ReplyToken>,

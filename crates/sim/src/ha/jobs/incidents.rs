@@ -109,7 +109,8 @@ impl World {
                 if window == Window::Relabelled || self.jobs.rng.one_in(4) =>
             {
                 let host = self.jobs.rng.below(self.hosts.len() as u64) as usize;
-                // Extend the last window until the manager has seen the new target mounted.
+                // Extend the last phase of the task until the manager has seen that the new target is
+                // mounted.
                 let late = if window == Window::Relabelled { 20 * SECOND } else { 0 };
                 let delay = late + self.jobs.rng.below(time);
                 let is_hung = self.jobs.rng.one_in(2);
@@ -244,7 +245,8 @@ impl World {
         }
         self.inject_fault(host, TargetedFault::Outage { is_hung: true });
 
-        // The operator submits the shutdown before or after the reset.
+        // Choose a random delay, so that the operator submits the shutdown sometimes before and sometimes
+        // after the watchdog resets the host.
         self.jobs.phase = IncidentPhase::Unattended(self.now + self.jobs.rng.below(12 * SECOND));
         true
     }

@@ -308,9 +308,9 @@ impl World {
         }
     }
 
-    /// Schedules a failed writeconf to be repeated and returns true, if the manager did not cause the
-    /// failure. That is the case if targets were started while no command was running, if the manager's state
-    /// was replaced, or if a script lied about a start.
+    /// If a writeconf has failed through no fault of the manager, schedules the writeconf again and returns
+    /// true. The manager is not at fault if targets were started while no command was running, if the
+    /// manager's state was replaced, or if a script reported a false result for a start.
     pub(super) fn repeats_writeconf(&mut self) -> bool {
         let is_writeconf =
             |planned_job: &&PlannedJob| matches!(planned_job.order, JobOrder::Nids { writeconf: true, .. });
@@ -340,7 +340,8 @@ impl World {
     /// Takes a random operator action while a command is running.
     fn supervise_command(&mut self, running: &JobsStatus) {
         let is_wedged = self.tasks().any(|(.., task)| task.is_wedged);
-        // The command waits for targets that can start only after the writeconf is repeated.
+        // A command is blocked if it waits for targets that cannot start until the operator repeats the
+        // writeconf.
         let is_blocked = self.jobs.operator.again.is_some()
             && self.puts_targets_into_service(running.command.id)
             && !self.has_new_targets();
@@ -410,8 +411,8 @@ impl World {
             _ => false,
         };
         let Some(disk) = disks.iter().position(is_ready) else { return };
-        // Mount the disk only if the stored format intent matches what is on the disk. If another format has
-        // begun, no draft would match the disk after this mount.
+        // Mount the disk only if the stored format intent matches what is on the disk. A different intent
+        // means that another format has begun. After a mount, no draft would then match the disk.
         let is_as_stored = self.jobs.intents.iter().any(|((_, own), intent)| {
             *own == disk && disks[disk].mountdata.as_ref() == Some(&intent.format.arguments)
         });

@@ -55,7 +55,8 @@ pub(super) struct MemberDisk {
     /// The labels of cache and spare disks do not name their pool.
     pub(super) is_named: bool,
     pub(super) progress: MemberProgress,
-    /// The hosts whose kernels have not read the partition table, each with its boot number at that time.
+    /// The hosts whose kernels have not read the partition table. Each entry has the host's boot number, and
+    /// applies only until the host reboots.
     pub(super) unread_by: BTreeMap<usize, u64>,
 }
 

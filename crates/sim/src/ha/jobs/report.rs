@@ -1,4 +1,4 @@
-//! Counters of the jobs simulator. They show that the injected faults hit every window.
+//! Counters of the jobs simulator. They show that the injected faults hit every phase of a task.
 
 use crate::report::report;
 
@@ -52,7 +52,7 @@ report! {
         agents_killed: AGENTS;
         /// Manager crashes, by the phase of the running task.
         managers_killed: MANAGERS;
-        /// Tasks that received SIGKILL, by window.
+        /// Tasks that received SIGKILL, by the phase that the task was in.
         tasks_killed: CANCELS;
         /// Drafts that were rejected, by cause.
         refused: OBSTACLES;

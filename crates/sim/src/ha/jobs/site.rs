@@ -40,7 +40,7 @@ impl World {
         }
     }
 
-    /// Returns whether only jobs start and stop targets in this run, and no script lies.
+    /// Returns whether only jobs start and stop targets in this run, and no script reports a false result.
     fn is_undisturbed(&self) -> bool {
         let faults = &self.scenario.faults;
         !self.jobs.plan.interferes

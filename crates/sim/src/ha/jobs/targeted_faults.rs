@@ -69,8 +69,8 @@ impl World {
         if is_checked && self.interferes(2) { 6 * SECOND } else { 0 }
     }
 
-    /// Returns how long a task stays in a window, or takes to exit if `window` is `None`. Returns `None` if
-    /// the task hangs until an operator intervenes.
+    /// Returns how long a task stays in the phase `window`. If `window` is `None`, returns how long the task
+    /// takes to exit. Returns `None` if the task hangs until an operator intervenes.
     pub(super) fn time_in(&mut self, host: usize, order: OperationId, window: Option<Window>) -> Option<u64> {
         let mut time = self.task_time();
         let mut is_stuck = window == Some(Window::Registered);
@@ -91,7 +91,8 @@ impl World {
             }
             self.after(4 * SECOND, Task::TargetedFault { host, fault: TargetedFault::Start });
         }
-        // Queries are much more frequent than windows, so they hang with a lower probability.
+        // `window` is `None` for a query. Queries are much more frequent than the phases of a change, so let
+        // queries hang with a lower probability.
         if self.happens(self.jobs.plan.failure_odds * if window.is_some() { 2 } else { 10 }) {
             self.log_trace(format_args!("h{host}: {order} hangs"));
             self.jobs.report.hangs += u64::from(window.is_some());
@@ -118,8 +119,8 @@ impl World {
         if window == Window::Offline && self.scenario.faults.manager && self.happens(3) {
             self.after(within, Task::TargetedFault { host, fault: TargetedFault::State });
         }
-        // Fewer runs reach the later phases before fault injection ends, so faults are more likely in those
-        // phases.
+        // Make faults more likely in the later phases, because fewer runs reach those phases before fault
+        // injection ends.
         let odds = match window {
             Window::Offline => self.jobs.plan.fault_odds.min(2),
             Window::Formatting | Window::Wiped | Window::Labelled | Window::Formatted => {
@@ -227,7 +228,8 @@ impl World {
         tasks.filter_map(|(.., task)| Some(task.at?.1 as usize)).collect()
     }
 
-    /// Counts the windows that a host crash interrupts, and releases the disks that the host holds.
+    /// Handles a host crash: counts the task phases that the crash interrupts, and releases the disks that
+    /// the host holds.
     pub(in crate::ha) fn disks_lose_host(&mut self, host: usize) {
         self.windows(Some(host)).into_iter().for_each(|window| self.jobs.report.hosts_down[window] += 1);
         self.pools_lose_host(host);

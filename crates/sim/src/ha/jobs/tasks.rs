@@ -46,7 +46,7 @@ pub(super) enum Window {
 #[derive(Debug, Clone)]
 pub(in crate::ha) struct Running {
     work: Work,
-    /// The disk that the task writes to and its current window, or `None` before the first write.
+    /// The disk that the task writes to, and the task's current phase. `None` before the first write.
     pub(super) at: Option<(usize, Window)>,
     /// For a first mount: the stage of the format intent before this task, and whether an earlier task has
     /// attempted a mount. For the format of a dataset: the stage that the new format intent gets.

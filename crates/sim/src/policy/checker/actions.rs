@@ -13,7 +13,7 @@ use crate::policy::namespace::Inode;
 use crate::policy::scenario::{PINNED_PROJECT, Placement};
 use crate::policy::site::{ProcessId, Site};
 
-/// The true state of a file when a runner inspected it.
+/// The true state of a file at the moment when a rule inspected it.
 #[derive(Debug)]
 pub struct Inspection {
     pub(super) inode: Inode,
@@ -256,8 +256,9 @@ impl Site {
             return;
         }
 
-        // If another engine has replaced this one, the new engine may already have made the second check of
-        // the file. If this engine then also crashes, no engine knows of the release.
+        // An engine checks a file a second time after it has released the file. Require this only of the
+        // current engine. If this engine has been replaced, its successor may have made the second check
+        // before the release. If this engine then also crashes, no engine knows of the release.
         if engine == self.claimant {
             self.report.raced_releases += 1;
             self.ledger.protected_releases.insert(fid);

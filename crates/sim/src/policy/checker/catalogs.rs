@@ -114,8 +114,8 @@ impl Site {
         self.require(Check::CatalogTimeIsTrue, is_true, format_args!("{id} claims a change that is unread"));
     }
 
-    /// Checks the catalogs that were listed before a file was stored (`listed_before`), but are no longer
-    /// listed. Two later series must exist for each of them.
+    /// Checks each catalog that is in `listed_before` but is no longer listed now. A catalog may disappear
+    /// only if two later series exist. A series is a full catalog with its incremental catalogs.
     pub fn check_withdrawn_catalogs(&mut self, listed_before: &[CatalogId]) {
         let listed = self.own_catalogs();
         for id in listed_before.iter().filter(|id| !listed.contains(id)) {

@@ -105,7 +105,8 @@ impl Site {
         }
     }
 
-    /// Fails if a copy of a deleted file remains that the engine could have removed.
+    /// Fails if the archive still has a copy of a deleted file, although the engine could have removed that
+    /// copy.
     fn check_remaining_copies(&mut self) -> Result<(), String> {
         let mut orphans = 0;
         let mut unproven = 0;

@@ -87,7 +87,7 @@ impl Site {
             && (record.attributes.links > 1 || top.is_none_or(|top| top == EXCLUDED_DIRECTORY.as_bytes()))
     }
 
-    /// Records the path of a name that the next changelog record takes away.
+    /// Records the path of `link` before it is unlinked. The next changelog record will describe that unlink.
     pub fn record_unlink(&mut self, fid: Fid, link: &Link) {
         let key = (fid, self.next_record_time());
         self.ledger.history.unlinks.insert(key, self.namespace.path(link));

@@ -15,8 +15,8 @@ use crate::policy::site::Site;
 pub struct Purge {
     at_call: u64,
     lost_user: Option<String>,
-    /// The number of the call at which the reader could first detect the loss. By then the reader had
-    /// reopened the log and read it to its end.
+    /// The number of the first call at which the loss was detectable. The loss becomes detectable when the
+    /// reader has reopened the log and read it to its end.
     evident_at_call: Option<u64>,
 }
 
@@ -43,7 +43,8 @@ impl Site {
         }
     }
 
-    /// An MDT loses only recent changes: no remove rule or undelete can have acted on the deletion.
+    /// Returns whether an MDT crash may bring a deleted file back. An MDT loses only recent changes, so the
+    /// deletion must be too recent for a remove rule or an undelete to have acted on it.
     pub fn can_revive(&self, fid: Fid) -> bool {
         self.now_ms < self.ledger.deleted_at_ms[&fid] + self.rules.grace * 1000
             && self.database.deleted.get(&fid).is_some_and(|file| file.copy == CopyState::Kept)
@@ -74,8 +75,8 @@ impl Site {
         }
     }
 
-    /// Returns whether changelog records are lost, a reader could detect the loss before this step, and the
-    /// loss has not been repaired.
+    /// Returns whether a changelog has an open gap: a loss of records that has not been repaired. A loss
+    /// counts only if a reader was able to detect it before this step.
     pub(super) fn has_open_gap(&self, watch: &Watch) -> bool {
         self.ledger.purges.iter().zip(&self.logs).any(|(purge, log)| {
             purge.as_ref().is_some_and(|purge| {

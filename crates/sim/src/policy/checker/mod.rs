@@ -39,12 +39,13 @@ pub struct Ledger {
     pub changes: u64,
     pub last_handled: Fid,
     pub history: History,
-    /// The rules when the administrator last enabled them.
+    /// The rules as they were when the administrator last enabled them.
     pub approved: Option<Rules>,
     pub completed_at_call: BTreeMap<Fid, u64>,
     pub lost_copies: BTreeSet<Fid>,
     pub revived: BTreeSet<Fid>,
-    /// The files that were protected when they were released, and at each inspection since.
+    /// The files that a user had protected when they were released. A file leaves this set when it is
+    /// restored, or when an inspection finds that it is no longer protected.
     pub protected_releases: BTreeSet<Fid>,
     /// The deleted files for which an undelete has started.
     pub undeleted: BTreeSet<Fid>,
@@ -66,7 +67,7 @@ pub struct Ledger {
     were_full: [bool; 4],
 }
 
-/// The purpose of a runner.
+/// The rule that a worker executes, with the rule's settings and action.
 #[derive(Debug)]
 pub struct Intent {
     pub rules: Rules,

@@ -18,16 +18,16 @@ const CLOCK_HOLD_MS: u64 = 3_600_000;
 const DELIVERY_TIMEOUT_MS: u64 = 600_000;
 /// Replaces `DELIVERY_TIMEOUT_MS` if the daemon has restarted during the rule's run.
 const DELIVERY_TIMEOUT_AFTER_RESTART_MS: u64 = 30_000;
-/// A run of a rule may act on only a share of all files. At a site with fewer than 1000 files, that limit
-/// allows this many files.
+/// One run of a rule may act on only a limited fraction of all files. At a site with fewer than 1000 files,
+/// the limit is this number of files instead.
 const SHARE_FILES: usize = 100;
 const MAX_REQUESTS_DURING_RESTORES: usize = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ClockHold {
     until_ms: u64,
-    /// The number of requests to run the rule when the clock jumped. After one more request, the rule may act
-    /// again.
+    /// How many manual runs of the rule had been requested before the clock jumped. If one more run is
+    /// requested, the rule may act again.
     run_requests: u64,
 }
 
@@ -63,7 +63,8 @@ pub struct RunWatch {
     pub(super) first_used_bytes: Option<[u64; 4]>,
 }
 
-/// Returns the usage in percent that the watermark applies to an OST, or zero if it ignores the OST.
+/// Returns the usage in percent that is compared with the watermark for an OST. Returns zero if the watermark
+/// does not cover that OST.
 pub(super) fn usage_percent(watermark: &Watermark, used_bytes: [u64; 4], ost: usize) -> f64 {
     let is_watched = |ost: usize| watermark.pool.as_ref().is_none_or(|pool| pool == POOLS[ost]);
     if !is_watched(ost) {
@@ -97,8 +98,8 @@ impl Watch {
 }
 
 impl Site {
-    /// Observes a page of rows that a worker has read. A runner reads all rows at the start of each run, and
-    /// the indexer reads them at the end of each scan.
+    /// Observes a page of index rows that a worker has read. The worker of a rule reads all rows at the start
+    /// of each run. The indexer reads all rows at the end of each scan.
     pub fn observe_page(&mut self, watch: &mut Watch, after: Fid, page: &[Row]) {
         if after.is_zero() {
             let first_used_bytes = watch.measured_bytes;
@@ -167,7 +168,7 @@ impl Site {
         let Some(intent) = &watch.intent else { return };
         let step = &mut watch.step;
         let approved = self.ledger.approved.as_ref();
-        // `None` for the rules that need no approval.
+        // `is_approved` is `None` for the rules that need no approval.
         let is_approved = match intent.action {
             Action::Release { .. } => {
                 Some(approved.is_some_and(|rules| rules.release_age == intent.rules.release_age))

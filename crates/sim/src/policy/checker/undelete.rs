@@ -28,9 +28,9 @@ impl Site {
 
     /// Observes the record of a deleted file that a worker has read from the index.
     pub fn observe_record(&self, watch: &mut Watch, record: &Deleted) {
-        // All hard links of a file share the mode and the data. The undelete of a hard link therefore
-        // restores the last state of the file. That state can be from long after the link was deleted, and
-        // the file can have had another FID by then.
+        // All hard links of a file share the mode and the data. The undelete of one hard link therefore
+        // restores the file as it was when its last link was deleted. That can be long after this link was
+        // deleted, and the file's FID can have changed in between.
         let leads_to_other_record = matches!(
             record.copy,
             CopyState::HardLinkOf(_) | CopyState::Undeleted(_) | CopyState::Migrated(_)

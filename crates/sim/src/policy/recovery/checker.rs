@@ -24,7 +24,8 @@ pub(super) struct Outcome {
     pub disk: Disk,
     /// The findings of the last run of the recovery.
     pub findings: Vec<Finding>,
-    /// Earlier runs of the recovery were not only killed, but also had errors and an intruder.
+    /// Whether earlier runs of the recovery were hit by errors and by an intruder. Being killed does not
+    /// count.
     pub is_disturbed: bool,
 }
 
@@ -126,8 +127,8 @@ impl Site {
 
     fn check_recovered_attributes(&mut self, outcome: &Outcome, entry: &CatalogEntry, node: &Node) {
         let (wanted, found) = (&entry.attributes, &node.attributes);
-        // Skip the root of a disturbed recovery. If an intruder has put something into it, it keeps its own
-        // attributes.
+        // After a disturbed recovery, skip the root directory. If an intruder has put something into the
+        // root, the recovery leaves the root's attributes unchanged.
         if entry.names.is_empty() && outcome.is_disturbed {
             return;
         }

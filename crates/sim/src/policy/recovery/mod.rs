@@ -39,7 +39,7 @@ impl OldCopies for OldArchive {
         Ok(self.0.get(&fid).map(|copy| OldCopy { stored: copy.stored, origin: origin_of(fid, copy.content) }))
     }
 
-    /// The simulated archive has no trash.
+    /// Returns the file's only copy if it matches the file. The simulated archive has no trash to search.
     fn restorable(&self, fid: Fid, file: &Attributes) -> Result<Option<OldCopy>> {
         let is_accepted = self.0.get(&fid).is_some_and(|copy| match file.reference {
             Some(reference) => reference.checksum == copy.reference().checksum,
