@@ -84,6 +84,8 @@ pub struct Step {
     pub open_files: BTreeSet<Fid>,
     checks: BTreeMap<Fid, Evidence>,
     old_directories: BTreeSet<Fid>,
+    /// The directories that were excluded when the step read their paths.
+    excluded_directories: BTreeSet<Fid>,
 }
 
 /// The truth at the last check of a file. It goes with the request to remove the file.
@@ -185,11 +187,8 @@ impl Site {
     pub fn observe_examination(&mut self, watch: &mut Watch, fid: Fid) {
         self.last_handled = fid;
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
-        // This call completes the check of a file in a batch, by reading its names.
-        if let Some(Evidence { finding: Finding::InBatch { has_link, .. }, .. }) =
-            watch.step.checks.get_mut(&fid)
-        {
-            *has_link = inode.has_link();
+        if matches!(watch.step.checks.get(&fid), Some(Evidence { finding: Finding::InBatch { .. }, .. })) {
+            self.observe_further_read(watch, inode, fid);
             return;
         }
 
@@ -224,14 +223,17 @@ impl Site {
         watch.record(fid, self.now_ms, finding);
     }
 
+    pub fn observe_directory_path(&self, watch: &mut Watch, fid: Fid) {
+        if self.namespace.inodes.get(&fid).is_some_and(|inode| inode.history.protected_since_ms.is_some()) {
+            watch.step.excluded_directories.insert(fid);
+        }
+    }
+
     /// A file that has no name and was not purged was deleted by a user, and nothing protects it.
     pub fn observe_recheck(&mut self, watch: &mut Watch, fid: Fid) {
         let Some(inode) = self.namespace.inodes.get(&fid) else { return };
         let purge = inode.history.purge.as_ref();
-        let is_protected = purge.is_some_and(|purge| {
-            watch.safeguards.exempts(&inode.attributes, self.time())
-                || self.is_protected_since(inode, purge, purge.time_ms.max(watch.step.started_ms))
-        });
+        let is_protected = purge.is_some_and(|purge| self.is_protected_at_read(watch, inode, purge));
         let has_quarantine_ended = purge
             .is_none_or(|purge| purge.time_ms + purge.listing.rule.quarantine as u64 * 1000 <= self.now_ms);
 
@@ -242,6 +244,30 @@ impl Site {
             has_quarantine_ended,
         };
         watch.record(fid, self.now_ms, finding);
+    }
+
+    /// The engine reads a file in a batch once more. A protection or a use counts if it was there at any
+    /// of the reads.
+    fn observe_further_read(&self, watch: &mut Watch, inode: &Inode, fid: Fid) {
+        let purge = inode.history.purge.as_ref();
+        let is_protected = purge.is_some_and(|purge| self.is_protected_at_read(watch, inode, purge));
+        if let Some(Evidence {
+            finding: Finding::InBatch { has_link, is_unprotected, is_unused, .. }, ..
+        }) = watch.step.checks.get_mut(&fid)
+        {
+            *has_link = inode.has_link();
+            *is_unprotected &= !is_protected;
+            *is_unused &= !purge.is_some_and(|purge| was_used(inode, purge));
+        }
+    }
+
+    /// The file counts as it is now, and each of its directories as it was when the engine read its path. A
+    /// directory that was excluded all along counts even if the engine has not read it.
+    fn is_protected_at_read(&self, watch: &Watch, file: &Inode, purge: &Purge) -> bool {
+        file.is_pinned
+            || watch.safeguards.exempts(&file.attributes, self.time())
+            || purge.links.iter().any(|link| watch.step.excluded_directories.contains(&link.parent))
+            || self.is_protected_since(file, purge, purge.time_ms.max(watch.step.started_ms))
     }
 
     /// Returns whether a file has been pinned, or one of its directories excluded, ever since this time.

@@ -30,8 +30,8 @@ crate::coverage::checks! {
     DeletedFileHasNoName: Common,
     /// A file that the MDT has reported as open is neither quarantined nor deleted.
     OpenFileIsKept: Common,
-    /// A quarantined or deleted file was not exempt at its last check. Nor was it pinned, or in an excluded
-    /// directory, ever since it lost its names or since that check began.
+    /// A quarantined or deleted file was neither exempt nor pinned at any read of its last check. None of its
+    /// directories was excluded when that check read its path.
     PurgedFileIsUnprotected: Common,
     /// A quarantined or deleted file was not used, and got no other owner, since it appeared in the list.
     PurgedFileIsUnused: Common,

@@ -118,8 +118,9 @@ impl PurgeFiles for Thread<'_> {
     }
 
     fn directory_paths(&self, directories: &[Fid]) -> Vec<Result<DirectoryPath>> {
-        let read = |fid| {
-            self.call("directory_path", Error::Lustre, |site, _| {
+        let read = |fid: &Fid| {
+            self.call("directory_path", Error::Lustre, |site, watch| {
+                site.observe_directory_path(watch, *fid);
                 let link = site.namespace.inodes.get(fid).and_then(|inode| inode.links().next());
                 Ok(link
                     .map_or(DirectoryPath::Deleted, |link| DirectoryPath::Known(site.namespace.path(link))))

@@ -148,6 +148,7 @@ impl Site {
             (1 | 2, _) => self.open_or_close(fid),
             (3 | 4, Some(link)) => self.create_new(link, FileType::File),
             (5, Some(link)) => self.rename_directory_of(&link),
+            (6, _) => self.change(Change::ReadAgain(fid), |inode| inode.is_pinned = true),
             _ => {}
         }
     }

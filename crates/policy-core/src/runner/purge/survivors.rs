@@ -6,8 +6,10 @@ use super::{PurgeContext, fids_of_files, records};
 use crate::condition::{FileView, Truth};
 use crate::deleted::{CopyState, Deleted};
 use crate::file::{Attributes, Xattr};
-use crate::ports::{DirectoryPath, Error, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result};
-use crate::purge::batch::{self, BatchState, Name, PurgedFile, QuarantineBatch};
+use crate::ports::{
+    DirectoryPath, Error, Examined, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result,
+};
+use crate::purge::batch::{self, BatchState, DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use crate::{Fid, paths};
 
 /// The results of the removal of the users' names. Only the run that has created a batch has them.
@@ -22,6 +24,38 @@ pub(super) enum FileOutcome {
     /// The file must survive, but none of its names is free. It is in a batch of stranded files.
     Stranded,
     Failed(Error),
+}
+
+/// What the second check has read about a file that is in its batch.
+struct Reading {
+    /// The result of [`paths_before_and_now`].
+    paths: Result<Vec<Option<Vec<u8>>>>,
+    on_mdt: Attributes,
+    /// A later read with all names, and with the attributes that the policy tests. `None` if the check does
+    /// not need it, or if the file is gone.
+    examined: Result<Option<Examined>>,
+}
+
+impl Reading {
+    fn examined(&self) -> Option<&Examined> {
+        self.examined.as_ref().ok()?.as_ref()
+    }
+
+    fn has_other_links(&self) -> bool {
+        let has_got_name = self.examined().is_some_and(|file| {
+            let mut places = file.places.iter().flatten();
+            file.details.attributes.links > 1 || places.any(|place| matches!(place, Place::Visible(_)))
+        });
+        self.on_mdt.links > 1 || has_got_name
+    }
+
+    fn shows_use_of(&self, file: &PurgedFile) -> bool {
+        let was_used_later = self.examined().is_some_and(|examined| {
+            let DataOnMdt { size, mtime } = examined.data_on_mdt;
+            file.was_used(&Attributes { size, mtime, ..examined.details.attributes.clone() })
+        });
+        file.was_used(&self.on_mdt) || was_used_later
+    }
 }
 
 pub(super) fn files_with<'f>(
@@ -44,19 +78,14 @@ pub(super) fn take_out(
         returned = run.ports.quarantine.returned_files(batch)?;
     }
 
-    // The times and the number of links are read last, so that they are as fresh as possible.
-    let protections = find_protected(batch, files, run)?;
-    let fids: Vec<_> = files.iter().map(|file| file.fid).collect();
-    let attributes = run.ports.quarantine.attributes(batch, &fids);
-
     let mut outcomes = Vec::new();
-    for ((file, current), is_protected) in files.iter().zip(attributes).zip(protections) {
+    for (file, reading) in files.iter().zip(read(batch, files, run)?) {
         let removal = removals.and_then(|removals| removals.get(&file.fid));
-        let outcome = match current {
+        let outcome = match reading {
             Ok(None) => Ok(FileOutcome::Left),
             // If it has no name now, a user has deleted it.
             Ok(Some(_)) if returned.contains(&file.fid) => leave(batch, file, run),
-            Ok(Some(current)) => take_out_if_needed(batch, file, &current, removal, is_protected, run),
+            Ok(Some(reading)) => take_out_if_needed(batch, file, reading, removal, run),
             Err(error) => Err(error),
         };
         outcomes.push(match outcome {
@@ -82,19 +111,57 @@ pub(super) fn save_open_file(
     Ok(outcome)
 }
 
-/// `current` is what the MDT has just reported about a file that is in the batch.
+/// Reads each file, or returns `None` for it if it is not in the batch.
+///
+/// The last read of a file returns everything that can keep it: its times, its number of links, and the
+/// attributes that the policy tests. So the check misses nothing that has happened to the file before.
+fn read(
+    batch: &QuarantineBatch,
+    files: &[PurgedFile],
+    run: &PurgeContext<'_, '_>,
+) -> Result<Vec<Result<Option<Reading>>>> {
+    let parents: BTreeSet<_> = files.iter().flat_map(|file| &file.names).map(|name| name.parent).collect();
+    let parents = Vec::from_iter(parents);
+    let directories = parents.iter().copied().zip(run.ports.files.directory_paths(&parents)).collect();
+
+    let fids: Vec<_> = files.iter().map(|file| file.fid).collect();
+    let attributes = run.ports.quarantine.attributes(batch, &fids);
+
+    // The other attributes cost further requests.
+    let mut lookups = BTreeMap::new();
+    if !run.context.decider.protects_only_by_place_and_owner(run.purge) {
+        let present = fids.iter().zip(&attributes).filter(|(_, on_mdt)| matches!(on_mdt, Ok(Some(_))));
+        let present: Vec<_> = present.map(|(fid, _)| *fid).collect();
+        lookups.extend(present.iter().copied().zip(run.examine(&present)?));
+    }
+
+    let readings = files.iter().zip(attributes).map(|(file, on_mdt)| {
+        let paths = paths_before_and_now(file, &directories);
+        let examined = found(lookups.remove(&file.fid));
+        Ok(on_mdt?.map(|on_mdt| Reading { paths, on_mdt, examined }))
+    });
+    Ok(readings.collect())
+}
+
+fn found(lookup: Option<Result<Lookup<Examined>>>) -> Result<Option<Examined>> {
+    Ok(match lookup.transpose()? {
+        Some(Lookup::Found(file)) => Some(file),
+        _ => None,
+    })
+}
+
 fn take_out_if_needed(
     batch: &QuarantineBatch,
     file: &PurgedFile,
-    current: &Attributes,
+    mut reading: Reading,
     removal: Option<&Removal>,
-    is_protected: Result<bool>,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileOutcome> {
-    let has_other_links = current.links > 1;
     let mut other_batches = Vec::new();
-    if has_other_links {
-        let places = places_of(file.fid, run)?;
+    if reading.has_other_links() {
+        // The file is about to leave its batch because of these names, so they must be fresh.
+        reading.examined = Ok(found(run.examine(&[file.fid])?.pop())?);
+        let places = reading.examined().map_or(Some(Vec::new()), |examined| examined.places.clone());
         let Some(batches) = only_batches(places.as_deref()) else {
             // The removal may have stopped halfway. In an older batch, a missing name can be the user's own
             // doing.
@@ -114,7 +181,11 @@ fn take_out_if_needed(
 
     // The MDT learns the atime of an open file only when the file is closed.
     let is_open = removal == Some(&Removal::Open);
-    if batch.state == BatchState::Stranded || is_open || file.was_used(current) || is_protected? {
+    if batch.state == BatchState::Stranded
+        || is_open
+        || reading.shows_use_of(file)
+        || is_protected(batch, file, reading, run)?
+    {
         return match give_back(batch, file, run) {
             // An error such as a used-up quota can last, and undelete takes no file from an expired batch.
             Err(Error::Lustre(error))
@@ -142,51 +213,30 @@ fn take_out_if_needed(
     Ok(FileOutcome::Purged)
 }
 
-/// Returns for each file whether it must survive because of its paths or attributes. Users can have changed
-/// those since the file's check, and the administrator can have changed the policy.
-fn find_protected(
+/// Returns whether a file must survive because of its paths or attributes. Users can have changed those since
+/// the file's first check, and the administrator can have changed the policy.
+fn is_protected(
     batch: &QuarantineBatch,
-    files: &[PurgedFile],
+    file: &PurgedFile,
+    reading: Reading,
     run: &PurgeContext<'_, '_>,
-) -> Result<Vec<Result<bool>>> {
-    let parents: BTreeSet<_> = files.iter().flat_map(|file| &file.names).map(|name| name.parent).collect();
-    let parents = Vec::from_iter(parents);
-    let directories = parents.iter().copied().zip(run.ports.files.directory_paths(&parents)).collect();
-
-    let is_record_enough = run.context.decider.protects_only_by_place_and_owner(run.purge);
-    let mut protections = Vec::new();
-    let mut undecided = Vec::new();
-    for (position, file) in files.iter().enumerate() {
-        protections.push(paths_before_and_now(file, &directories).map(|paths| {
-            // A directory above the file has moved, perhaps before the removal and to where the rule does not
-            // apply.
-            let is_first_check = batch.state == BatchState::Unfinished || batch.period.is_zero();
-            if is_first_check && paths.len() > file.names.len() {
-                return true;
-            }
-
-            if !is_record_enough {
-                undecided.push((position, paths));
-                return false;
-            }
-            protection(&paths, &file.attributes, None, run) != Truth::False
-        }));
-    }
-    if undecided.is_empty() {
-        return Ok(protections);
+) -> Result<bool> {
+    // A directory above the file has moved, perhaps before the removal and to where the rule does not apply.
+    let paths = reading.paths?;
+    let is_first_check = batch.state == BatchState::Unfinished || batch.period.is_zero();
+    if is_first_check && paths.len() > file.names.len() {
+        return Ok(true);
     }
 
-    // The other attributes cost further requests. The purge has changed the ctime and the number of links.
-    let fids: Vec<_> = undecided.iter().map(|(position, _)| files[*position].fid).collect();
-    for ((position, paths), lookup) in undecided.into_iter().zip(run.examine(&fids)?) {
-        protections[position] = lookup.map(|lookup| {
-            let Lookup::Found(current) = lookup else { return false };
-            let Attributes { ctime, links, .. } = files[position].attributes;
-            let attributes = Attributes { ctime, links, ..current.details.attributes };
-            protection(&paths, &attributes, Some(&current.details.xattrs), run) != Truth::False
-        });
+    if run.context.decider.protects_only_by_place_and_owner(run.purge) {
+        return Ok(protection(&paths, &file.attributes, None, run) != Truth::False);
     }
-    Ok(protections)
+
+    // The purge has changed the ctime and the number of links.
+    let Some(current) = reading.examined? else { return Ok(false) };
+    let Attributes { ctime, links, .. } = file.attributes;
+    let attributes = Attributes { ctime, links, ..current.details.attributes };
+    Ok(protection(&paths, &attributes, Some(&current.details.xattrs), run) != Truth::False)
 }
 
 /// Returns the recorded paths of a file, and a further one for each name whose directory has moved. That is
@@ -223,10 +273,8 @@ fn protection(
 
 /// Returns `None` if any name of the file is unknown.
 fn places_of(fid: Fid, run: &PurgeContext<'_, '_>) -> Result<Option<Vec<Place>>> {
-    Ok(match run.ports.files.examine(&[fid], &Needs::default()).pop().transpose()? {
-        Some(Lookup::Found(file)) => file.places,
-        _ => Some(Vec::new()),
-    })
+    let file = found(run.ports.files.examine(&[fid], &Needs::default()).pop())?;
+    Ok(file.map_or(Some(Vec::new()), |file| file.places))
 }
 
 /// Returns the batches of a file that has no name outside them. An unknown name counts as one of a user.
