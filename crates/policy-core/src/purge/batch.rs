@@ -41,8 +41,8 @@ pub enum BatchState {
     Quarantined,
     /// The files are being deleted, so undelete must not rely on them.
     Expired,
-    /// The files must survive, but their names are taken or their directories are gone. They stay until they
-    /// get a name.
+    /// The files must survive, but their names are taken, their directories are gone, or an error keeps them
+    /// from getting their names back. They stay until they get a name.
     Stranded,
 }
 

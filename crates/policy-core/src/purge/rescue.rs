@@ -1,4 +1,4 @@
-//! Gives used files their names back after an interrupted run, whatever has become of its rule.
+//! Gives used files their names back after an interrupted run or an error, whatever has become of its rule.
 
 use super::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 use crate::ports::{PurgeEvent, PurgePorts, Result};
@@ -7,8 +7,17 @@ use crate::ports::{PurgeEvent, PurgePorts, Result};
 pub fn return_used_files(batches: &[QuarantineBatch], ports: PurgePorts<'_>) -> Result<()> {
     let mut result = Ok(());
     for batch in batches {
-        if matches!(batch.state, BatchState::Unfinished | BatchState::Expired) {
-            result = return_files_of(batch, ports).and(result);
+        match batch.state {
+            BatchState::Unfinished | BatchState::Expired => {
+                result = return_files_of(batch, ports).and(result)
+            }
+            // The error that has stranded a file may have passed. If not, the rule already has an alert.
+            BatchState::Stranded => {
+                if let Err(error) = return_files_of(batch, ports) {
+                    tracing::debug!("{error}");
+                }
+            }
+            BatchState::Quarantined => {}
         }
     }
     result

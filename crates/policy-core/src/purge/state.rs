@@ -46,8 +46,8 @@ pub enum QuarantineProblem {
     #[error("the record of the batch {batch} is damaged, or is from a later version")]
     DamagedRecord { batch: String },
     #[error(
-        "the file {fid} must be kept, but its name is taken or its directory is gone; run \
-         `ctool undelete --fid {fid} --to PATH`"
+        "the file {fid} must be kept, but its name is taken, its directory is gone, or the engine's log shows \
+         an error; run `ctool undelete --fid {fid} --to PATH`"
     )]
     StrandedFile { fid: String },
     #[error("{error}")]

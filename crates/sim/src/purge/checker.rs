@@ -82,6 +82,13 @@ pub struct Step {
     pub logged_deletions: BTreeSet<Fid>,
     /// The files that the MDT has reported as open.
     pub open_files: BTreeSet<Fid>,
+    /// The batch whose files the step has checked again.
+    pub rechecked_batch: Option<BatchId>,
+    /// The files to which Lustre has refused a name, as with a used-up quota.
+    pub refused_files: BTreeSet<Fid>,
+    pub failed_calls: u64,
+    /// Those of the failed calls that Lustre has refused for lack of space or quota.
+    pub refused_calls: u64,
     checks: BTreeMap<Fid, Evidence>,
     old_directories: BTreeSet<Fid>,
     /// The directories that were excluded when the step read their paths.
@@ -146,11 +153,27 @@ impl Site {
         };
     }
 
-    pub fn end_step(&self, watch: &mut Watch) {
+    pub fn end_step(&mut self, watch: &mut Watch) {
+        self.check_refused_files_can_be_undeleted(&watch.step);
         for fid in &watch.step.old_directories {
             watch
                 .old_directories
                 .extend(self.namespace.inodes.get(fid).map(|inode| (*fid, inode.history.changes)));
+        }
+    }
+
+    /// After any other failure, a deletion can be on its way, or the engine cannot reach the batch.
+    fn check_refused_files_can_be_undeleted(&mut self, step: &Step) {
+        let Some(id) = step.rechecked_batch else { return };
+        if step.failed_calls > step.refused_calls {
+            return;
+        }
+
+        let is_expired =
+            self.namespace.batches.get(&id).is_some_and(|batch| batch.name.state == BatchState::Expired);
+        for fid in &step.refused_files {
+            let is_refused = is_expired && self.purged_files_in(id).contains(fid);
+            self.require(Check::SurvivorCanBeUndeleted, !is_refused, format_args!("{fid} is in {id:?}"));
         }
     }
 
@@ -425,8 +448,7 @@ impl Site {
 
     pub fn check_used_files_are_rescued(&mut self) {
         let batches = self.namespace.batches.iter();
-        let interrupted = batches
-            .filter(|(_, batch)| matches!(batch.name.state, BatchState::Unfinished | BatchState::Expired));
+        let interrupted = batches.filter(|(_, batch)| batch.name.state != BatchState::Quarantined);
         for fid in interrupted.flat_map(|(id, _)| self.purged_files_in(*id)).collect::<Vec<_>>() {
             let inode = &self.namespace.inodes[&fid];
             let is_rescuable = inode.history.purge.as_ref().is_some_and(|purge| {

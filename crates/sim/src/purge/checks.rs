@@ -35,8 +35,12 @@ crate::coverage::checks! {
     PurgedFileIsUnprotected: Common,
     /// A quarantined or deleted file was not used, and got no other owner, since it appeared in the list.
     PurgedFileIsUnused: Common,
-    /// After a start without faults, a used file in an interrupted batch has a name, unless none is free.
+    /// After a start without faults, a used file in an interrupted or stranded batch has a name, unless none is
+    /// free.
     UsedFileIsRescued: Rare,
+    /// A file to which Lustre has refused its name is not left in an expired batch, where undelete would refuse
+    /// it, unless another call has failed too.
+    SurvivorCanBeUndeleted: Common,
     QuarantineHasEnded: Common,
     DeletionIsLogged: Common,
     /// A removed directory was below the top levels, matched the rule, and was old.

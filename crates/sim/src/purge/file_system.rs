@@ -15,7 +15,7 @@ use coordinatool_policy_core::ports::{
 use coordinatool_policy_core::purge::batch;
 use coordinatool_policy_core::time::Timestamp;
 
-use super::checker::Evidence;
+use super::checker::{Evidence, Watch};
 use super::namespace::{Inode, Name, ROOT};
 use super::permissions::{batch_attributes, may_remove};
 use super::scenario::{PIN_XATTR, Resource};
@@ -135,7 +135,12 @@ impl PurgeFiles for Thread<'_> {
     }
 
     fn put_back(&self, fid: Fid, name: &batch::Name) -> Result<Creation> {
-        self.purge_call("put_back", |site, _| {
+        self.purge_call("put_back", |site, watch| {
+            if site.scenario.lacks_space && site.strikes(2) {
+                watch.step.refused_files.insert(fid);
+                return Err(site.refuse_for_lack_of_space(watch));
+            }
+
             let link = Link { parent: name.parent, name: paths::split(&name.path).1.to_vec() };
             let creation = site.link(fid, link.clone())?;
             site.observe_put_back(fid, &link, creation);
@@ -231,6 +236,12 @@ impl Site {
         self.check_removal(fid, &name, evidence);
         self.remove_name(fid, &name, true);
         is_last.then_some(Removal::Removed)
+    }
+
+    pub fn refuse_for_lack_of_space(&mut self, watch: &mut Watch) -> Error {
+        self.report.refused_calls += 1;
+        watch.step.refused_calls += 1;
+        Error::Lustre("no space or quota is left".to_owned())
     }
 
     fn link(&mut self, fid: Fid, link: Link) -> Result<Creation> {

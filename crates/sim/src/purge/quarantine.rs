@@ -59,7 +59,11 @@ impl Quarantine for Thread<'_> {
     }
 
     fn create_protected(&self, batch: &QuarantineBatch, _: &[Fid], record: &str) -> Result<()> {
-        self.purge_call("create_batch", |site, _| {
+        self.purge_call("create_batch", |site, watch| {
+            if site.scenario.lacks_space && batch.state == BatchState::Stranded && site.strikes(2) {
+                return Err(site.refuse_for_lack_of_space(watch));
+            }
+
             site.note(format_args!("creating {batch}"));
             if site.namespace.find_batch(batch).is_some() {
                 return Err(Error::Lustre(format!("{batch} exists")));
@@ -151,6 +155,7 @@ impl Quarantine for Thread<'_> {
             self.world.site().last_handled = fid;
             self.in_batch("attributes", batch, |site, watch, id| {
                 site.observe_recheck(watch, fid);
+                watch.step.rechecked_batch = Some(id);
                 Ok(site.namespace.file_in(id, fid).map(Inode::attributes_on_mdt))
             })
         };

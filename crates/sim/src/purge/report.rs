@@ -12,6 +12,7 @@ report! {
     superseded: "  stopped by a second engine", true;
     calls: "calls of ports", true;
     errors: "  failed", true;
+    refused_calls: "  refused for lack of space or quota", true;
     crashes: "  crashed", true;
     rule_changes: "changes of the rule", true;
     clock_jumps: "clock jumps", true;

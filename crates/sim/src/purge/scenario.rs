@@ -33,6 +33,8 @@ pub struct Scenario {
     pub is_mds_clock_ahead: bool,
     /// Backups of different ages replace the index in turn.
     pub restores_often: bool,
+    /// Lustre often refuses to give a name back, or to create a batch for such files.
+    pub lacks_space: bool,
     pub has_two_rules: bool,
     pub watermark: Option<Watermark>,
     pub interrupt_odds: u64,
@@ -77,6 +79,7 @@ impl Scenario {
             interrupt_odds: 32 << rng.below(3),
             error_odds: 200 << rng.below(5),
             fault_odds: 1 << rng.below(4),
+            lacks_space: rng.one_in(3),
         }
     }
 }

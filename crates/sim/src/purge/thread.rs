@@ -43,8 +43,20 @@ impl Thread<'_> {
         self.call_with_faults(PURGE_FAULT_FACTOR, name, Error::Lustre, effect)
     }
 
-    /// Runs a call of a port. After a crash, all calls of the process fail without an effect.
     fn call_with_faults<T: Debug>(
+        &self,
+        fault_factor: u64,
+        name: &str,
+        error: fn(String) -> Error,
+        effect: impl FnOnce(&mut Site, &mut Watch) -> Result<T>,
+    ) -> Result<T> {
+        let result = self.run_call(fault_factor, name, error, effect);
+        self.watch.borrow_mut().step.failed_calls += u64::from(result.is_err());
+        result
+    }
+
+    /// Runs a call of a port. After a crash, all calls of the process fail without an effect.
+    fn run_call<T: Debug>(
         &self,
         fault_factor: u64,
         name: &str,

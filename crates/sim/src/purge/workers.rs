@@ -190,7 +190,10 @@ impl Worker {
                 runner.step(policy, &policy.rules[*position], runner_ports(thread))
             }
             Instance::Cleanup => {
-                purge::return_used_files(&thread.batches()?, purge_ports(thread))?;
+                let rescue = purge::return_used_files(&thread.batches()?, purge_ports(thread));
+                // The cleanup only adds names, and does not know whether a deletion is on its way.
+                thread.watch.borrow_mut().step.rechecked_batch = None;
+                rescue?;
                 purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
             }
         }

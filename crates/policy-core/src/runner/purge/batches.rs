@@ -1,6 +1,6 @@
 //! Finishes a batch after its files have lost their names: starts its quarantine, or deletes its files.
 
-use super::survivors::{self, FileOutcome, Removals, files_with};
+use super::survivors::{self, FileOutcome, Removals, files_with, unreturned_files};
 use super::{PurgeContext, allocated_amount, fids_of_files, records};
 use crate::Fid;
 use crate::file::Amount;
@@ -35,9 +35,18 @@ pub(super) fn finish(
     }
 
     let outcomes = survivors::take_out(batch, files, removals, run)?;
+    let mut stranded = files_with(files, &outcomes, &FileOutcome::Stranded);
+    let mut unreturned = unreturned_files(files, &outcomes);
+    // An error that a sweep still gets, such as a used-up quota, must not hold up the other files forever.
+    if removals.is_none() {
+        stranded.append(&mut unreturned);
+    }
+    survivors::move_stranded_files(batch, &stranded, run)?;
+    survivors::report_as_nameless(&unreturned, run)?;
+
     let purged = files_with(files, &outcomes, &FileOutcome::Purged);
     records::store(&purged, removals.is_some(), run)?;
-    if outcomes.iter().any(|outcome| matches!(outcome, FileOutcome::Failed(_))) {
+    if !unreturned.is_empty() || outcomes.iter().any(|outcome| matches!(outcome, FileOutcome::Failed(_))) {
         return Ok(outcomes);
     }
     if purged.is_empty() {
@@ -87,6 +96,10 @@ pub(super) fn delete(
 
     let checked = run.now();
     let mut outcomes = survivors::take_out(&expired, files, removals, run)?;
+
+    // Undelete refuses the files of this batch, and a failed deletion leaves it expired for an hour. So the
+    // stranded files move first.
+    let mut nameless = try_to_move(&expired, files_with(files, &outcomes, &FileOutcome::Stranded), run)?;
     let unused = files_with(files, &outcomes, &FileOutcome::Purged);
     let fids = fids_of_files(&unused);
 
@@ -99,16 +112,51 @@ pub(super) fn delete(
 
     let kept: Vec<_> = unused.into_iter().filter(|file| refusals.contains_key(&file.fid)).collect();
     run.ports.log.write(run.rule(), PurgeEvent::Kept, &kept)?;
+
+    let mut stranded_open_files = Vec::new();
     for (file, outcome) in files.iter().zip(&mut outcomes) {
         match refusals.remove(&file.fid) {
             Some(Removal::Failed(error)) => *outcome = FileOutcome::Failed(error),
-            Some(Removal::Open) => *outcome = survivors::save_open_file(&expired, file, run)?,
+            Some(Removal::Open) => {
+                *outcome = survivors::give_back(&expired, file, run)?;
+                if *outcome == FileOutcome::Stranded {
+                    stranded_open_files.push(file);
+                }
+            }
             Some(Removal::Stopped) => *outcome = FileOutcome::Failed(DeletionError::Refused(file.fid).into()),
             Some(Removal::TooLate) => *outcome = FileOutcome::Failed(DeletionError::TooLate(file.fid).into()),
             Some(Removal::Removed) | None => {}
         }
     }
+    nameless.extend(try_to_move(&expired, stranded_open_files, run)?);
+    nameless.extend(unreturned_files(files, &outcomes));
 
-    run.ports.quarantine.remove_if_empty(&expired)?;
+    if nameless.is_empty() {
+        run.ports.quarantine.remove_if_empty(&expired)?;
+    } else {
+        // The MDT has answered all deletions, so undelete can rely on the remaining files again. A rename
+        // needs no inode and no quota.
+        survivors::report_as_nameless(&nameless, run)?;
+        let Amount { files, bytes } = allocated_amount(&nameless);
+        let stranded = QuarantineBatch { state: BatchState::Stranded, files, bytes, ..expired.clone() };
+        run.ports.quarantine.rename(&expired, &stranded)?;
+    }
     Ok(outcomes)
+}
+
+/// Moves stranded files into a batch of their own, and returns them if that fails. A failure must not stop the
+/// deletion of the other files, because its cause can be a full MDT.
+fn try_to_move<'f>(
+    expired: &QuarantineBatch,
+    stranded: Vec<&'f PurgedFile>,
+    run: &mut PurgeContext<'_, '_>,
+) -> Result<Vec<&'f PurgedFile>> {
+    match survivors::move_stranded_files(expired, &stranded, run) {
+        Ok(()) => Ok(Vec::new()),
+        Err(error @ (Error::Index(_) | Error::Superseded)) => Err(error),
+        Err(error) => {
+            tracing::warn!(rule = run.rule(), "{error}");
+            Ok(stranded)
+        }
+    }
 }

@@ -322,7 +322,7 @@ fn purge_through_batch(
     for (file, outcome) in files.iter().zip(batches::finish(&batch, files, Some(&removals), run)?) {
         let result = match (outcome, removals.get(&file.fid)) {
             (FileOutcome::Purged, _) => FileResult::Purged,
-            (FileOutcome::Failed(error), _) => failed(error),
+            (FileOutcome::Failed(error) | FileOutcome::Unreturned(error), _) => failed(error),
             (_, Some(Removal::Failed(error))) => failed(error.clone()),
             (_, Some(Removal::Open)) => FileResult::Skipped(Obstacle::Open),
             (_, Some(Removal::TooLate)) => FileResult::Skipped(Obstacle::TooLate),

@@ -9,6 +9,7 @@ use crate::file::{Attributes, Xattr};
 use crate::ports::{
     DirectoryPath, Error, Examined, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result,
 };
+use crate::purge::QuarantineProblem;
 use crate::purge::batch::{self, BatchState, DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use crate::{Fid, paths};
 
@@ -21,8 +22,10 @@ pub(super) enum FileOutcome {
     Left,
     /// The file has no name outside the quarantine, and is neither used nor protected.
     Purged,
-    /// The file must survive, but none of its names is free. It is in a batch of stranded files.
+    /// The file must survive, but none of its names is free. It belongs in a batch of stranded files.
     Stranded,
+    /// The file must survive, but an error has kept it from getting a name. It is still in its batch.
+    Unreturned(Error),
     Failed(Error),
 }
 
@@ -66,7 +69,13 @@ pub(super) fn files_with<'f>(
     files.iter().zip(outcomes).filter(|(_, outcome)| *outcome == wanted).map(|(file, _)| file).collect()
 }
 
-/// Takes the files that must survive out of the batch, and returns the outcome of each file.
+pub(super) fn unreturned_files<'f>(files: &'f [PurgedFile], outcomes: &[FileOutcome]) -> Vec<&'f PurgedFile> {
+    let pairs = files.iter().zip(outcomes);
+    pairs.filter(|(_, outcome)| matches!(outcome, FileOutcome::Unreturned(_))).map(|(file, _)| file).collect()
+}
+
+/// Takes the files that must survive out of the batch, and returns the outcome of each file. The stranded ones
+/// are left for [`move_stranded_files`].
 pub(super) fn take_out(
     batch: &QuarantineBatch,
     files: &[PurgedFile],
@@ -93,22 +102,7 @@ pub(super) fn take_out(
             outcome => outcome.unwrap_or_else(FileOutcome::Failed),
         });
     }
-
-    move_stranded_files(batch, &files_with(files, &outcomes, &FileOutcome::Stranded), run)?;
     Ok(outcomes)
-}
-
-/// Takes out a file whose deletion the MDT has refused.
-pub(super) fn save_open_file(
-    batch: &QuarantineBatch,
-    file: &PurgedFile,
-    run: &mut PurgeContext<'_, '_>,
-) -> Result<FileOutcome> {
-    let outcome = give_back(batch, file, run)?;
-    if outcome == FileOutcome::Stranded {
-        move_stranded_files(batch, &[file], run)?;
-    }
-    Ok(outcome)
 }
 
 /// Reads each file, or returns `None` for it if it is not in the batch.
@@ -186,16 +180,7 @@ fn take_out_if_needed(
         || reading.shows_use_of(file)
         || is_protected(batch, file, reading, run)?
     {
-        return match give_back(batch, file, run) {
-            // An error such as a used-up quota can last, and undelete takes no file from an expired batch.
-            Err(Error::Lustre(error))
-                if removal.is_none() && only_batches(places_of(file.fid, run)?.as_deref()).is_some() =>
-            {
-                tracing::warn!(rule = run.rule(), "{error}");
-                Ok(FileOutcome::Stranded)
-            }
-            outcome => outcome,
-        };
+        return give_back(batch, file, run);
     }
 
     // Two engines have put the file into their batches, or a crash has interrupted its move to a batch of
@@ -287,26 +272,41 @@ fn only_batches(places: Option<&[Place]>) -> Option<Vec<QuarantineBatch>> {
 }
 
 /// Takes a file out of its batch, unless it can get none of its former names.
-fn give_back(
+pub(super) fn give_back(
     batch: &QuarantineBatch,
     file: &PurgedFile,
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<FileOutcome> {
-    if !file.put_back(run.ports.files)? {
-        return Ok(FileOutcome::Stranded);
+    match file.put_back(run.ports.files) {
+        Ok(true) => {}
+        Ok(false) => return Ok(FileOutcome::Stranded),
+        Err(error) if only_batches(places_of(file.fid, run)?.as_deref()).is_some() => {
+            tracing::warn!(rule = run.rule(), "{error}");
+            return Ok(FileOutcome::Unreturned(error));
+        }
+        Err(error) => return Err(error),
     }
+
     run.ports.log.write(run.rule(), PurgeEvent::Returned, &[file])?;
     leave(batch, file, run)
 }
 
+/// Lets undelete find files that must survive and have no name, and raises the alert about them.
+pub(super) fn report_as_nameless(files: &[&PurgedFile], run: &mut PurgeContext<'_, '_>) -> Result<()> {
+    if let Some(example) = files.first() {
+        run.state.quarantine_problem = Some(QuarantineProblem::StrandedFile { fid: example.fid.to_string() });
+    }
+    records::store(files, false, run)
+}
+
 /// Moves files into a batch that never expires.
-fn move_stranded_files(
+pub(super) fn move_stranded_files(
     batch: &QuarantineBatch,
     files: &[&PurgedFile],
     run: &mut PurgeContext<'_, '_>,
 ) -> Result<()> {
-    records::store(files, false, run)?;
-    if files.is_empty() || batch.state == BatchState::Stranded {
+    report_as_nameless(files, run)?;
+    if files.is_empty() {
         return Ok(());
     }
 

@@ -4,7 +4,7 @@
 use std::time::Duration;
 
 use super::goal::Goal;
-use super::survivors::{self, FileOutcome};
+use super::survivors::{self, FileOutcome, files_with, unreturned_files};
 use super::{PurgeContext, allocated_amount, batches, markers, records};
 use crate::Step;
 use crate::file::Amount;
@@ -129,7 +129,7 @@ fn sweep_batch(batch: &QuarantineBatch, run: &mut PurgeContext<'_, '_>) -> Resul
     for (file, outcome) in files.iter().zip(outcomes) {
         match outcome {
             FileOutcome::Failed(error) => return Err(error),
-            FileOutcome::Stranded => {
+            FileOutcome::Stranded | FileOutcome::Unreturned(_) => {
                 return Ok(Some(QuarantineProblem::StrandedFile { fid: file.fid.to_string() }));
             }
             FileOutcome::Left | FileOutcome::Purged => {}
@@ -160,6 +160,9 @@ fn return_stranded_files(
 ) -> Result<Vec<FileOutcome>> {
     run.ports.quarantine.unprotect(batch)?;
     let outcomes = survivors::take_out(batch, files, None, run)?;
+    let mut nameless = files_with(files, &outcomes, &FileOutcome::Stranded);
+    nameless.extend(unreturned_files(files, &outcomes));
+    survivors::report_as_nameless(&nameless, run)?;
     run.ports.quarantine.remove_if_empty(batch)?;
     Ok(outcomes)
 }
