@@ -97,6 +97,15 @@ impl Quarantine for Thread<'_> {
             site.note(format_args!("renaming {batch} to {renamed}"));
             site.namespace.ensure_unprotected(id)?;
             site.namespace.batches.entry(id).and_modify(|batch| batch.name = renamed.clone());
+
+            // The files can now be undeleted, but the index does not have the end of the step yet.
+            let is_first_start =
+                batch.state == BatchState::Unfinished && renamed.state == BatchState::Quarantined;
+            if is_first_start && site.strikes(8) {
+                site.note(format_args!("the engine crashes"));
+                site.report.crashes += 1;
+                site.processes.remove(&self.process);
+            }
             Ok(())
         })
     }
