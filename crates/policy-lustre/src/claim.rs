@@ -12,6 +12,7 @@
 //! | `undelete-gate.lock` | Locked by an administrator, so that no further batch of a user starts. |
 //! | `recover.lock` | Locked by a running recovery. |
 //! | `quarantine` | The [batches](crate::quarantine) of purge rules. |
+//! | `reserve` | [Inodes and space](crate::reserve) with which a purge rule works on a full MDT. |
 //! | `clock` | A purge rule creates it anew to [read the MDS's clock](crate::mds_clock). |
 //! | `probe-*` | Exists during a [probe](crate::probe) of a changelog. |
 //!
@@ -87,8 +88,8 @@ impl Lustre {
             };
             let text = format!("{:016x} process {} on {}", random()?, std::process::id(), hostname());
             unlinkat(directory, NEW_ENGINE, AtFlags::empty()).none_on_errno(Errno::NOENT)?;
-            symlinkat(&text, directory, NEW_ENGINE)?;
-            renameat(directory, NEW_ENGINE, directory, ENGINE)?;
+            self.with_reserve(|| symlinkat(&text, directory, NEW_ENGINE))?;
+            self.with_reserve(|| renameat(directory, NEW_ENGINE, directory, ENGINE))?;
             if self.caches_xattrs && !self.has_project_xattr {
                 tracing::warn!(
                     "before Lustre 2.15, indexing an archived file can interrupt its release or migration; \

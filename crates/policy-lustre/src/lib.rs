@@ -31,6 +31,7 @@ mod recovery;
 mod reference;
 mod released_default;
 mod relocate;
+mod reserve;
 mod saved_xattrs;
 mod users;
 pub mod walk;

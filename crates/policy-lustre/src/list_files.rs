@@ -83,11 +83,12 @@ impl ListFiles<'_> {
             // markers are hard links to an earlier one, and so need no inode.
             let names = list(&directory)?;
             let name = marker_name(marker);
-            match names.iter().find(|name| name.as_bytes().starts_with(MARKER_PREFIX.as_bytes())) {
-                Some(earlier) => linkat(&directory, earlier, &directory, name, AtFlags::empty()),
-                None => symlinkat(".", &directory, name),
-            }
-            .none_on_errno(Errno::EXIST)?;
+            let earlier = names.iter().find(|name| name.as_bytes().starts_with(MARKER_PREFIX.as_bytes()));
+            let added = self.0.with_reserve(|| match earlier {
+                Some(earlier) => linkat(&directory, earlier, &directory, &name, AtFlags::empty()),
+                None => symlinkat(".", &directory, &name),
+            });
+            added.none_on_errno(Errno::EXIST)?;
             Ok(fsync(directory)?)
         });
         result.or_cannot(|| format!("update {}", self.describe(rule)))
@@ -102,7 +103,12 @@ impl ListFiles<'_> {
 
     pub fn create_draft(&self, draft: &Draft, text: &str) -> Result<()> {
         self.write_list(draft, |directory| {
-            open_draft(directory, draft, OFlags::CREATE | OFlags::EXCL)?.write_all(text.as_bytes())
+            let mut file = self.0.with_reserve(|| {
+                // An attempt that has failed for lack of space can have left an empty file.
+                unlinkat(directory, draft_name(draft), AtFlags::empty()).none_on_errno(Errno::NOENT)?;
+                open_draft(directory, draft, OFlags::CREATE | OFlags::EXCL)
+            })?;
+            file.write_all(text.as_bytes())
         })
     }
 
@@ -117,10 +123,12 @@ impl ListFiles<'_> {
             // Set the owner last, because the owner's quota may be used up.
             let file = open_draft(directory, draft, OFlags::APPEND)?;
             file.sync_all()?;
-            fchmod(&file, Mode::RUSR)?;
-            fchown(&file, Some(Uid::from_raw_unchecked(draft.owner)), None)?;
+            self.0.with_reserve(|| fchmod(&file, Mode::RUSR))?;
+            self.0.with_reserve(|| fchown(&file, Some(Uid::from_raw_unchecked(draft.owner)), None))?;
 
-            renameat(directory, draft_name(draft), directory, draft.owner.to_string())?;
+            self.0.with_reserve(|| {
+                renameat(directory, draft_name(draft), directory, draft.owner.to_string())
+            })?;
             Ok(fsync(directory)?)
         })
     }
@@ -149,9 +157,9 @@ impl ListFiles<'_> {
             tracing::warn!("renamed {LIST_DIRECTORY} to {new_name}, because it belongs to the user {owner}");
         }
 
-        let top = open_trusted_directory(mount, LIST_DIRECTORY, TOP_MODE)?;
+        let top = self.0.with_reserve(|| open_trusted_directory(mount, LIST_DIRECTORY, TOP_MODE))?;
         if statat(&top, rule, AtFlags::SYMLINK_NOFOLLOW).none_on_errno(Errno::NOENT)?.is_none() {
-            mkdirat(&top, rule, RULE_MODE)?;
+            self.0.with_reserve(|| mkdirat(&top, rule, RULE_MODE))?;
         }
 
         // The umask, or an administrator, may have set modes that keep users from reaching their lists.

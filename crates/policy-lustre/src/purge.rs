@@ -86,7 +86,8 @@ impl PurgeFiles for Lustre {
     fn put_back(&self, fid: Fid, name: &Name) -> Result<Creation> {
         let linked = self.open_directory(name.parent).and_then(|directory| match directory {
             Some(directory) => {
-                self.link_at(fid, &DirectoryEntry::new(directory.as_fd(), paths::split(&name.path).1)?)
+                let dir_entry = DirectoryEntry::new(directory.as_fd(), paths::split(&name.path).1)?;
+                self.with_reserve(|| self.link_at(fid, &dir_entry))
             }
             None => Ok(Creation::NameInUse),
         });
@@ -100,7 +101,9 @@ impl PurgeFiles for Lustre {
     }
 
     fn mds_time(&self) -> Result<Timestamp> {
-        self.in_state_directory("read the clock of the MDS", mds_clock::read)
+        self.in_state_directory("read the clock of the MDS", |state| {
+            self.with_reserve(|| mds_clock::read(state))
+        })
     }
 }
 

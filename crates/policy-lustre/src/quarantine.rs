@@ -44,7 +44,7 @@ const RETURNED_PREFIX: &str = "returned.";
 const MDT_PREFIX: &str = "mdt.";
 const TEST_LINK: &CStr = c"test";
 /// The target of a symbolic link must fit in one block of ldiskfs.
-const RECORD_PART_BYTES: usize = 4000;
+pub(crate) const LINK_TARGET_BYTES: usize = 4000;
 
 /// `path` is relative to the root.
 pub(crate) fn place_of(path: Vec<u8>) -> Place {
@@ -73,9 +73,9 @@ impl Quarantine for Lustre {
 
     fn create_protected(&self, batch: &QuarantineBatch, fids: &[Fid], record: &str) -> Result<()> {
         let top = self.in_state_directory("create a batch of the quarantine", |state| {
-            mkdirat(state, QUARANTINE, Mode::RWXU).none_on_errno(Errno::EXIST)?;
+            self.with_reserve(|| mkdirat(state, QUARANTINE, Mode::RWXU)).none_on_errno(Errno::EXIST)?;
             let quarantine = open_below(state, QUARANTINE)?;
-            mkdirat(&quarantine, batch.to_string(), Mode::RWXU)?;
+            self.with_reserve(|| mkdirat(&quarantine, batch.to_string(), Mode::RWXU))?;
             open_below(&quarantine, &batch.to_string())
         })?;
 
@@ -93,7 +93,7 @@ impl Quarantine for Lustre {
         self.in_batch(batch, "clear the flags of", |top| {
             self.for_each(&names_with_prefix(top, MDT_PREFIX)?, |name| {
                 let directory = open_below(top, name)?;
-                set_append_only(&directory, false)?;
+                self.with_reserve(|| set_append_only(&directory, false))?;
                 // The directory has just changed, so syncing it also commits all earlier changes on its MDT.
                 Ok(fsync(directory)?)
             })
@@ -103,7 +103,7 @@ impl Quarantine for Lustre {
     fn rename(&self, batch: &QuarantineBatch, renamed: &QuarantineBatch) -> Result<()> {
         self.in_state_directory(&format!("rename the batch {batch}"), |state| {
             let quarantine = open_below(state, QUARANTINE)?;
-            Ok(renameat(&quarantine, batch.to_string(), &quarantine, renamed.to_string())?)
+            self.with_reserve(|| renameat(&quarantine, batch.to_string(), &quarantine, renamed.to_string()))
         })
     }
 
@@ -135,7 +135,8 @@ impl Quarantine for Lustre {
 
     fn mark_as_returned(&self, batch: &QuarantineBatch, fid: Fid) -> Result<()> {
         self.in_batch(batch, &format!("mark {fid} in"), |top| {
-            symlinkat(".", top, format!("{RETURNED_PREFIX}{fid}")).none_on_errno(Errno::EXIST).map(drop)
+            let name = format!("{RETURNED_PREFIX}{fid}");
+            self.with_reserve(|| symlinkat(".", top, &name)).none_on_errno(Errno::EXIST).map(drop)
         })
     }
 
@@ -171,12 +172,14 @@ impl Quarantine for Lustre {
         let results = self.for_each_in_batch(batch, fids, "link", |fid, name| {
             let name = name.ok_or(Errno::NOENT)?;
             let file = self.entry_by_fid(fid)?;
-            match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
-                Ok(()) => Ok(Linking::Linked),
-                Err(Errno::NOENT | Errno::STALE) => Ok(Linking::Gone),
-                Err(Errno::PERM) => Ok(Linking::Protected),
-                Err(errno) => Err(errno.into()),
-            }
+            self.with_reserve(|| {
+                match linkat(file.directory, &file.name, name.directory, &name.name, AtFlags::empty()) {
+                    Ok(()) => Ok(Linking::Linked),
+                    Err(Errno::NOENT | Errno::STALE) => Ok(Linking::Gone),
+                    Err(Errno::PERM) => Ok(Linking::Protected),
+                    Err(errno) => Err(errno),
+                }
+            })
         });
 
         // Sync the top directory too, because the batch's record can be on a different MDT from the files.
@@ -222,20 +225,23 @@ impl Quarantine for Lustre {
 
 impl Lustre {
     fn fill(&self, batch: &QuarantineBatch, top: &OwnedFd, fids: &[Fid], record: &str) -> io::Result<()> {
-        for (number, part) in record.as_bytes().chunks(RECORD_PART_BYTES).enumerate() {
-            symlinkat(part, top, record_part(number))?;
+        for (number, part) in record.as_bytes().chunks(LINK_TARGET_BYTES).enumerate() {
+            self.with_reserve(|| symlinkat(part, top, record_part(number)))?;
         }
 
         let mdts: BTreeSet<_> = fids.iter().map(|fid| self.mount.mdt_of(*fid)).collect::<io::Result<_>>()?;
+        let top_path = format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}");
         self.for_each(&Vec::from_iter(mdts), |mdt| {
-            self.protect(&self.create_on(MdtIndex(*mdt), batch, top)?)
+            // The MDT of a file would not reliably see the flag of a striped or remote directory, and each link
+            // would need both MDTs.
+            let directory = self.with_reserve(|| self.create_on(MdtIndex(*mdt), top, &top_path))?;
+            self.protect(&directory)
         })
     }
 
-    /// Creates a directory of the batch that is on `mdt` and has no stripes. With a directory on another MDT
-    /// or with stripes, a file's MDT would not reliably see the append-only flag. Each link would also need
-    /// two MDTs.
-    fn create_on(&self, mdt: MdtIndex, batch: &QuarantineBatch, top: &OwnedFd) -> io::Result<OwnedFd> {
+    /// Creates the directory `mdt.N` in `top`, on that MDT and without stripes. `top_path` is relative to the
+    /// root.
+    pub(crate) fn create_on(&self, mdt: MdtIndex, top: &OwnedFd, top_path: &str) -> io::Result<OwnedFd> {
         let name = &mdt_directory(mdt.0);
         let dir_entry = DirectoryEntry::new(top.as_fd(), name.as_str())?;
 
@@ -249,7 +255,7 @@ impl Lustre {
         }
 
         let mkdir = ["mkdir", "-i", &mdt.0.to_string(), "-c", "1"].map(str::to_owned);
-        self.run_lfs_at(&mkdir, &format!("{STATE_DIRECTORY}/{QUARANTINE}/{batch}/{name}"))?;
+        self.run_lfs_at(&mkdir, &format!("{top_path}/{name}"))?;
         if !self.is_plain_directory_on(mdt, &dir_entry)? {
             return Err(io::Error::other(format!(
                 "Lustre has not placed the directory on {}",
@@ -265,12 +271,12 @@ impl Lustre {
     }
 
     fn protect(&self, directory: &OwnedFd) -> io::Result<()> {
-        close_to_removals(directory)?;
-        set_append_only(directory, true)?;
+        self.with_reserve(|| close_to_removals(directory))?;
+        self.with_reserve(|| set_append_only(directory, true))?;
 
         // Test that the MDT enforces the append-only flag. The flag is the second protection of the batch,
         // besides its mode. It prevents a removal even if the file's owner has just changed.
-        symlinkat(".", directory, TEST_LINK)?;
+        self.with_reserve(|| symlinkat(".", directory, TEST_LINK))?;
         let test_link = DirectoryEntry::new(directory.as_fd(), TEST_LINK.to_bytes())?.info()?.fid;
         match removal::remove(&self.mount, &[test_link])?.pop() {
             Some(Err(Errno::PERM)) => Ok(()),
@@ -389,7 +395,7 @@ fn record_part(number: usize) -> String {
     format!("{RECORD_PREFIX}{number}")
 }
 
-fn mdt_directory(mdt: u32) -> String {
+pub(crate) fn mdt_directory(mdt: u32) -> String {
     format!("{MDT_PREFIX}{mdt}")
 }
 

@@ -229,11 +229,12 @@ fn outcome(arguments: &[String], output: &Output) -> io::Result<Outcome> {
             let text = String::from_utf8_lossy(&output.stderr);
             let lines: Vec<_> = text.lines().collect();
             let last_lines = lines[lines.len().saturating_sub(MAX_ERROR_LINES)..].join("; ");
-            Err(io::Error::other(format!(
-                "`lfs {}` failed ({}): {last_lines}",
-                arguments.join(" "),
-                output.status
-            )))
+            let message = format!("`lfs {}` failed ({}): {last_lines}", arguments.join(" "), output.status);
+            let is_full = output.status.code() == Some(Errno::NOSPC.raw_os_error());
+            Err(io::Error::new(
+                if is_full { io::ErrorKind::StorageFull } else { io::ErrorKind::Other },
+                message,
+            ))
         }
     }
 }

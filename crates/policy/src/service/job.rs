@@ -32,6 +32,7 @@ const POLL_DELAY: Duration = Duration::from_millis(100);
 const TRIM_INTERVAL: Duration = Duration::from_secs(10);
 const PROTECTIONS_INTERVAL: Duration = Duration::from_secs(60);
 const PURGE_CLEANUP_INTERVAL: Duration = Duration::from_secs(60);
+const RESERVE_INTERVAL: Duration = Duration::from_secs(60);
 /// An idle reader waits this many times as long as it took to find its position in the changelog.
 const READER_IDLE_FACTOR: u32 = 4;
 const MAX_READER_DELAY: Duration = Duration::from_secs(10);
@@ -80,6 +81,8 @@ pub(super) enum Job {
     PurgeCleanup {
         policy: Arc<Policy>,
     },
+    /// Keeps the inodes and the space with which purge rules work on a full MDT.
+    PurgeReserve,
     Catalog(CatalogJob),
     /// Deletes the queued changes that are already in the catalogs of all destinations.
     CatalogQueue {
@@ -115,6 +118,9 @@ impl Job {
                 purge.notify.clone().map(|notify| Self::Notifier { rule: rule.name.clone(), notify }),
             );
         }
+        if policy.purge_rules().next().is_some() {
+            jobs.push(Self::PurgeReserve);
+        }
         // An engine whose rules are invalid runs without rules. Its purge rules will come back, so their
         // lists must not be cleaned up.
         if engine.rules_error.lock().is_none() {
@@ -146,6 +152,7 @@ impl Job {
             Self::Survey { .. } => "survey".to_owned(),
             Self::Notifier { rule, .. } => format!("notifications {rule}"),
             Self::PurgeCleanup { .. } => "purge cleanup".to_owned(),
+            Self::PurgeReserve => "purge reserve".to_owned(),
             Self::Catalog(job) => format!("catalog {}", job.destination),
             Self::CatalogQueue { .. } => "catalog queue".to_owned(),
         }
@@ -183,6 +190,9 @@ impl Job {
             }
             Self::PurgeCleanup { policy } => {
                 Ok(Box::new(move || clean_up_after_purges(engine, term, policy)))
+            }
+            Self::PurgeReserve => {
+                Ok(Box::new(move || engine.lustre.fill_reserve().map(|()| RESERVE_INTERVAL)))
             }
             Self::Catalog(job) => {
                 let mut step = job.start(engine, term)?;

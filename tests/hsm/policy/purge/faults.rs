@@ -1,4 +1,4 @@
-//! A wrong clock, a restored index, an unwritable log, and a stop in the middle of a batch.
+//! A wrong clock, a restored index, an unwritable log, a full MDT, and a stop in the middle of a batch.
 
 use std::fs;
 use std::os::unix::fs::lchown;
@@ -7,9 +7,13 @@ use std::process::Command;
 
 use harness::policy::Engine;
 use harness::{Testbed, wait_limit, write_program};
+use rustix::io::Errno;
 use rustix::process::Signal;
 
-use super::{RULE, create_old, existing, listed, logged, policy, spawn_with_clock_ahead, start_and_publish};
+use super::{
+    RULE, create_old, existing, listed, logged, policy, run_until_gone, spawn_with_clock_ahead,
+    start_and_publish,
+};
 
 #[test]
 fn a_clock_that_is_ahead_from_the_start_lists_nothing_even_without_a_changelog() {
@@ -81,27 +85,66 @@ fn no_file_loses_its_name_while_the_log_cannot_be_written() {
     assert!(engine.has_alert("run_failed"));
 }
 
+/// Starts an engine whose `lfs` first runs `script` if it is to create a directory of a batch. A batch with
+/// files of two MDTs needs such a call.
+fn start_with_lfs_script<'a>(bed: &'a Testbed, rule: &str, script: &str) -> Engine<'a> {
+    let script = format!(
+        "#!/bin/sh\ncase \"$*\" in */quarantine/*) {script}; esac\nexec {}/.lustre/bin/lfs \"$@\"\n",
+        bed.mount(0).display()
+    );
+    write_program(&bed.directory().join("lfs"), &script);
+
+    let mut engine = Engine::new(bed, "policy", &format!("changelog_user: none\n{rule}"));
+    let mut command = engine.command("coordinatool-policy");
+    command.env("PATH", format!("{}:{}", bed.directory().display(), std::env::var("PATH").unwrap()));
+    engine.spawn_command(command);
+    engine.wait_scanned();
+    engine
+}
+
+/// Starts an engine on MDTs that are full until at most `limit` inodes remain in the reserve of the second one.
+fn start_on_full_mdt(bed: &Testbed, limit: i32) -> Engine<'_> {
+    bed.lustre().make_directory("remote", 1);
+    create_old(bed, &["local", "remote/old"]);
+    let reserve = bed.mount(0).join(".coordinatool-policy/reserve/mdt.1");
+    let no_space = Errno::NOSPC.raw_os_error();
+    let script = format!("[ $(ls {} | wc -l) -le {limit} ] || exit {no_space}", reserve.display());
+
+    let engine = start_with_lfs_script(bed, &policy(""), &script);
+    bed.wait("the reserve is filled", || fs::read_dir(&reserve).map_or(0, Iterator::count) == 256);
+    engine.enable(RULE);
+    engine
+}
+
+#[test]
+fn a_full_mdt_is_purged_with_the_reserve() {
+    let bed = Testbed::start("purge-full-mdt");
+    let engine = start_on_full_mdt(&bed, 240);
+    run_until_gone(&bed, &engine, "remote/old");
+    assert!(!engine.has_alert("run_failed"));
+}
+
+#[test]
+fn an_mdt_that_stays_full_keeps_the_files_and_raises_an_alert_with_the_fix() {
+    let bed = Testbed::start("purge-no-reserve");
+    let engine = start_on_full_mdt(&bed, -1);
+    bed.wait("a run fails", || engine.run(RULE)["end"] == "too_many_errors");
+
+    let alert = engine.alert("run_failed", RULE).unwrap();
+    assert!(alert["text"].as_str().unwrap().contains("`lfs df -i`"), "{alert}");
+    assert_eq!(existing(&bed, &["local", "remote/old"]), ["local", "remote/old"]);
+}
+
 /// Purges `local` and `remote/old` with a rule that has these `keys`. Calls `meanwhile` between the first check of
 /// the files and the removal of their names, and stops the engine there. Returns the engine after its exit.
 fn stop_during_a_batch<'a>(bed: &'a Testbed, keys: &str, meanwhile: impl FnOnce()) -> Engine<'a> {
     bed.lustre().make_directory("remote", 1);
     create_old(bed, &["local", "remote/old"]);
 
-    // A batch with files of two MDTs runs `lfs mkdir`. This `lfs` then waits until the test deletes a file.
+    // The batch waits until the test deletes a file.
     let gate = bed.directory().join("gate");
-    let script = format!(
-        "#!/bin/sh\ncase \"$*\" in *quarantine*) touch {0}; while [ -e {0} ]; do sleep 0.1; done; esac\n\
-         exec {1}/.lustre/bin/lfs \"$@\"\n",
-        gate.display(),
-        bed.mount(0).display()
-    );
-    write_program(&bed.directory().join("lfs"), &script);
-    let rule = policy(keys).replace("every: 1d", "every: 1s");
-    let mut engine = Engine::new(bed, "policy", &format!("changelog_user: none\n{rule}"));
-    let mut command = engine.command("coordinatool-policy");
-    command.env("PATH", format!("{}:{}", bed.directory().display(), std::env::var("PATH").unwrap()));
-    engine.spawn_command(command);
-    engine.wait_scanned();
+    let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", gate.display());
+    let mut engine = start_with_lfs_script(bed, &policy(keys).replace("every: 1d", "every: 1s"), &script);
     engine.enable(RULE);
     bed.wait("a batch starts", || gate.exists());
     meanwhile();
