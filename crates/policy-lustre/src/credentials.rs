@@ -4,10 +4,52 @@
 use std::io;
 
 use coordinatool_policy_core::ports::Credentials;
-use rustix::process::{DumpableBehavior, Gid, Uid, dumpable_behavior, set_dumpable_behavior};
+use rustix::process::{DumpableBehavior, Gid, Uid, dumpable_behavior, geteuid, set_dumpable_behavior};
 use rustix::thread::{
     CapabilitySet, CapabilitySets, capabilities, set_capabilities, set_thread_res_gid, set_thread_res_uid,
 };
+
+/// What a purge rule needs, with the names that systemd uses.
+const PURGE_CAPABILITIES: [(CapabilitySet, &str); 8] = [
+    // To read `trusted.link`.
+    (CapabilitySet::SYS_ADMIN, "CAP_SYS_ADMIN"),
+    // To reach, link and remove the files of all users.
+    (CapabilitySet::DAC_OVERRIDE, "CAP_DAC_OVERRIDE"),
+    (CapabilitySet::DAC_READ_SEARCH, "CAP_DAC_READ_SEARCH"),
+    (CapabilitySet::FOWNER, "CAP_FOWNER"),
+    // To give a list to its owner, and to protect a batch.
+    (CapabilitySet::CHOWN, "CAP_CHOWN"),
+    (CapabilitySet::LINUX_IMMUTABLE, "CAP_LINUX_IMMUTABLE"),
+    // To remove names as the file's owner.
+    (CapabilitySet::SETUID, "CAP_SETUID"),
+    (CapabilitySet::SETGID, "CAP_SETGID"),
+];
+
+#[derive(Debug, thiserror::Error)]
+pub enum CapabilityError {
+    #[error(
+        "the engine lacks capabilities that a purge rule needs; add {} to `CapabilityBoundingSet` of its \
+         systemd unit, or to its container, and restart the engine",
+        .0.join(" ")
+    )]
+    Missing(Vec<&'static str>),
+    #[error("cannot read the engine's capabilities: {0}")]
+    Unreadable(#[source] io::Error),
+}
+
+/// Without this check, a rule would notify the owners, and fail only when their notices have ended.
+pub fn check_purge_capabilities() -> Result<(), CapabilityError> {
+    let effective = capabilities(None).map_err(|errno| CapabilityError::Unreadable(errno.into()))?.effective;
+
+    // Only tests run the engine as an ordinary user. A real Lustre rejects that when the engine starts.
+    if effective.is_empty() && !geteuid().is_root() {
+        return Ok(());
+    }
+
+    let missing = PURGE_CAPABILITIES.iter().filter(|(capability, _)| !effective.contains(*capability));
+    let missing: Vec<_> = missing.map(|(_, name)| *name).collect();
+    if missing.is_empty() { Ok(()) } else { Err(CapabilityError::Missing(missing)) }
+}
 
 /// Runs `call` with `credentials`. An error means that `call` has not run. Except for root, `call` gets a
 /// thread of its own, so that no other code runs with these credentials.
@@ -54,10 +96,23 @@ mod tests {
 
     use super::*;
 
+    #[test]
+    fn the_units_grant_what_a_purge_rule_needs() {
+        for unit in [
+            include_str!("../../../systemd/coordinatool-policy.service"),
+            include_str!("../../../systemd/coordinatool-policy@.service"),
+        ] {
+            let granted = unit.lines().find_map(|line| line.strip_prefix("CapabilityBoundingSet=")).unwrap();
+            for (_, name) in PURGE_CAPABILITIES {
+                assert!(granted.split(' ').any(|granted| granted == name), "{name}");
+            }
+        }
+    }
+
     /// Linux tests the modes and the sticky bit as an MDT does.
     #[test]
     fn only_full_credentials_remove_a_name_from_a_batch() {
-        if !rustix::process::geteuid().is_root() {
+        if !geteuid().is_root() {
             return;
         }
         let batch = tempfile::tempdir().unwrap();

@@ -39,6 +39,7 @@ pub mod walk;
 pub use self::changelog::ChangelogDevice;
 pub use self::claim::{Claim, ClaimAttempt, CommandLock};
 pub use self::client::Lustre;
+pub use self::credentials::{CapabilityError, check_purge_capabilities};
 pub use self::list_files::ListFiles;
 pub use self::probe::Prober;
 pub use coordinatool_permissions::{LookupError, User, UserView};

@@ -15,6 +15,7 @@ use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::survey::Survey;
 use coordinatool_policy_core::{Step, catalog, protections};
 use coordinatool_policy_index::PassTicket;
+use coordinatool_policy_lustre::check_purge_capabilities;
 
 use super::catalogs::{self, CatalogJob};
 use super::engine::Engine;
@@ -239,6 +240,11 @@ fn start_runner<'a>(
     rule: &'a Rule,
     mdts: &[MdtIndex],
 ) -> Result<Stepper<'a>> {
+    // Only this rule fails, so that the engine still drains the changelogs.
+    if rule.action.purge().is_some() {
+        check_purge_capabilities().map_err(|error| Error::Lustre(error.to_string()))?;
+    }
+
     let mut runner = Runner::new(policy, rule, mdts.to_vec(), runner_ports(engine, term, &engine.clients()))?;
     let lustre = engine.lustre.with_threads(rule.limits.parallel);
     let lists = Lists::new(&engine.lustre);

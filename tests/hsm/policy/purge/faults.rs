@@ -1,4 +1,4 @@
-//! A wrong clock, a restored index, an unwritable log, a full MDT, and a stop in the middle of a batch.
+//! A wrong clock, a restored index, an unwritable log, a missing capability, a full MDT, and a stop in the middle of a batch.
 
 use std::fs;
 use std::os::unix::fs::lchown;
@@ -9,6 +9,7 @@ use harness::policy::Engine;
 use harness::{Testbed, wait_limit, write_program};
 use rustix::io::Errno;
 use rustix::process::Signal;
+use rustix::thread::{CapabilitySet, remove_capability_from_bounding_set};
 
 use super::{
     RULE, create_old, existing, listed, logged, policy, run_until_gone, spawn_with_clock_ahead,
@@ -83,6 +84,23 @@ fn no_file_loses_its_name_while_the_log_cannot_be_written() {
     bed.wait("a run fails", || engine.run(RULE)["end"] == "too_many_errors");
     assert_eq!(existing(&bed, &["old"]), ["old"]);
     assert!(engine.has_alert("run_failed"));
+}
+
+#[test]
+fn a_rule_does_not_start_without_a_capability_that_it_needs() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, to drop a capability");
+    }
+    let bed = Testbed::start("purge-capability");
+    let mut engine = Engine::new(&bed, "policy", &policy(""));
+
+    // The engine inherits the bounding set of this thread.
+    remove_capability_from_bounding_set(CapabilitySet::LINUX_IMMUTABLE).unwrap();
+    engine.spawn();
+
+    let alert = bed.wait_for("the rule fails", || engine.alert("worker_failed", &format!("rule {RULE}")));
+    assert!(alert["text"].as_str().unwrap().contains("add CAP_LINUX_IMMUTABLE to"), "{alert}");
+    engine.wait_scanned();
 }
 
 /// Starts an engine whose `lfs` first runs `script` if it is to create a directory of a batch. A batch with
