@@ -31,6 +31,7 @@ pub fn xattrs(data: &[u8]) {
         assert_eq!(Acl::parse(&acl.closed()).unwrap().mode(), acl.mode() & 0o700);
     }
     xattrs::project(data);
+    xattrs::stripes(data);
     assert!(xattrs::links(data).iter().flatten().all(|link| !link.name.is_empty()));
 }
 

@@ -1,11 +1,12 @@
 //! Finds the directory, the name and the paths of a FID.
 
 use std::collections::HashMap;
+use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
-use coordinatool_lustre::{GUARD_DIRECTORY, attributes};
+use coordinatool_lustre::{GUARD_DIRECTORY, attributes, entry};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{FileType, Link};
@@ -24,6 +25,7 @@ use crate::walk::Tree;
 
 /// The sequence of `.lustre`, `.lustre/fid` and `.lustre/lost+found`.
 const FID_SEQ_DOT_LUSTRE: u64 = 0x2_0000_0002;
+const STRIPES_XATTR: &CStr = c"trusted.lmv";
 
 /// Returns whether a path, relative to the root, belongs to Lustre or to coordinatool.
 pub(crate) fn is_internal(path: &[u8]) -> bool {
@@ -132,7 +134,11 @@ impl<'a> Names<'a> {
     }
 
     fn is_stripe(&self, file: &FileInfo) -> io::Result<bool> {
-        Ok(file.attributes.file_type == FileType::Directory && self.master(file.fid)? != file.fid)
+        if file.attributes.file_type != FileType::Directory {
+            return Ok(false);
+        }
+        let path = self.lustre.path(file.fid, 0).none_on_errno(Errno::NOENT)?.flatten();
+        Ok(self.master(file.fid, path.as_deref())? != file.fid)
     }
 
     /// `fid` is a parent from a changelog record, and can be that of a stripe.
@@ -177,15 +183,33 @@ impl<'a> Names<'a> {
         if let Some(known) = self.parents.lock().get(&parent) {
             return Ok(*known);
         }
-        let is_hidden = parent.seq == FID_SEQ_DOT_LUSTRE
-            || self.lustre.path(parent, 0)?.is_some_and(|path| is_internal(&path));
-        let directory = if is_hidden { None } else { Some(self.master(parent)?) };
+        if parent.seq == FID_SEQ_DOT_LUSTRE {
+            return Ok(None);
+        }
+
+        let path = self.lustre.path(parent, 0)?;
+        let is_hidden = path.as_deref().is_some_and(is_internal);
+        let directory = if is_hidden { None } else { Some(self.master(parent, path.as_deref())?) };
         self.parents.lock().insert(parent, directory);
         Ok(directory)
     }
 
     /// Returns the striped directory of a stripe, and any other directory unchanged.
-    fn master(&self, directory: Fid) -> io::Result<Fid> {
+    ///
+    /// `path` is that of `directory`. The path of a stripe is that of its directory (`mdt_path_current`).
+    fn master(&self, directory: Fid, path: Option<&[u8]>) -> io::Result<Fid> {
+        // A lookup of a stripe by its FID fails, but leaves the client with a lock that belongs to no inode
+        // (`ll_lookup_it_finish`). The client then caches missing names under that lock, and keeps them when
+        // it is cancelled (`ll_lock_cancel_bits`). So a stripe is recognized through its directory.
+        match path.map(|path| self.directory_with_stripe(path, directory)) {
+            Some(Ok(Some(master))) => return Ok(master),
+            // The path can be outdated, and the other way works without it.
+            Some(Err(error)) => {
+                tracing::debug!("cannot read the stripes at the path of {directory}: {error}")
+            }
+            Some(Ok(None)) | None => {}
+        }
+
         // A stripe has the name `[FID]:INDEX`. Recent clients return EPERM for any access to it by FID.
         let stripe_prefix = format!("{directory}:");
         let links = self.links(directory).none_on_errno(Errno::PERM)?;
@@ -195,7 +219,6 @@ impl<'a> Names<'a> {
             return Ok(directory);
         }
 
-        // The path of a stripe is that of its directory (`mdt_path_current`).
         let path = self
             .lustre
             .path(directory, 0)?
@@ -205,6 +228,20 @@ impl<'a> Names<'a> {
             return Err(io::Error::other("a directory was renamed during the lookup"));
         }
         Ok(master)
+    }
+
+    /// Returns the directory at `path` if `stripe` is one of its stripes.
+    fn directory_with_stripe(&self, path: &[u8], stripe: Fid) -> io::Result<Option<Fid>> {
+        // Most directories have no stripes, and this test opens none of those on the way.
+        let relative_path = CString::new([b"./", path].concat())?;
+        if entry::xattr(self.lustre.mount.root().as_fd(), &relative_path, STRIPES_XATTR)?.is_none() {
+            return Ok(None);
+        }
+
+        let directory = self.lustre.directory_at(path)?;
+        let layout = entry::xattr(directory.as_fd(), c".", STRIPES_XATTR)?;
+        let stripes = layout.as_deref().and_then(xattrs::stripes).unwrap_or_default();
+        if stripes.contains(&stripe) { attributes::fid(directory).map(Some) } else { Ok(None) }
     }
 }
 

@@ -111,7 +111,15 @@ impl Lustre {
         let is_linked =
             project_links::link(&self.entry_by_fid(fid)?, dir_entry).none_on_errno(Errno::EXIST)?.is_some()
                 || dir_entry.is_name_of(fid)?;
-        Ok(if is_linked { Creation::Created } else { Creation::NameInUse })
+        if !is_linked {
+            return Ok(Creation::NameInUse);
+        }
+
+        // The name exists, whatever this client shows.
+        if let Err(error) = show_on_this_client(dir_entry) {
+            tracing::warn!("this client may not show the new name of {fid}: {error}");
+        }
+        Ok(Creation::Created)
     }
 
     /// Sets the atime and mtime of a directory, which change while its entries are recreated.
@@ -127,6 +135,21 @@ impl Lustre {
         };
         set().or_cannot(|| format!("set the times of {}", quoted(path)))
     }
+}
+
+/// Makes the client forget that a name was missing before a link.
+///
+/// `ll_link` leaves that to the cancellation of the directory's lock (`ll_lock_cancel_bits`). In a striped
+/// directory, that is the lock of a stripe, and it has no effect if any program on this client has looked the
+/// stripe up by its FID. The lock of the directory itself has no such fault.
+fn show_on_this_client(dir_entry: &DirectoryEntry<'_>) -> io::Result<()> {
+    if dir_entry.open(OFlags::PATH).none_on_errno(Errno::NOENT)?.is_some() {
+        return Ok(());
+    }
+
+    // The first call takes the lock, and the second one makes the MDT cancel it. It sets only the ctime.
+    fs::fstat(dir_entry.directory)?;
+    Ok(fs::fchown(dir_entry.directory, None, None)?)
 }
 
 fn is_unfinished(uid: u32, mode: u32) -> bool {

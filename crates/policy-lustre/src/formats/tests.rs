@@ -37,6 +37,15 @@ fn mirror(id: u16, pools: &[&str], osts: &[u32]) -> Mirror {
     }
 }
 
+/// This capture is from Lustre 2.15.8.
+#[test]
+fn a_striped_directory_lists_its_stripes() {
+    let layout = capture("lustre_xattrs/striped-directory");
+    let stripes = [Fid::new(0x2_0000_0400, 0xb, 0), Fid::new(0x2_4000_0401, 0xb, 0)];
+    assert_eq!(xattrs::stripes(&layout).unwrap(), stripes);
+    assert_eq!(xattrs::stripes(&layout[..layout.len() - 1]), None);
+}
+
 #[test]
 fn changelog_records_name_the_changed_files() {
     let records = records(&[capture("changelog_records/mdt0"), capture("changelog_records/mdt1")].concat());

@@ -1,4 +1,4 @@
-//! The extended attributes `trusted.hsm`, `trusted.projid` and `trusted.link`.
+//! The extended attributes `trusted.hsm`, `trusted.projid`, `trusted.link` and `trusted.lmv`.
 
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
@@ -10,6 +10,9 @@ const LINK_EA_MAGIC: u32 = 0x11ea_f1df;
 const LINKS_HEADER_BYTES: usize = 24;
 /// The length of the entry, and the parent's FID.
 const LINK_HEADER_BYTES: usize = 18;
+const LMV_MAGIC_V1: u32 = 0x0cd2_0cd0;
+const LMV_HEADER_BYTES: usize = 56;
+const FID_BYTES: usize = 16;
 
 /// Parses `struct hsm_attrs`, which is little-endian.
 pub fn hsm(bytes: &[u8]) -> Option<Hsm> {
@@ -45,6 +48,21 @@ pub fn links(bytes: &[u8]) -> Option<Vec<Link>> {
 /// Returns when the MDT has last omitted a name from `trusted.link`.
 pub fn overflow_time(bytes: &[u8]) -> Option<Timestamp> {
     header_field(bytes, 16).filter(|seconds| *seconds != 0).map(|seconds| Timestamp(seconds.into()))
+}
+
+/// Parses `struct lmv_mds_md_v1`, which is little-endian, and returns the stripes of a striped directory.
+pub fn stripes(bytes: &[u8]) -> Option<Vec<Fid>> {
+    if u32::from_le_bytes(bytes_at(bytes, 0)?) != LMV_MAGIC_V1 {
+        return None;
+    }
+    let fids = bytes.get(LMV_HEADER_BYTES..)?.chunks(FID_BYTES).map(|fid| {
+        Some(Fid {
+            seq: u64::from_le_bytes(bytes_at(fid, 0)?),
+            oid: u32::from_le_bytes(bytes_at(fid, 8)?),
+            ver: u32::from_le_bytes(bytes_at(fid, 12)?),
+        })
+    });
+    fids.collect()
 }
 
 fn header_field(bytes: &[u8], offset: usize) -> Option<u32> {

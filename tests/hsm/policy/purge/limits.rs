@@ -1,6 +1,6 @@
 //! Watermarks, and the share of the files that a rule may purge.
 
-use std::fs::File;
+use std::fs::{self, File};
 
 use harness::Testbed;
 use harness::policy::Engine;
@@ -57,8 +57,10 @@ fn two_rules_with_a_quarantine_purge_the_excess_only_once() {
     assert_eq!(engine.rule("other")["purge"]["listed"]["files"], 3);
     assert_eq!(logged(&bed, &engine), ["quarantined flash/51", "quarantined flash/52"]);
 
-    // An undeleted file frees no space, so another one must go.
+    // An undeleted file frees no space, so another one must go. Unless it is used, it is the oldest one again
+    // after its new notice.
     super::quarantine::undelete(&bed, &engine, "flash/52");
+    fs::read(bed.mount(0).join("flash/52")).unwrap();
     run_until_gone(&bed, &engine, "flash/50");
 }
 
