@@ -70,7 +70,7 @@ const FULL_RUNS: [FullRun; 7] = [
         simulator: "purge",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0xe01f4eee87a0e6ac",
+        fingerprint: "0x2c17020695b9a215",
         new_seeds: 20_000,
     },
     FullRun {
