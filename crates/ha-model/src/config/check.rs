@@ -5,7 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use super::exclusivity::activates_its_device;
 use super::model::{Config, Host, Resource, Settings};
 use super::read::{Location, Reader, format_duration};
-use super::{fencing, on_server};
+use super::{fencing, on_server, shared_fence_devices};
 use crate::ids::{GroupId, HostId, Identity, ResourceId, StorageName};
 
 /// The source locations of hosts and resources.
@@ -61,6 +61,13 @@ fn check_fencing(reader: &mut Reader, config: &Config, locations: &Locations) {
     for (id, group) in movable_group_by_host {
         if let (Some(host), Some(at)) = (config.hosts.get(id), locations.hosts.get(id)) {
             check_fencing_of_host(reader, host, group, at);
+        }
+    }
+
+    for shared in shared_fence_devices(config) {
+        if let Some(at) = locations.hosts.get(&shared.second_host) {
+            let hint = "give each host its own address or plug".to_owned();
+            reader.warn_with_hint(&at.key("fencing"), shared.to_string(), hint);
         }
     }
 }

@@ -132,6 +132,11 @@ pub(super) fn has_no_status_action(agent: &str) -> bool {
     AGENTS_WITHOUT_STATUS.contains(&agent)
 }
 
+/// Returns whether an agent belongs to the fence-agents project.
+pub(super) fn is_known_agent(agent: &str) -> bool {
+    KNOWN_AGENTS.contains(&agent)
+}
+
 /// The fencing configuration of a host.
 #[derive(Default)]
 pub(super) struct HostFencing {
@@ -218,7 +223,7 @@ fn validate_agent_name(
     at: &Location,
     short_names: &[&str],
 ) -> Option<String> {
-    if KNOWN_AGENTS.contains(&agent) {
+    if is_known_agent(agent) {
         return Some(agent.to_owned());
     }
     let suggestion = suggest_agent(reader, agent, short_names);

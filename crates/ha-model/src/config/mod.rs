@@ -26,6 +26,7 @@ mod rules;
 mod secrets;
 mod settings;
 mod shared;
+mod shared_fencing;
 mod storage_names;
 
 use coordinatool_yaml as yaml;
@@ -39,3 +40,4 @@ pub use notify::{ExplicitTopics, load_receivers};
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use problem::Problem;
 pub use secrets::{displayed_value, is_secret, may_be_secret};
+pub use shared_fencing::{SharedFenceDevice, shared_fence_devices};

@@ -1,0 +1,92 @@
+//! Finds fence devices that several hosts have in common, although each can switch only one server.
+//!
+//! Such a device is usually a copied entry. Fencing one of its hosts then powers off another server, and
+//! reports the first as off while it may still have its targets mounted.
+
+use std::collections::{BTreeMap, BTreeSet};
+use std::fmt;
+
+use super::fencing::{has_no_status_action, is_known_agent};
+use super::model::{Config, FenceDevice};
+use crate::ids::HostId;
+
+/// A fence device that would act on the same server for two hosts.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct SharedFenceDevice {
+    /// The display name of the device.
+    pub device: String,
+    pub first_host: HostId,
+    pub second_host: HostId,
+}
+
+impl fmt::Display for SharedFenceDevice {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        let Self { device, first_host, second_host } = self;
+        write!(
+            f,
+            "{first_host} and {second_host} have the same fence device {device}, so fencing one of them can \
+             power off the other"
+        )
+    }
+}
+
+/// Returns each shared device once, with the first two of its hosts.
+pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
+    let mut hosts_by_device: BTreeMap<_, BTreeSet<&HostId>> = BTreeMap::new();
+    for (id, host) in &config.hosts {
+        for device in host.fencing.iter().flat_map(|level| &level.devices) {
+            if selects_one_server(device) {
+                hosts_by_device.entry((&device.name, &device.parameters)).or_default().insert(id);
+            }
+        }
+    }
+
+    let mut shared = Vec::new();
+    for ((device, _), hosts) in hosts_by_device {
+        let mut hosts = hosts.into_iter().cloned();
+        if let (Some(first_host), Some(second_host)) = (hosts.next(), hosts.next()) {
+            shared.push(SharedFenceDevice { device: device.clone(), first_host, second_host });
+        }
+    }
+    shared
+}
+
+/// Returns whether the parameters alone determine the server, whichever host the manager names.
+///
+/// The agents of the fence-agents project that connect to an address ignore `nodename` (`process_input` in
+/// fencing.py, version 4.12). A site's own agent may use it.
+fn selects_one_server(device: &FenceDevice) -> bool {
+    let has_any = |names: [&str; 2]| names.iter().any(|name| device.parameters.contains_key(*name));
+    if has_no_status_action(&device.agent) {
+        return false;
+    }
+    has_any(["plug", "port"]) || (has_any(["ip", "ipaddr"]) && is_known_agent(&device.agent))
+}
+
+#[cfg(test)]
+mod tests {
+    use crate::config::load;
+
+    #[test]
+    fn a_device_that_selects_one_server_must_not_be_shared() {
+        let bmc = "agent: fence_ipmilan, parameters: {ip: bmc}";
+        let outlet = "agent: fence_apc, parameters: {ip: pdu}, plug: '1'";
+        for (one, other, is_shared) in [
+            (bmc, bmc, true),
+            (bmc, "agent: fence_ipmilan, parameters: {ip: bmc}, timeout: 5s", true),
+            (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, ipport: '624'}", false),
+            (outlet, outlet, true),
+            (outlet, "agent: fence_apc, parameters: {ip: pdu}, plug: '2'", false),
+            ("agent: fence_sbd", "agent: fence_sbd", false),
+            ("agent: fence_own, parameters: {ip: x}", "agent: fence_own, parameters: {ip: x}", false),
+        ] {
+            let text = format!(
+                "hosts: [{{hostname: a, fencing: [{{{one}}}]}}, {{hostname: b, fencing: [{{{other}}}]}}]\n\
+                 resources: []\nresource_groups: []\n"
+            );
+            let warnings = load(&text, "ha.yaml").unwrap().warnings;
+            let is_reported = warnings.iter().any(|warning| warning.message.contains("same fence device"));
+            assert_eq!(is_reported, is_shared, "{text}");
+        }
+    }
+}
