@@ -147,9 +147,8 @@ pub(crate) struct NoSource;
 #[derive(Debug, Default)]
 struct Sequences {
     known: Mutex<BTreeMap<u64, u32>>,
-    /// The lock is held while `find_mdts` queries Lustre. The value counts how many times `find_mdts` has
-    /// held it.
-    query_lock: Mutex<u64>,
+    /// Held while `find_mdts` queries Lustre.
+    query_lock: Mutex<()>,
 }
 
 /// Maximum number of cached sequences. One sequence covers about 100,000 files of one client.
@@ -355,7 +354,7 @@ impl Reconciler {
     /// Queries Lustre for the MDT of each FID sequence and caches the results. Blocks while a required MDT is
     /// unavailable; concurrent calls return immediately.
     pub fn find_mdts(&self, sequences: &BTreeSet<u64>) {
-        let (Some(mount), Some(mut query_lock)) = (&self.mount, self.sequences.query_lock.try_lock()) else {
+        let (Some(mount), Some(_query_lock)) = (&self.mount, self.sequences.query_lock.try_lock()) else {
             return;
         };
         let mount = mount.get();
@@ -370,7 +369,6 @@ impl Reconciler {
                 known.insert(seq, mdt);
             }
         }
-        *query_lock += 1;
     }
 
     /// Returns the cached MDT indexes of these sequences.
