@@ -123,6 +123,7 @@ fn configuration_files() -> Vec<(PathBuf, Format)> {
 
     let mut yaml_files = BTreeSet::from([configured_path(policy::PATH_ENV, policy::DEFAULT_PATH)]);
     yaml_files.extend(matching(Path::new("/etc/coordinatool"), "policy-*.yaml"));
+    yaml_files.insert("/etc/coordinatool/site.yaml".into());
     if let Some(main) = coordinatool_cli_ha::commands::validate::default_file() {
         yaml_files.extend(matching(&main.with_file_name("ha.d"), "*.yaml"));
         yaml_files.insert(main);

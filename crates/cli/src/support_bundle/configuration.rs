@@ -15,16 +15,17 @@ use super::secrets::{HIDDEN, Secrets};
 /// The keys whose values are names, addresses, paths or conditions. This list applies to all configuration
 /// files.
 const HARMLESS_KEYS: &str = "\
-    about action address after agent apart_from api_group api_listen api_read_group api_socket \
-    archive_format archive_on_hosts archive_on_hosts_ch barred bulk_hint certificate changelog_user class \
-    client_id dependents device etcd etcd_certificate exclude failover_hosts fair_share fence_agent \
+    about action address admin after agent apart_from api_group api_listen api_read_group api_socket \
+    archive archive_format archive_on_hosts archive_on_hosts_ch barred bulk_hint certificate changelog_user \
+    class client_id dependents device etcd etcd_certificate exclude failover_hosts fair_share fence_agent \
     from_osts fsname ha home_host host hostname hosts hsm hsm_daemon https_certificate import_directory \
     journal_dir kind level levels limit_hint limit_mover limit_user listen local_group local_socket lustre \
-    metrics_listen mgs mode mount mount_options mountpoint name nids observe observe_tls observers \
-    plain_role plug policy pool pools port prefers priorities priority_weight proxy_role proxy_socket \
-    record_dir redis_host redis_master redis_namespace redis_sentinel redis_tls_ca redis_tls_cert \
-    reporting_dir reporting_hint resource role root serial severity share_weight state_dir store tls_ca \
-    tls_cert tls_server_name together_with type unless until user_listen user_service verbose web when";
+    managers mds metrics_listen mgs mode mount mount_options mountpoint movers name nids observe \
+    observe_tls observers oss plain_role plug policy pool pools port prefers priorities priority_weight \
+    proxy_role proxy_socket record_dir redis redis_host redis_master redis_namespace redis_sentinel \
+    redis_tls_ca redis_tls_cert reporting_dir reporting_hint resource role root serial severity \
+    share_weight state_dir store tls_ca tls_cert tls_server_name together_with type unless until \
+    user_listen user_service verbose web when";
 
 /// The maps whose keys belong to other programs, such as fence agents. There, a number can be a password.
 const FOREIGN_MAPS: [&str; 4] = ["parameters", "fence_parameters", "properties", "secrets"];
