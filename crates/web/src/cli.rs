@@ -105,6 +105,8 @@ fn add_user(accounts: &Accounts, name: &str, role: Option<Role>, method: LoginMe
     accounts.put(account)?;
     if let Some(token) = token {
         println!("{token}");
+    } else if io::stderr().is_terminal() {
+        eprintln!("saved the account {name}");
     }
     Ok(())
 }

@@ -40,11 +40,26 @@ pub(super) fn policy_path(given: Option<&Path>) -> PathBuf {
 }
 
 pub(super) fn load_policy(given: Option<&Path>) -> Result<Config> {
-    setup::load(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
+    load_with(given, setup::load)
 }
 
 pub(super) fn load_settings(given: Option<&Path>) -> Result<Config> {
-    setup::load_without_rules(&policy_path(given)).map_err(|error| Exit::InvalidPolicy.because(error))
+    load_with(given, setup::load_without_rules)
+}
+
+fn load_with(
+    given: Option<&Path>,
+    load: fn(&Path) -> coordinatool_base::error::Result<Config>,
+) -> Result<Config> {
+    let path = policy_path(given);
+    load(&path).map_err(|error| {
+        // A management node has this program only to control the engine on another host.
+        if given.is_none() && path.try_exists().is_ok_and(|exists| !exists) {
+            return Exit::InvalidPolicy
+                .because(format!("{error}; run this command on the policy engine's host"));
+        }
+        Exit::InvalidPolicy.because(error)
+    })
 }
 
 impl Site {
