@@ -18,6 +18,7 @@ from pathlib import Path
 
 import lab
 import layout
+import rpc
 from client import BMC_PASSWORD
 from driver import SITE_FILE, Failure, Site, require, wait
 
@@ -245,6 +246,38 @@ def keep_manual_edits(site: Site) -> None:
     require(site.read("mgmt2", path) == generated, "the file is not as before")
 
 
+def refuse_mistakes(site: Site) -> None:
+    """A mistake in the site file changes no host, and a damaged key is repaired."""
+    original = site.read("mgmt1", SITE_FILE)
+    with site.undisturbed():
+        for old, new in (
+            ("{host}-bmc", "oss1-bmc"),
+            ("archive: /archive", "archive: /archvie"),
+            ("archive: /archive", "archive: /tmp"),
+            (f"mount: {layout.MOUNT}", "mount: /mnt/lsutre"),
+            ("oss[1-4]", "oss[1-3]"),
+        ):
+            site.edit("mgmt1", SITE_FILE, old, new)
+            site.setup("apply -y", code=1)
+            site.write("mgmt1", SITE_FILE, original)
+            site.setup("status")
+
+        # The next reload would also load this unfinished edit.
+        path = "/etc/coordinatool/ha.yaml"
+        site.edit("mgmt3", path, "manage: true", "manage: false")
+        site.edit("mgmt1", SITE_FILE, "oss[1-4]", "oss[1-5]")
+        require("ctool ha reload" in site.setup("apply -y", code=1), "the unloaded edit was not reported")
+        site.write("mgmt1", SITE_FILE, original)
+        site.edit("mgmt3", path, "manage: false", "manage: true")
+
+        path = "/etc/coordinatool/tls/agent.key"
+        key = site.read("oss2", path)
+        site.write("oss2", path, key[:100])
+        site.setup("status", code=1)
+        site.setup("apply -y")
+        require(site.read("oss2", path) == key, "the damaged key was not repaired")
+
+
 def survive_being_killed(site: Site) -> None:
     """Kills a replacement of the authority three times, each time after a few more restarts."""
     before = site.read("mgmt1", "/etc/coordinatool/ca/ca.crt")
@@ -371,6 +404,7 @@ FULL: list[Scenario] = [
     replace_authority,
     add_and_remove_hosts,
     keep_manual_edits,
+    refuse_mistakes,
     install_bundles,
     survive_being_killed,
     replace_managers,
@@ -408,7 +442,9 @@ def run_in_new_lab(programs: Path, work: Callable[[Site], None]) -> None:
 
 def open_shell(site: Site) -> None:
     print(GREETING, flush=True)
-    subprocess.run([site.lab / "on", "mgmt1"], check=False)
+    if subprocess.run([site.lab / "on", "mgmt1"], check=False).returncode == rpc.UNREACHABLE:
+        print("\nmgmt1 is off, so this shell is on mgmt2. Use `power on mgmt1` and `ssh mgmt1`.", flush=True)
+        subprocess.run([site.lab / "on", "mgmt2"], check=False)
 
 
 def main() -> None:

@@ -33,6 +33,20 @@ pub(crate) struct Origin {
     pub site: String,
     /// Increases whenever certificates or the authority are replaced.
     pub generation: u64,
+    /// The digest of the authority that has signed the host's certificates.
+    #[serde(default)]
+    pub signer: String,
+    /// The digests of the authorities that the host trusts.
+    #[serde(default)]
+    pub trusted: Vec<String>,
+}
+
+impl Origin {
+    /// Returns whether a host with these keys and a host with `other`'s would reject each other.
+    pub(crate) fn conflicts_with(&self, other: &Self) -> bool {
+        let is_known = !self.signer.is_empty() && !other.signer.is_empty();
+        is_known && !(self.trusted.contains(&other.signer) && other.trusted.contains(&self.signer))
+    }
 }
 
 /// The hosts of each replicated service of the site.
@@ -96,6 +110,9 @@ pub(crate) struct Unit {
     pub mount: Option<String>,
     /// The archive directories without which it cannot work.
     pub directories: Vec<String>,
+    /// The archives in which a mover stores copies.
+    #[serde(default)]
+    pub destinations: Vec<Destination>,
     /// The paths of its configuration files.
     pub configuration: Vec<String>,
     /// The digest of all settings that the service reads only when it starts.
@@ -105,6 +122,24 @@ pub(crate) struct Unit {
     /// The first content of the configuration file of redis, Sentinel or etcd. It is written once, because
     /// redis and Sentinel store their roles in that file, and etcd uses its member list only once.
     pub seed: Option<String>,
+}
+
+/// A place that holds the copies of one archive.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
+pub(crate) struct Destination {
+    pub archive_id: u32,
+    /// A directory, or an S3 URL without its options.
+    pub location: String,
+}
+
+impl Destination {
+    pub(crate) fn new(archive_id: u32, text: &str) -> Self {
+        let location = match text.split_once('?') {
+            Some((url, _options)) if url.starts_with("s3://") => url,
+            _ => text,
+        };
+        Self { archive_id, location: location.trim_end_matches('/').to_owned() }
+    }
 }
 
 /// Why a bundle cannot be used.

@@ -2,6 +2,7 @@
 
 use serde::{Deserialize, Serialize};
 
+use crate::bundle::Destination;
 use crate::service::Service;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -10,12 +11,16 @@ pub(crate) struct Report {
     pub files: Vec<FileReport>,
     /// In the order in which they run.
     pub actions: Vec<UnitAction>,
+    /// The units that systemd is still starting, or restarts after a failure.
+    pub starting: Vec<String>,
     /// The services whose ports will be opened in firewalld.
     pub firewall: Vec<Service>,
     /// The reasons why the bundle cannot be installed.
     pub obstacles: Vec<Obstacle>,
     /// The obstacles that `--overwrite` has removed.
     pub overridden: Vec<Obstacle>,
+    /// The host has missed a step of the replacement of the certificate authority.
+    pub skips_replacement_step: bool,
     /// The installed certificate that expires first.
     pub first_expiry: Option<Expiry>,
 }
@@ -58,6 +63,8 @@ pub(crate) enum Change {
     Conflict,
     /// Like [`Self::Conflict`], with `--overwrite`.
     Overwrite,
+    /// The file is empty, or no longer holds a key or a certificate.
+    Repair,
     RestorePermissions,
     Remove,
     /// The host no longer needs the file, but it was edited and stays.
@@ -123,7 +130,7 @@ pub(crate) enum Obstacle {
     LoopbackName(String),
     #[error("this host was set up with the keys of another site")]
     OtherSite,
-    #[error("this host has newer certificates than the bundle")]
+    #[error("this host has newer certificates than those that setup would install")]
     OlderKeys,
     #[error("the package {0} is not installed")]
     MissingPackage(String),
@@ -141,6 +148,30 @@ pub(crate) enum Obstacle {
     DropsRedis,
     #[error("the site file no longer includes etcd, but etcd stores the managers' state")]
     DropsEtcd,
+    #[error(
+        "the site file no longer includes the destination {} of archive {}, so files whose only copy is \
+         there could not be restored",
+        .0.location,
+        .0.archive_id
+    )]
+    DropsDestination(Destination),
+    #[error("{0} is not mounted, so the change would stop services that cannot start again")]
+    MissingMount(String),
+    #[error("the archive directory {0} does not exist, so the change would stop all work with that archive")]
+    MissingDirectory(String),
+    #[error("the HA managers would reject the new configuration: {0}")]
+    InvalidHaConfiguration(String),
+    #[error(
+        "ha.yaml or ha.d has edits that were never loaded, and setup would load them too ({}); on this host, \
+         load them with `ctool ha reload`, or undo them",
+        .0.join("; ")
+    )]
+    UnloadedEdits(Vec<String>),
+    #[error(
+        "the bundle skips a step of the replacement of the certificate authority, so this host and those \
+         without their new bundles would reject each other"
+    )]
+    SkipsReplacementStep,
 }
 
 impl Obstacle {
@@ -152,8 +183,8 @@ impl Obstacle {
                  alternatively, --overwrite replaces all keys and interrupts the services"
             }
             Self::OlderKeys => {
-                "use a current bundle, or pass --overwrite if you have restored ca and site-secrets from a \
-                 backup"
+                "pass --overwrite if you have restored ca and site-secrets from an older backup; if you are \
+                 installing a bundle, create a new one"
             }
             Self::EditedFile(_) => {
                 "pass --overwrite to replace the file and keep a copy, then make your edits again in the \
@@ -162,6 +193,11 @@ impl Obstacle {
             Self::ForeignFile(_) => "pass --overwrite to replace the file and keep a copy",
             Self::DropsRedis => "wait until no request is queued or running, and pass --overwrite",
             Self::DropsEtcd => "run `ctool ha etcd detach` on the remaining manager, and pass --overwrite",
+            Self::DropsDestination(_) => "pass --overwrite if you have moved or no longer need these copies",
+            Self::SkipsReplacementStep => {
+                "install the bundles of the missed step on all hosts first; pass --overwrite if the other hosts \
+                 already have the new keys, or if the services may be interrupted"
+            }
             _ => return None,
         })
     }

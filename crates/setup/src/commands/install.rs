@@ -11,7 +11,7 @@ use super::{Confirm, NotConfirmed};
 use crate::bundle::Bundle;
 use crate::control::remote::StepRequest;
 use crate::options::InstallOptions;
-use crate::report::Report;
+use crate::report::{Obstacle, Report};
 use crate::step::{Step, schedule};
 use crate::{host, output};
 
@@ -21,7 +21,14 @@ const MAX_BUNDLE_BYTES: u64 = 256 << 20;
 pub(super) async fn run(options: &InstallOptions, confirm: Confirm) -> Result {
     let change = &options.change;
     let bundle = read_bundle(&options.bundle)?;
-    let report = host::run_step(&bundle, Step::Examine, change.overwrite).await?;
+    let mut report = host::run_step(&bundle, Step::Examine, change.overwrite).await?;
+
+    // `apply` takes each step on all hosts, so it can bring a host that was skipped up to date. Here it is not
+    // known which step the other hosts have reached.
+    if report.skips_replacement_step && !change.overwrite {
+        report.obstacles.push(Obstacle::SkipsReplacementStep);
+    }
+
     let has_changes = report.has_changes();
     let obstacles: Vec<_> =
         report.obstacles.iter().map(|obstacle| (bundle.host.clone(), obstacle.with_advice())).collect();

@@ -32,6 +32,11 @@ pub(super) async fn run(access: &SiteAccess) -> Result {
     problems.extend(output::postponed(&rollout.reports));
     let warning_time = (SystemTime::now() + WARNING_PERIOD).duration_since(UNIX_EPOCH)?.as_secs();
     for (host, report) in &rollout.reports {
+        for unit in &report.starting {
+            let problem = format!("{unit} is still starting, or keeps failing; see `journalctl -u '{unit}'`");
+            problems.push((host.clone(), problem));
+        }
+
         if let Some(expiry) = report.first_expiry.as_ref().filter(|expiry| expiry.time < warning_time) {
             let verb = if expiry.path.ends_with("/ca.crt") { "replace-authority" } else { "renew" };
             let problem =
@@ -81,6 +86,8 @@ fn state(report: &Report) -> String {
         "needs apply".to_owned()
     } else if report.has_postponed_start() {
         "cannot start".to_owned()
+    } else if !report.starting.is_empty() {
+        "not running".to_owned()
     } else if edited_files > 0 {
         format!("up to date, {} edited", count(edited_files as u64, "file"))
     } else {

@@ -2,6 +2,7 @@
 
 use coordinatool_ha_model::config::may_be_secret;
 use coordinatool_yaml::{Node, Value};
+use rustls::pki_types::pem::{PemObject, SectionKind};
 
 use super::state::Version;
 use super::text::{self, Line};
@@ -47,6 +48,10 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
         return generated(Change::Update);
     }
 
+    if is_damaged(found, wanted) {
+        return generated(Change::Repair);
+    }
+
     // The file was edited.
     let merged = match &base.text {
         Some(base) if wanted.kind == FileKind::HaConfiguration => {
@@ -63,6 +68,20 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
         Some(content) => Some(Decision { change: Change::Merge, content }),
         None => generated(Change::Conflict),
     }
+}
+
+/// Returns whether a file cannot be the result of an edit, because no service could use it. A full disk or a
+/// power loss leaves a file empty, filled with zeros or cut short.
+fn is_damaged(found: &Found, wanted: &File) -> bool {
+    let is_blank = found.content.chars().all(|character| character.is_whitespace() || character == '\0');
+    is_blank || (is_pem(&wanted.content) && !is_pem(&found.content))
+}
+
+/// Returns whether a text has at least one key or certificate in PEM format, and no incomplete one.
+fn is_pem(text: &str) -> bool {
+    let sections: Result<Vec<(SectionKind, Vec<u8>)>, _> =
+        PemObject::pem_slice_iter(text.as_bytes()).collect();
+    sections.is_ok_and(|sections| !sections.is_empty())
 }
 
 /// Returns whether a file has no setting other than the one that coordinatool's packages install.
@@ -137,4 +156,30 @@ pub(super) fn difference(base: Option<&Version>, old: &str, new: &str, wanted: &
         }
     }
     lines
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn a_damaged_file_is_repaired_and_an_edited_one_is_kept() {
+        let pem = "-----BEGIN CERTIFICATE-----\nAAAA\n-----END CERTIFICATE-----\n";
+        let two = pem.repeat(2);
+        for (kind, generated, found, change) in [
+            (FileKind::Configuration, "a 1\n", "", Change::Repair),
+            (FileKind::Configuration, "a 1\n", "\0\0\0\0", Change::Repair),
+            (FileKind::Configuration, "a 1\n", "# a 1\n", Change::KeepEdit),
+            (FileKind::Secret, "password\n", "\n", Change::Repair),
+            (FileKind::Secret, "password\n", "another\n", Change::KeepEdit),
+            (FileKind::Certificate, pem, &pem[..32], Change::Repair),
+            (FileKind::Certificate, pem, "text", Change::Repair),
+            (FileKind::Certificate, pem, &two, Change::KeepEdit),
+        ] {
+            let wanted = File::new("/etc/file", kind, generated.to_owned());
+            let found = Found { content: found.to_owned(), ..Found::default() };
+            let decision = decide(Some(&Version::of(&wanted)), Some(&found), &wanted).unwrap();
+            assert_eq!(decision.change, change, "{:?}", found.content);
+        }
+    }
 }

@@ -9,6 +9,8 @@ mod units;
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_model::config as ha;
+
 pub(crate) use self::files::{Found, has_no_settings};
 pub(crate) use self::state::State;
 use self::state::{PendingVersion, Version};
@@ -28,6 +30,8 @@ pub(crate) struct Facts {
     pub mounts: BTreeSet<String>,
     /// The archive directories that exist.
     pub directories: BTreeSet<String>,
+    /// The files in `ha.d`, which define the file systems. Setup does not write them.
+    pub file_systems: Vec<ha::File>,
 }
 
 impl Facts {
@@ -68,7 +72,10 @@ pub(crate) fn compare<'a>(
     comparison.add_obsolete_files(bundle, facts);
     comparison.add_seeds(facts, overwrite);
     comparison.report.actions = units::actions(bundle, &comparison.state, facts);
+    comparison.report.starting = units::starting(facts);
     comparison.check_units(bundle, facts);
+    comparison.check_running_services(bundle, facts);
+    comparison.check_ha_configuration(facts);
 
     if overwrite {
         let Report { obstacles, overridden, .. } = &mut comparison.report;
@@ -88,6 +95,9 @@ impl<'a> Comparison<'a> {
             }
             Some(origin) if is_in_use && origin.generation > bundle.origin.generation => {
                 self.report.obstacles.push(Obstacle::OlderKeys);
+            }
+            Some(origin) if is_in_use => {
+                self.report.skips_replacement_step = origin.conflicts_with(&bundle.origin)
             }
             _ => {}
         }
@@ -123,7 +133,7 @@ impl<'a> Comparison<'a> {
             self.state.files.insert(path.clone(), Version::of(file));
             return;
         }
-        if matches!(change, Change::Create | Change::Overwrite) {
+        if matches!(change, Change::Create | Change::Overwrite | Change::Repair) {
             self.forget_settings(bundle, file);
         }
         let pending = PendingVersion { version: Version::of(file), written: digest(&content) };
@@ -195,6 +205,49 @@ impl<'a> Comparison<'a> {
         if stops(Service::Etcd) && bundle.unit(Service::Manager).is_some() {
             obstacles.push(Obstacle::DropsEtcd);
         }
+        self.report.obstacles.extend(obstacles);
+    }
+
+    /// Refuses a change that would take a working service away from its file system or from its archive.
+    fn check_running_services(&mut self, bundle: &Bundle, facts: &Facts) {
+        for unit in &bundle.units {
+            let mut obstacles = Vec::new();
+
+            let is_interrupted = self.report.actions.iter().any(|planned| {
+                planned.service == unit.service && matches!(planned.action, Action::Restart | Action::Replace)
+            });
+            match units::missing_prerequisite(unit, facts) {
+                Some(Action::AwaitMount(path)) if is_interrupted => {
+                    obstacles.push(Obstacle::MissingMount(path))
+                }
+                Some(Action::AwaitDirectory(path)) if is_interrupted => {
+                    obstacles.push(Obstacle::MissingDirectory(path));
+                }
+                _ => {}
+            }
+
+            let active = self.state.units.values().filter(|active| active.service == unit.service);
+            for destination in active.flat_map(|active| &active.destinations) {
+                if !unit.destinations.contains(destination) {
+                    obstacles.push(Obstacle::DropsDestination(destination.clone()));
+                }
+            }
+
+            obstacles.retain(|obstacle| !self.report.obstacles.contains(obstacle));
+            self.report.obstacles.extend(obstacles);
+        }
+    }
+
+    /// The site file alone can be valid although the managers would reject it: a file system in `ha.d`, or a
+    /// manual edit, may name a server that it no longer has. A manager with such files could not restart.
+    fn check_ha_configuration(&mut self, facts: &Facts) {
+        let Some(write) = self.writes.iter().find(|write| write.file.kind == FileKind::HaConfiguration)
+        else {
+            return;
+        };
+        let problems = ha::load_with(&write.content, &write.file.path, &facts.file_systems).err();
+        let obstacles =
+            problems.iter().flatten().map(ToString::to_string).map(Obstacle::InvalidHaConfiguration);
         self.report.obstacles.extend(obstacles);
     }
 }

@@ -4,7 +4,7 @@ use std::collections::BTreeMap;
 
 use serde::{Deserialize, Serialize};
 
-use crate::bundle::{FORMAT, File, Origin, Unit, digest};
+use crate::bundle::{Destination, FORMAT, File, Origin, Unit, digest};
 use crate::service::Service;
 
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -62,6 +62,8 @@ pub(crate) struct ActiveUnit {
     /// `None` if the settings are unknown.
     pub restart_digest: Option<String>,
     pub reload_digest: Option<String>,
+    #[serde(default)]
+    pub destinations: Vec<Destination>,
 }
 
 impl State {
@@ -81,7 +83,10 @@ impl State {
     }
 
     pub(crate) fn record_restart(&mut self, name: &str, unit: &Unit) {
-        self.unit(name, unit.service).restart_digest = Some(unit.restart_digest.clone());
+        let active = self.unit(name, unit.service);
+        active.restart_digest = Some(unit.restart_digest.clone());
+        active.destinations.clone_from(&unit.destinations);
+
         if unit.service.restart_includes_reload() {
             self.record_reload(name, unit);
         }
@@ -92,7 +97,8 @@ impl State {
     }
 
     fn unit(&mut self, name: &str, service: Service) -> &mut ActiveUnit {
-        let unknown = ActiveUnit { service, restart_digest: None, reload_digest: None };
+        let unknown =
+            ActiveUnit { service, restart_digest: None, reload_digest: None, destinations: Vec::new() };
         self.units.entry(name.to_owned()).or_insert(unknown)
     }
 }

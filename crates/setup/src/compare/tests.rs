@@ -1,6 +1,7 @@
 //! Installs bundles on a host that exists only in memory.
 
 use super::*;
+use crate::bundle::Destination;
 use crate::plan::tests::{bundle_of, bundle_with};
 use crate::site::TEMPLATE;
 
@@ -22,6 +23,7 @@ impl Host {
             units: BTreeMap::new(),
             mounts: ["/mnt/lustre".to_owned()].into(),
             directories: ["/archive".to_owned()].into(),
+            file_systems: Vec::new(),
         };
         for unit in &bundle.units {
             facts
@@ -198,4 +200,41 @@ fn a_site_does_not_drop_its_stores_by_accident() {
     let host = Host::installed(&bundle_of(TEMPLATE, "mgmt1"));
     let small = bundle_of(&TEMPLATE.replace("mgmt[1-3]", "mgmt1").replace("hsm[1-2]", "hsm1"), "mgmt1");
     assert_eq!(host.report(&small).obstacles, [Obstacle::DropsRedis, Obstacle::DropsEtcd]);
+}
+
+#[test]
+fn a_mistyped_path_does_not_stop_a_working_mover() {
+    let mut host = Host::installed(&bundle_of(TEMPLATE, "mover1"));
+    let obstacles = |host: &Host, old, new| host.report(&changed(old, new, "mover1")).obstacles;
+    let dropped = Obstacle::DropsDestination(Destination::new(1, "/archive"));
+
+    assert_eq!(obstacles(&host, "/mnt/lustre", "/mnt/x"), [Obstacle::MissingMount("/mnt/x".to_owned())]);
+    let missing = Obstacle::MissingDirectory("/x".to_owned());
+    assert_eq!(obstacles(&host, "archive: /archive", "archive: /x"), [missing, dropped.clone()]);
+
+    host.facts.directories.extend(["/x".to_owned(), "/archive/".to_owned()]);
+    assert_eq!(obstacles(&host, "archive: /archive", "archive: /x"), [dropped]);
+    assert_eq!(obstacles(&host, "archive: /archive", "archive: [/archive/, /x]"), []);
+}
+
+#[test]
+fn a_server_that_a_file_system_names_cannot_leave() {
+    let mut host = Host::installed(&bundle_of(TEMPLATE, "mgmt1"));
+    let text = "{name: fs, targets: [{name: MDT0000, mgs: true, hosts: oss4, device: /dev/a}]}";
+    host.facts.file_systems.push(ha::File { name: "ha.d/fs.yaml".to_owned(), text: text.to_owned() });
+
+    assert_eq!(host.report(&changed("oss[1-4]", "oss[2-4]", "mgmt1")).obstacles, []);
+    let obstacles = host.report(&changed("oss[1-4]", "oss[1-3]", "mgmt1")).obstacles;
+    assert!(matches!(obstacles[..], [Obstacle::InvalidHaConfiguration(_)]), "{obstacles:?}");
+}
+
+#[test]
+fn a_service_that_keeps_failing_is_reported() {
+    let bundle = bundle_of(TEMPLATE, "mover1");
+    let mut host = Host::installed(&bundle);
+    assert_eq!(host.report(&bundle).starting, [""; 0]);
+
+    let name = host.facts.unit_name(&bundle.units[0]);
+    host.facts.units.get_mut(&name).unwrap().activity = Activity::Starting;
+    assert_eq!(host.report(&bundle).starting, [name]);
 }

@@ -52,6 +52,12 @@ pub(super) fn actions(bundle: &Bundle, state: &State, facts: &Facts) -> Vec<Unit
     actions
 }
 
+/// Returns the names of the units that are neither running nor stopped.
+pub(super) fn starting(facts: &Facts) -> Vec<String> {
+    let starting = facts.units.iter().filter(|(_, state)| state.activity == Activity::Starting);
+    starting.map(|(name, _)| name.clone()).collect()
+}
+
 /// `active` is `None` if setup has never started the unit.
 fn actions_of(unit: &Unit, name: &str, active: Option<&ActiveUnit>, facts: &Facts) -> Vec<Action> {
     if facts.seeds.get(&unit.service).is_some_and(|seed| *seed != SeedState::Own) {
@@ -85,7 +91,7 @@ fn actions_of(unit: &Unit, name: &str, active: Option<&ActiveUnit>, facts: &Fact
     actions
 }
 
-fn missing_prerequisite(unit: &Unit, facts: &Facts) -> Option<Action> {
+pub(super) fn missing_prerequisite(unit: &Unit, facts: &Facts) -> Option<Action> {
     if let Some(mount) = unit.mount.as_ref().filter(|mount| !facts.mounts.contains(*mount)) {
         return Some(Action::AwaitMount(mount.clone()));
     }

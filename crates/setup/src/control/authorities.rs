@@ -133,23 +133,16 @@ impl Authorities {
 
     pub(super) fn issuer(&self, signer: Signer) -> Result<Issuer> {
         let directory = self.directory(CURRENT, signer);
-        let id = digest(&files::read(&Authority::paths(&directory).certificate)?);
-        Ok(Issuer { authority: Authority::open(&directory)?, id })
+        Ok(Issuer { authority: Authority::open(&directory)?, id: id_of(&directory)? })
     }
 
     /// The older authority always comes first. The text then stays the same when the new one begins to sign,
     /// which saves a restart of etcd.
     pub(super) fn trusted(&self) -> Result<BTreeMap<Signer, Trusted>> {
-        let names: &[&str] = match self.stage {
-            Stage::Single => &[CURRENT],
-            Stage::TrustsNew => &[CURRENT, NEW],
-            Stage::TrustsOld => &[OLD, CURRENT],
-        };
-
         let mut all: BTreeMap<Signer, Trusted> = BTreeMap::new();
         for signer in SIGNERS {
             let trusted = all.entry(signer).or_default();
-            for name in names {
+            for name in self.trusted_names() {
                 let paths = Authority::paths(&self.directory(name, signer));
                 trusted.certificates += &files::read(&paths.certificate)?;
                 let expires = Identity::load(&paths)?.expires().unwrap_or(UNIX_EPOCH);
@@ -157,6 +150,19 @@ impl Authorities {
             }
         }
         Ok(all)
+    }
+
+    /// Returns the [`Issuer::id`] of each authority that the hosts trust for coordinatool's own connections.
+    pub(super) fn trusted_ids(&self) -> Result<Vec<String>> {
+        self.trusted_names().iter().map(|name| id_of(&self.directory(name, Signer::Site))).collect()
+    }
+
+    fn trusted_names(&self) -> &'static [&'static str] {
+        match self.stage {
+            Stage::Single => &[CURRENT],
+            Stage::TrustsNew => &[CURRENT, NEW],
+            Stage::TrustsOld => &[OLD, CURRENT],
+        }
     }
 
     /// Returns the names of the certificates that `ctool cert issue` has made with the outgoing authority.
@@ -186,6 +192,10 @@ impl Drop for Authorities {
         // Ignore an error. The next `open` tries again to delete the drafts, and reports a failure.
         let _ = delete(&self.parent.join(DRAFTS));
     }
+}
+
+fn id_of(directory: &Path) -> Result<String> {
+    Ok(digest(&files::read(&Authority::paths(directory).certificate)?))
 }
 
 fn rename(from: &Path, to: &Path) -> Result {

@@ -120,6 +120,9 @@ impl Keys {
     pub(crate) fn bundles(&mut self, site: &Site, hosts: &[String], renewal: Renewal) -> Result<Vec<Bundle>> {
         let secrets = self.read_secrets(site)?;
         self.issue(site, hosts, renewal, SystemTime::now())?;
+        self.record.origin.signer = self.authorities.issuer(Signer::Site)?.id;
+        self.record.origin.trusted = self.authorities.trusted_ids()?;
+
         let material = Material {
             origin: self.record.origin.clone(),
             redis_password: &self.record.redis_password,
@@ -212,7 +215,7 @@ fn new_record() -> Result<Record> {
         |words: usize| -> Result<String> { (0..words).map(|_| Ok(format!("{:016x}", random()?))).collect() };
     Ok(Record {
         format: FORMAT,
-        origin: Origin { site: random_text(1)?, generation: 1 },
+        origin: Origin { site: random_text(1)?, generation: 1, ..Origin::default() },
         redis_password: random_text(4)?,
         credentials: Credentials::new(),
     })
@@ -293,6 +296,24 @@ mod tests {
                 .unwrap();
             assert_eq!(files_of_oss1(&mut keys).1 != first, is_renewed);
             assert_eq!(keys.record.origin.generation > 1, is_renewed);
+        }
+    }
+
+    #[test]
+    fn only_neighboring_steps_of_a_replacement_work_together() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut keys = Keys::open(directory.path(), &site(SITE)).unwrap();
+        let mut origins = Vec::new();
+        for _ in 0..4 {
+            files_of_oss1(&mut keys);
+            origins.push(keys.record.origin.clone());
+            keys.advance(&site(SITE)).unwrap();
+        }
+
+        for (one, origin) in origins.iter().enumerate() {
+            for (other, other_origin) in origins.iter().enumerate() {
+                assert_eq!(origin.conflicts_with(other_origin), one.abs_diff(other) > 1, "{one} {other}");
+            }
         }
     }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use coordinatool_base::error::{Context, Result};
 use coordinatool_system::program;
 
+use super::manager::MANAGER_SOCKET;
 use super::program::{retry, run};
-use super::readiness::MANAGER_SOCKET;
 use super::{disk, etcd, readiness, redis, seed, systemd};
 use crate::bundle::{Bundle, Unit};
 use crate::compare::State;

@@ -6,6 +6,7 @@ mod activate;
 mod disk;
 mod etcd;
 mod firewall;
+mod manager;
 mod program;
 mod readiness;
 mod redis;
@@ -47,6 +48,7 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
         add_findings(bundle, &state, &facts, &mut report).await?;
     }
     if step == Step::Examine {
+        report.obstacles.extend(manager::unloaded_edits(&state, &report).await);
         return Ok(report);
     }
     if let Some(obstacle) = report.obstacles.first() {
@@ -88,7 +90,7 @@ fn write_files(writes: &[Write<'_>], state: &mut State) -> Result {
 
     let mut staged = Vec::new();
     for Write { file, content, change } in writes {
-        if matches!(change, Change::Overwrite | Change::ReplaceDefault) {
+        if matches!(change, Change::Overwrite | Change::ReplaceDefault | Change::Repair) {
             disk::save_copy(&file.path)?;
         }
         let access = match disk::read(&file.path)? {

@@ -11,14 +11,13 @@ use coordinatool_tls::pki::Identity;
 use serde::Deserialize;
 use serde::de::IgnoredAny;
 
+use super::manager::MANAGER_SOCKET;
 use super::program::retry;
 use super::{etcd, redis, systemd};
 use crate::bundle::Bundle;
 use crate::compare::Activity;
 use crate::plan::Purpose;
 use crate::service::Service;
-
-pub(super) const MANAGER_SOCKET: &str = "/run/coordinatool/ha.sock";
 
 pub(super) async fn wait(bundle: &Bundle, service: Service, unit: &str) -> Result {
     match retry(async || check(bundle, service, unit).await).await {

@@ -7,6 +7,8 @@ use std::time::UNIX_EPOCH;
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_ha_io::config_files;
+use coordinatool_ha_model::config as ha;
 use coordinatool_system::hostname;
 use coordinatool_tls::mover::files::certificates;
 use coordinatool_tls::pki::peer::Facts as Certificate;
@@ -39,7 +41,15 @@ pub(super) async fn facts(bundle: &Bundle, state: &State) -> Result<Facts> {
         units: systemd::states(&names.collect::<Vec<_>>()).await?,
         mounts: mount_points()?,
         directories: directories.filter(|path| Path::new(path).is_dir()).cloned().collect(),
+        file_systems: file_systems(bundle)?,
     })
+}
+
+fn file_systems(bundle: &Bundle) -> Result<Vec<ha::File>> {
+    let Some(main) = bundle.files.iter().find(|file| file.kind == FileKind::HaConfiguration) else {
+        return Ok(Vec::new());
+    };
+    config_files::further(Path::new(&main.path)).map_err(|problem| problem.to_string().into())
 }
 
 fn files(bundle: &Bundle, state: &State) -> Result<BTreeMap<String, Found>> {

@@ -29,6 +29,13 @@ pub(super) fn problems(site: &Site, file: &str) -> Vec<Problem> {
         let yaml = ha_yaml(site);
         match ha::load(&yaml.text(), HA_FILE) {
             Ok(loaded) => {
+                // The manager only warns of this, because it must load every file that it has ever loaded.
+                for shared in ha::shared_fence_devices(&loaded.config) {
+                    let levels = site.fencing.get(shared.second_host.as_str());
+                    let line = levels.and_then(|levels| levels.first()).map_or(0, |level| level.place.line);
+                    let hint = "use {host} in the device's address, or list the devices by host";
+                    problems.push(at(line, "fencing", shared.to_string()).hint(hint));
+                }
                 for (line, _) in loaded.secrets {
                     let message = "the site file must contain no secret; name a file under `secrets`";
                     problems.push(at(yaml.source_line(line), "ha", message.to_owned()));

@@ -12,7 +12,7 @@ use crate::service::{ETCD_CLIENT_PORT, POLICY_PORT};
 use crate::site::{Role, SECRETS_DIRECTORY, Site, node_set};
 
 pub(super) const HSM_FILE: &str = DEFAULT_PATH;
-pub(super) const HA_FILE: &str = "/etc/coordinatool/ha.yaml";
+pub(crate) const HA_FILE: &str = "/etc/coordinatool/ha.yaml";
 pub(super) const POLICY_FILE: &str = coordinatool_policy_core::config::DEFAULT_PATH;
 pub(super) const WEB_FILE: &str = "/etc/coordinatool-web/web.conf";
 pub(super) const AGENT_OPTIONS_FILE: &str = "/etc/sysconfig/coordinatool-agent";

@@ -17,6 +17,7 @@ use serde::{Deserialize, Serialize};
 use serde_json::json;
 
 pub(crate) use self::certificates::{Purpose, Signer};
+pub(crate) use self::configuration::HA_FILE;
 use self::configuration::REDIS_PASSWORD;
 use crate::bundle::{Bundle, FORMAT, File, FileKind, Members, Origin};
 use crate::site::{self, Role, SECRETS_DIRECTORY, Site, is_secret_name_character};

@@ -22,7 +22,7 @@ pub(crate) fn bundle_with(text: &str, host: &str, keys: &str, authority: &str) -
     let secrets = required_secrets(&site).into_iter().map(|name| (name.clone(), format!("PRIVATE {name}")));
     let trusted = Trusted { certificates: authority.to_owned(), expires: 2 };
     let material = Material {
-        origin: Origin { site: "id".to_owned(), generation: 1 },
+        origin: Origin { site: "id".to_owned(), generation: 1, ..Origin::default() },
         redis_password: "PRIVATE-redis",
         trusted: [(Signer::Site, trusted.clone()), (Signer::Etcd, trusted)].into(),
         credentials: &credentials,

@@ -12,7 +12,7 @@ use super::configuration::{
 };
 use super::yaml::Yaml;
 use super::{Material, secret_names, seeds};
-use crate::bundle::{File, Unit, digest};
+use crate::bundle::{Destination, File, Unit, digest};
 use crate::service::Service;
 use crate::site::{Role, SECRETS_DIRECTORY, Site};
 
@@ -73,6 +73,7 @@ impl Host<'_> {
             service,
             mount: None,
             directories: Vec::new(),
+            destinations: Vec::new(),
             configuration: self.configuration(service).iter().map(|path| (*path).to_owned()).collect(),
             restart_digest: digest(&restart),
             reload_digest: digest(&reload),
@@ -86,6 +87,10 @@ impl Host<'_> {
             let destinations = self.site.destinations.iter().map(|(_, destination)| destination);
             unit.directories =
                 destinations.filter(|destination| destination.starts_with('/')).cloned().collect();
+        }
+        if service == Service::Mover {
+            unit.destinations =
+                self.site.destinations.iter().map(|(id, text)| Destination::new(*id, text)).collect();
         }
         unit
     }

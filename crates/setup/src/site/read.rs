@@ -78,7 +78,7 @@ fn read_root(reader: &mut Reader<'_>, root: &Node, site: &mut Site) {
         site.mount = read_mount(reader, mount);
     }
     if let Some(archive) = value(root, "archive") {
-        site.destinations = read_archive(reader, archive);
+        site.destinations = read_archive(reader, archive, site.mount.as_deref());
     }
     if let Some(devices) = value(root, "fencing") {
         fencing::read(reader, devices, site);
@@ -157,7 +157,7 @@ fn read_mount(reader: &mut Reader<'_>, node: &Node) -> Option<String> {
 }
 
 /// Reads the destinations of archive 1, or a mapping from archive ids to their destinations.
-fn read_archive(reader: &mut Reader<'_>, archive: &Node) -> Vec<(u32, String)> {
+fn read_archive(reader: &mut Reader<'_>, archive: &Node, mount: Option<&str>) -> Vec<(u32, String)> {
     let mut by_id = Vec::new();
     for (id, node) in archive.entries().unwrap_or_default() {
         match id.text.parse() {
@@ -181,6 +181,8 @@ fn read_archive(reader: &mut Reader<'_>, archive: &Node) -> Vec<(u32, String)> {
             } else if line.starts_with("s3://") && may_be_secret("", line) {
                 let message = "the site file must contain no secret; use the URL's option `credentials`";
                 reader.error(node.place, "archive", message);
+            } else if mount.is_some_and(|mount| Path::new(line).starts_with(mount)) {
+                reader.error(node.place, "archive", "the archive must be outside the Lustre file system");
             }
             destinations.push((id, line.to_owned()));
         }

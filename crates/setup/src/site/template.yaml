@@ -12,6 +12,7 @@ hosts:
   movers: mover[1-2]    # Lustre clients that copy files to and from the archive
   policy: policy1       # a Lustre client for the policy engine
   web: mgmt1            # the web UI
+  #admin: mgmt[1-3],hsm[1-2]   # where ctool controls all services; default: the managers
 
 # Where the hosts with the roles hsm, movers and policy mount Lustre.
 mount: /mnt/lustre

@@ -64,6 +64,7 @@ fn an_error_names_the_line_and_the_key() {
         ("hosts: {oss: o}\nmount: /mnt".to_owned(), 2, "mount"),
         ("hosts: {hsm: h}\nmount: mnt".to_owned(), 2, "mount"),
         (format!("{hsm}archive: archive"), 3, "archive"),
+        (format!("{hsm}archive: /mnt/archive"), 3, "archive"),
         (format!("{hsm}archive: {{0: /a}}"), 3, "archive"),
         (format!("{hsm}archive: \"/a\\ntls off\"\nhsm: {{}}"), 3, "archive"),
         (format!("{hsm}archive: s3://id:secret@bucket"), 3, "archive"),
@@ -73,6 +74,7 @@ fn an_error_names_the_line_and_the_key() {
         (format!("{ha}fencing:\n- {{hosts: o1, agent: fence_x}}"), 3, "fencing"),
         (format!("{ha}fencing:\n- agent: fence_x\n  parameters: {{password: p}}"), 4, "fencing.parameters"),
         (format!("{ha}fencing:\n- agent: fence_x\n  secrets: {{password: ../p}}"), 4, "fencing.secrets"),
+        (format!("{ha}fencing:\n- agent: fence_ipmilan\n  parameters: {{ip: o1-bmc}}"), 3, "fencing"),
         (format!("{ha}fencing: none\nha:\n  cluster: {{etcd: [e]}}"), 4, "ha.cluster"),
         // The services' own parsers find the remaining errors.
         (format!("{ha}fencing:\n- agent: fence_x\n  timeout: soon"), 4, "fencing"),
