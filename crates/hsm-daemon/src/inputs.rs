@@ -62,7 +62,7 @@ impl Inputs {
                     connection.label()
                 ),
             );
-            connection.send_away("its message was incomplete for too long");
+            connection.send_away("max_input_buffers is exceeded, and its incomplete message is the oldest");
         }
     }
 }

@@ -220,10 +220,12 @@ impl<H: Handler> Server<H> {
 
     fn parse(&self, request: &[u8]) -> Result<H::Command, Refusal> {
         let invalid = |message: String| RefusalKind::InvalidRequest.because(message);
-        let unsupported = |error| invalid(format!("this version does not support the request: {error}"));
+        let unsupported = |error| {
+            invalid(format!("the server cannot parse the request, and may be older than ctool: {error}"))
+        };
         let request: Request<Value> = serde_json::from_slice(request).map_err(unsupported)?;
         if request.version != VERSION {
-            return Err(invalid(format!("this version supports only version {VERSION} of the protocol")));
+            return Err(invalid(format!("the server supports only version {VERSION} of the protocol")));
         }
 
         if request.service != H::SERVICE || request.fsname.is_some_and(|fsname| fsname != self.fsname) {
