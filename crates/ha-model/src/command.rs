@@ -92,8 +92,7 @@ pub enum Command {
 #[serde(rename_all = "snake_case")]
 pub enum PowerCommand {
     On,
-    /// Power off. This does not itself start a failover, but the host's groups may start elsewhere once the
-    /// host is proven off.
+    /// Power off. Once the host is proven off, its managed groups start on other hosts.
     Off,
     /// Only query the power state.
     Status,

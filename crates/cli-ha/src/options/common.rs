@@ -40,7 +40,7 @@ pub struct ConfirmOptions {
 pub enum PowerAction {
     /// Power on
     On,
-    /// Power off, without starting the host's resources elsewhere
+    /// Power off; the host's managed resources then fail over
     Off,
     /// Query the fence devices for the power state
     Status,
