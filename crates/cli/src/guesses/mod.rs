@@ -196,7 +196,6 @@ mod tests {
             ("policy list", "policy status"),
             ("policy run --dry-run", "policy preview"),
             ("policy run old --dry-run", "policy preview --rule old"),
-            ("policy preview old --list", "policy preview --rule old --list"),
             ("queue list --failed", "request failed"),
             ("ha standby oss1", "ha deactivate oss1"),
             ("ha drain oss1 --dry-run", "ha deactivate oss1 --dry-run"),

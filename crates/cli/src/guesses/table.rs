@@ -79,7 +79,6 @@ pub(super) const SYNONYMS: &[(&str, &str)] = &[
     ("policy run --dry-run|-n", "policy preview"),
     ("policy run _ --dry-run|-n", "policy preview --rule _"),
     ("policy run --dry-run|-n _", "policy preview --rule _"),
-    ("policy preview|dry-run|simulate|plan _", "policy preview --rule _"),
     // HA.
     ("nodes|node|hosts|servers|resources|targets|agents|sinfo|crm_mon", "ha status"),
     ("nodes|node|hosts|host|servers|server|agents|agent list|ls|status|show", "ha status"),

@@ -208,7 +208,11 @@ fn a_mistyped_path_does_not_stop_a_working_mover() {
     let obstacles = |host: &Host, old, new| host.report(&changed(old, new, "mover1")).obstacles;
     let dropped = Obstacle::DropsDestination(Destination::new(1, "/archive"));
 
+    // Another mount point needs another instance of the unit.
+    let remounted = Host::new(&changed("/mnt/lustre", "/mnt/x", "mover1"));
+    host.facts.units.extend(remounted.facts.units);
     assert_eq!(obstacles(&host, "/mnt/lustre", "/mnt/x"), [Obstacle::MissingMount("/mnt/x".to_owned())]);
+
     let missing = Obstacle::MissingDirectory("/x".to_owned());
     assert_eq!(obstacles(&host, "archive: /archive", "archive: /x"), [missing, dropped.clone()]);
 
