@@ -134,7 +134,7 @@ fn outdated_files_are_refused_until_they_are_pulled_or_pushed() {
     edit(cluster, LEADER, "12m", "15m");
     for (old, new) in [("21m", "22m"), ("22m", "23m")] {
         edit(cluster, STANDBY, old, new);
-        assert_contains(&run_on(cluster, STANDBY, "reload -y", 0), &["ha.yaml on manager"]);
+        assert_contains(&run_on(cluster, STANDBY, "reload -y", 0), &["files from manager"]);
     }
     run_on(cluster, LEADER, "reload -y", 1);
     run_on(cluster, LEADER, "config push -y", 0);

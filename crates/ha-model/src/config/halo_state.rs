@@ -354,9 +354,9 @@ mod tests {
             ("2026-11-20T10:00:00\tunmana", "line 2: unknown event", 1),
             ("2026-11-20T10:00:00", "line 2: invalid record", 1),
             ("2026-1", "line 2: truncated record", 1),
-            ("20 disks\n", "line 2: treated as a continuation", 1),
+            ("20 disks\n", "line 2: the line has no timestamp", 1),
             ("\n\n2026-11-20T10:00:00\tfence\n", "line 4: fence record without", 1),
-            ("second line of a comment\n", "line 2: treated as a continuation", 1),
+            ("second line of a comment\n", "line 2: the line has no timestamp", 1),
             ("2026-11-20T10:00:00\texplode\th1\t\n", "line 2: unknown event \"explode\"", 1),
             (
                 "2026-11-20T10:00:00\tfence\th1\tcu2026-11-20T10:00:01\tfence\th2\t\n",

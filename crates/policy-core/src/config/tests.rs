@@ -190,7 +190,7 @@ fn likely_slips_cause_warnings() {
         ("rules: [{name: a, action: release, when: true}]", "no archive rule"),
         (
             "rules: [{name: a, action: archive}, {name: b, action: archive, when: size > 1}]",
-            "rule `b`: it never",
+            "rule `b`: the rule never acts",
         ),
     ] {
         let text = format!("{text}\nmigrate_hsm_allowed: false");

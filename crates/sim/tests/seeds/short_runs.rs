@@ -8,7 +8,7 @@ use coordinatool_sim::simulator::{
     ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, PURGE, Repeat, Simulator,
 };
 
-const HSM_FINGERPRINT: u64 = 0x7458644186e02c22;
+const HSM_FINGERPRINT: u64 = 0x48b0a7a042de697b;
 
 const FAILOVER_FINGERPRINT: u64 = 0x94f741bdd78bdd90;
 

@@ -200,7 +200,7 @@ mod tests {
                 "client fe80::1@tcp was",
             ),
             ("a-MDT0000: evicting 5f at adminstrative request", "The client was evicted by an"),
-            ("168-f: a-OST0000: BAD WRITE CHECKSUM: from 12345-10.0.0.7@tcp inode", "peer 10.0.0.7@tcp,"),
+            ("168-f: a-OST0000: BAD WRITE CHECKSUM: from 12345-10.0.0.7@tcp inode", "peer 10.0.0.7@tcp."),
             (
                 "@@@ Request sent has timed out for slow reply: req@ffff o8->a-OST0000-osc@10.0.0.2@tcp:28/4",
                 "peer 10.0.0.2@tcp did",

@@ -286,7 +286,7 @@ impl HsmOptions {
             print_notice(
                 change_options,
                 &format!(
-                    "ctool will not drain any HSM work, because {NO_COORDINATOR}; if the HA configuration \
+                    "this command will not drain any HSM work, because {NO_COORDINATOR}; if the HA configuration \
                      lists HSM daemons, the HA manager will drain those daemons itself"
                 ),
             );

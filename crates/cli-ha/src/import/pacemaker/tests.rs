@@ -123,7 +123,12 @@ fn unsupported_resources_are_errors_in_every_format() {
         let imported = Imported::new(text);
         assert_eq!(imported.hosts("disk"), "b");
         assert_eq!(imported.config.resources["web"].spec.parameters["unit"], "httpd");
-        for part in ["clone ms: promotable", "old (lsb:thing)", "the role Promoted", "promote before start"] {
+        for part in [
+            "clone ms: promotable",
+            "old (lsb:thing)",
+            "the role Promoted",
+            "promote before the action start",
+        ] {
             imported.expect_error(part);
         }
         assert_eq!(imported.report.errors.len(), 4, "{:?}", imported.report);

@@ -75,7 +75,10 @@ mod tests {
                 vec![("ca.crt", on(900)), ("a.crt", on(129))],
                 &[(Status::Warning, "in 29 days"), (Status::Ok, "1 file")],
             ),
-            (vec![("a.crt", on(99))], &[(Status::Failed, "a.crt expired on day 99; renew it")]),
+            (
+                vec![("a.crt", on(99))],
+                &[(Status::Failed, "a.crt expired on day 99; run `ctool cert issue --renew")],
+            ),
             (vec![("ca.crt", on(99))], &[(Status::Failed, "ctool cert init")]),
             (vec![("a.crt", Expiry::Invalid("not PEM".into()))], &[(Status::Failed, "a.crt: not PEM")]),
             (vec![("a.crt", Expiry::Unknown("denied".into()))], &[(Status::NotChecked, "a.crt: denied")]),

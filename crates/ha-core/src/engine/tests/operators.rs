@@ -129,7 +129,7 @@ fn the_last_destination_of_a_moving_group_cannot_be_deactivated() {
     harness.host("h2").hung.insert(("stop", "ost2".into()));
     harness.submit(Command::Deactivate { host: "h2".into(), force: false }).unwrap();
     let refused = harness.submit(Command::Deactivate { host: "h0".into(), force: false }).unwrap_err();
-    assert!(refused.message.contains("pool2 is about to start there"), "{refused:?}");
+    assert!(refused.message.contains("pool2 is about to start on this host"), "{refused:?}");
     harness.submit(Command::Deactivate { host: "h0".into(), force: true }).unwrap();
 }
 

@@ -180,7 +180,7 @@ fn free_devices_become_pools_of_equal_disks() {
         ("raidz1:3", "ab 1; ab 2 mib=1024; ab 3; ab 4 mib=1024; ab 5", "mirror 2 4, raidz1 1 3 5"),
         ("mirror:2", "ab 1; ab 2; ab 3; bc 4; ab 5 mib=4096; bc 6", "mirror 1 2, mirror 4 6"),
         ("stripe:1", "ab 1; ab 2 mib=1024; ab 3 mib=64", "stripe 2, stripe 1"),
-        ("mirror:2", "ab 1 mib=1024; ab 2; ab 3", "MDT0000, which needs a mirror"),
+        ("mirror:2", "ab 1 mib=1024; ab 2; ab 3", "the smallest free device is chosen for MDT0000"),
     ] {
         let site = Site { config: &config(&[]), surveys: &surveys(devices) };
         let found = match from_devices_on_zfs(site, "fs", &[], &Registered::new(), &layout.parse().unwrap()) {
