@@ -110,7 +110,7 @@ fn summary(settings: &Settings) -> Vec<(&'static str, String)> {
 
     if let (Some(dir), Some(hint)) = (&settings.reporting_dir, &hsm.reporting_hint) {
         let text = format!(
-            "in {dir}, named by the hint `{hint}`, updated every {}",
+            "one file in {dir} for each value of the hint `{hint}`, updated every {}",
             format_seconds(hsm.reporting_interval)
         );
         summary.push(("reports", text));

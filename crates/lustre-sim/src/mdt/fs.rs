@@ -216,7 +216,8 @@ impl FileSystem {
         mdt_index_of(fid).and_then(|mdt| self.index(mdt)).ok_or(Errno::NOENT)
     }
 
-    /// Passes an event to an MDT, and advances the chains that receive a reply from it.
+    /// Passes an event to an MDT. If its reply belongs to a call that goes to several MDTs in turn, continues
+    /// that call.
     fn feed(&mut self, run: &mut Run<'_>, index: usize, event: Event) {
         let mut fresh = Vec::new();
         if let Some(mdt) = self.mdts.get_mut(index) {

@@ -108,5 +108,5 @@ fn a_probe_reveals_a_wrong_user_on_an_idle_mdt() {
     let mut engine = Engine::new(&bed, "policy", "changelog_user: {0: cl1, 1: cl7}\nrules: []");
     engine.spawn();
     bed.wait("an alert is raised", || engine.has_alert("changelog_user_lost"));
-    assert!(errors_on_client(&bed, &engine).contains("MDT0001 has rejected cl7"));
+    assert!(errors_on_client(&bed, &engine).contains("MDT0001 has rejected the changelog user cl7"));
 }

@@ -175,7 +175,7 @@ impl LatencyCheck {
             self.current = None;
             return;
         };
-        // Assessments are more frequent than readings, and each interval must count only once.
+        // This function can be called several times with the same sample, which must count only once.
         if self.last_checked == Some(sample.period) {
             return;
         }
