@@ -84,7 +84,7 @@ fn a_file_system_drafted_on_a_standby_survives_takeovers_and_reloads() {
     let cluster = &mut site.cluster;
     run_on(cluster, STANDBY, "discover --devices fs", 0);
     assert_contains(&run_on(cluster, STANDBY, "fs show fs", 0), &["fs-OST0000"]);
-    assert_contains(&run_on(cluster, LEADER, "fs create fs -y", 1), &["ha.yaml on m0"]);
+    assert_contains(&run_on(cluster, LEADER, "fs create fs -y", 1), &["files from m0"]);
     run_on(cluster, STANDBY, "fs create fs -y", 0);
     wait_for_text(cluster, LEADER, "ha.d/fs.yaml", "OST0000");
 
