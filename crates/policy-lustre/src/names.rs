@@ -1,7 +1,7 @@
 //! Finds the directory, the name and the paths of a FID.
 
 use std::collections::HashMap;
-use std::ffi::{CStr, CString};
+use std::ffi::CStr;
 use std::io;
 use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
@@ -13,10 +13,11 @@ use coordinatool_policy_core::file::{FileType, Link};
 use coordinatool_policy_core::ports::{Directory, Location, Lookup};
 use coordinatool_policy_core::purge::batch;
 use parking_lot::Mutex;
+use rustix::fs::{Mode, OFlags};
 use rustix::io::Errno;
 
 use crate::claim::STATE_DIRECTORY;
-use crate::client::{DirectoryEntry, Lustre};
+use crate::client::{DIRECTORY_FLAGS, DirectoryEntry, Lustre};
 use crate::errors::{IoResultExt, unknown_format};
 use crate::formats::file_info::FileInfo;
 use crate::formats::xattrs;
@@ -232,16 +233,20 @@ impl<'a> Names<'a> {
 
     /// Returns the directory at `path` if `stripe` is one of its stripes.
     fn directory_with_stripe(&self, path: &[u8], stripe: Fid) -> io::Result<Option<Fid>> {
-        // Most directories have no stripes, and this test opens none of those on the way.
-        let relative_path = CString::new([b"./", path].concat())?;
-        if entry::xattr(self.lustre.mount.root().as_fd(), &relative_path, STRIPES_XATTR)?.is_none() {
-            return Ok(None);
+        // Most directories have no stripes, so avoid the requests that opening them would cost. Each name is
+        // looked up separately, because a user can replace any of them with a symbolic link.
+        let mut directory = self.lustre.mount.clone_root()?;
+        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
+            directory =
+                DirectoryEntry::new(directory.as_fd(), name)?.open(OFlags::PATH | OFlags::DIRECTORY)?;
         }
 
-        let directory = self.lustre.directory_at(path)?;
         let layout = entry::xattr(directory.as_fd(), c".", STRIPES_XATTR)?;
-        let stripes = layout.as_deref().and_then(xattrs::stripes).unwrap_or_default();
-        if stripes.contains(&stripe) { attributes::fid(directory).map(Some) } else { Ok(None) }
+        if !layout.as_deref().and_then(xattrs::stripes).unwrap_or_default().contains(&stripe) {
+            return Ok(None);
+        }
+        let opened = rustix::fs::openat(&directory, c".", DIRECTORY_FLAGS | OFlags::CLOEXEC, Mode::empty())?;
+        attributes::fid(opened).map(Some)
     }
 }
 
