@@ -7,7 +7,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
 use super::fencing::{has_no_status_action, is_known_agent};
-use super::model::{Config, FenceDevice};
+use super::model::{Config, FenceDevice, Parameter};
 use crate::ids::HostId;
 
 /// A fence device that would act on the same server for two hosts.
@@ -36,7 +36,7 @@ pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
     for (id, host) in &config.hosts {
         for device in host.fencing.iter().flat_map(|level| &level.devices) {
             if selects_one_server(device) {
-                hosts_by_device.entry((&device.name, &device.parameters)).or_default().insert(id);
+                hosts_by_device.entry((&device.name, selecting_parameters(device))).or_default().insert(id);
             }
         }
     }
@@ -51,16 +51,25 @@ pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
     shared
 }
 
+/// Returns the parameters without the credentials, which can differ for the same server.
+fn selecting_parameters(device: &FenceDevice) -> Vec<(&String, &Parameter)> {
+    let mut parameters = Vec::from_iter(&device.parameters);
+    parameters.retain(|(name, value)| {
+        matches!(value, Parameter::Plain(_)) && !matches!(name.as_str(), "username" | "login")
+    });
+    parameters
+}
+
 /// Returns whether the parameters alone determine the server, whichever host the manager names.
 ///
 /// The agents of the fence-agents project that connect to an address ignore `nodename` (`process_input` in
 /// fencing.py, version 4.12). A site's own agent may use it.
 fn selects_one_server(device: &FenceDevice) -> bool {
-    let has_any = |names: [&str; 2]| names.iter().any(|name| device.parameters.contains_key(*name));
+    let has = |name: &str| device.parameters.contains_key(name);
     if has_no_status_action(&device.agent) {
         return false;
     }
-    has_any(["plug", "port"]) || (has_any(["ip", "ipaddr"]) && is_known_agent(&device.agent))
+    has("plug") || (is_known_agent(&device.agent) && (has("port") || has("ip") || has("ipaddr")))
 }
 
 #[cfg(test)]
@@ -75,6 +84,7 @@ mod tests {
             (bmc, bmc, true),
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc}, timeout: 5s", true),
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, ipport: '624'}", false),
+            (bmc, "agent: fence_ipmilan, parameters: {ip: bmc}, secrets: {password: /b}", true),
             (outlet, outlet, true),
             (outlet, "agent: fence_apc, parameters: {ip: pdu}, plug: '2'", false),
             ("agent: fence_sbd", "agent: fence_sbd", false),
