@@ -270,6 +270,12 @@ def refuse_mistakes(site: Site) -> None:
         site.write("mgmt1", SITE_FILE, original)
         site.edit("mgmt3", path, "manage: false", "manage: true")
 
+        # The lost file may have had edits that are in force.
+        content = site.read("mgmt3", path)
+        site.write("mgmt3", path, "")
+        require("config pull" in site.setup("apply -y", code=1), "the empty ha.yaml was not reported")
+        site.write("mgmt3", path, content)
+
         path = "/etc/coordinatool/tls/agent.key"
         key = site.read("oss2", path)
         site.write("oss2", path, key[:100])
@@ -303,6 +309,14 @@ def install_bundles(site: Site) -> None:
         install = 'ssh "$host" ctool setup install -y - < "/root/bundles/$host.bundle"'
         site.run("mgmt1", f"for host in $(cat /root/bundles/order); do {install} || exit; done")
     site.setup("status")
+
+
+def refuse_a_skipped_step(site: Site) -> None:
+    """Takes two steps of a replacement without installing the first. The site stays in that state."""
+    for _ in range(2):
+        site.setup("bundle /root/bundles --replace-authority")
+    site.run("mgmt1", "ssh oss1 ctool setup install -y - < /root/bundles/oss1.bundle", code=1)
+    require("missed a step" in site.setup("apply --dry-run"), "apply has not warned of the missed step")
 
 
 def replace_managers(site: Site) -> None:
@@ -410,7 +424,7 @@ FULL: list[Scenario] = [
     replace_managers,
 ]
 # It needs a site that is not set up yet.
-GROWTH: list[Scenario] = [grow_a_small_site]
+GROWTH: list[Scenario] = [grow_a_small_site, refuse_a_skipped_step]
 
 
 def run_scenarios(site: Site, scenarios: list[Scenario]) -> None:

@@ -6,6 +6,7 @@ use crate::bundle::Destination;
 use crate::service::Service;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
+#[serde(default)]
 pub(crate) struct Report {
     /// Every file that is not already as the bundle has it.
     pub files: Vec<FileReport>,
@@ -161,12 +162,10 @@ pub(crate) enum Obstacle {
     MissingDirectory(String),
     #[error("the HA managers would reject the new configuration: {0}")]
     InvalidHaConfiguration(String),
-    #[error(
-        "ha.yaml or ha.d has edits that were never loaded, and setup would load them too ({}); on this host, \
-         load them with `ctool ha reload`, or undo them",
-        .0.join("; ")
-    )]
+    #[error("ha.yaml or ha.d has edits that were never loaded, and setup would load them too ({})", .0.join("; "))]
     UnloadedEdits(Vec<String>),
+    #[error("ha.yaml or ha.d is missing or invalid, so setup cannot tell what its reload would change")]
+    UnreadableHaFiles,
     #[error(
         "the bundle skips a step of the replacement of the certificate authority, so this host and those \
          without their new bundles would reject each other"
@@ -194,9 +193,14 @@ impl Obstacle {
             Self::DropsRedis => "wait until no request is queued or running, and pass --overwrite",
             Self::DropsEtcd => "run `ctool ha etcd detach` on the remaining manager, and pass --overwrite",
             Self::DropsDestination(_) => "pass --overwrite if you have moved or no longer need these copies",
+            Self::UnloadedEdits(_) => "on this host, load them with `ctool ha reload`, or undo them",
+            Self::UnreadableHaFiles => {
+                "`ctool ha config diff` on this host shows the cause, and `ctool ha config pull` restores the \
+                 files; alternatively, pass --overwrite"
+            }
             Self::SkipsReplacementStep => {
-                "install the bundles of the missed step on all hosts first; pass --overwrite if the other hosts \
-                 already have the new keys, or if the services may be interrupted"
+                "pass --overwrite if the other hosts already have their new bundles, or if the services may be \
+                 interrupted until all hosts have them"
             }
             _ => return None,
         })

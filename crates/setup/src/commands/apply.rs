@@ -34,6 +34,7 @@ pub(super) async fn run(options: &ApplyOptions, goal: Goal, confirm: Confirm) ->
     let mut rollout = Rollout::examine(&hosts, keys.bundles(&site, &selected, renewal)?).await?;
     output::print_changes(&rollout.reports, change.verbose);
     require_no_problems(&rollout, "nothing was changed")?;
+    warn_of_missed_steps(&rollout);
 
     let changed_hosts = rollout.reports.iter().filter(|(_, report)| report.has_changes()).count();
     match changed_hosts {
@@ -58,6 +59,18 @@ pub(super) async fn run(options: &ApplyOptions, goal: Goal, confirm: Confirm) ->
         rollout.run(&hosts).await?;
     }
     conclude(options, &site, &mut keys, &rollout, &skipped)
+}
+
+fn warn_of_missed_steps(rollout: &Rollout) {
+    let behind = rollout.reports.iter().filter(|(_, report)| report.skips_replacement_step);
+    let hosts: Vec<String> = behind.map(|(host, _)| host.clone()).collect();
+    if !hosts.is_empty() {
+        print_error(&format!(
+            "warning: {} missed a step of the replacement of the certificate authority, so connections to and \
+             from there can fail until setup has finished",
+            node_set(&hosts)
+        ));
+    }
 }
 
 fn begin_replacement(site: &Site, keys: &mut Keys, skipped: &[String]) -> Result {

@@ -48,7 +48,7 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
         return generated(Change::Update);
     }
 
-    if is_damaged(found, wanted) {
+    if is_damaged(base, found, wanted) {
         return generated(Change::Repair);
     }
 
@@ -72,9 +72,12 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
 
 /// Returns whether a file cannot be the result of an edit, because no service could use it. A full disk or a
 /// power loss leaves a file empty, filled with zeros or cut short.
-fn is_damaged(found: &Found, wanted: &File) -> bool {
+fn is_damaged(base: &Version, found: &Found, wanted: &File) -> bool {
     let is_blank = found.content.chars().all(|character| character.is_whitespace() || character == '\0');
-    is_blank || (is_pem(&wanted.content) && !is_pem(&found.content))
+    let missing_end = base.text.as_deref().and_then(|text| text.strip_prefix(&found.content));
+    let is_cut_short =
+        !found.content.ends_with('\n') && missing_end.is_some_and(|rest| !rest.starts_with('\n'));
+    is_blank || is_cut_short || (is_pem(&wanted.content) && !is_pem(&found.content))
 }
 
 /// Returns whether a text has at least one key or certificate in PEM format, and no incomplete one.
@@ -170,6 +173,8 @@ mod tests {
             (FileKind::Configuration, "a 1\n", "", Change::Repair),
             (FileKind::Configuration, "a 1\n", "\0\0\0\0", Change::Repair),
             (FileKind::Configuration, "a 1\n", "# a 1\n", Change::KeepEdit),
+            (FileKind::Configuration, "a 1\nb 2\n", "a 1\nb", Change::Repair),
+            (FileKind::Configuration, "a 1\nb 2\n", "a 1", Change::KeepEdit),
             (FileKind::Secret, "password\n", "\n", Change::Repair),
             (FileKind::Secret, "password\n", "another\n", Change::KeepEdit),
             (FileKind::Certificate, pem, &pem[..32], Change::Repair),

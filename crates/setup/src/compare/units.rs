@@ -66,10 +66,12 @@ fn actions_of(unit: &Unit, name: &str, active: Option<&ActiveUnit>, facts: &Fact
 
     let found = facts.units.get(name).copied().unwrap_or_default();
     let mut actions = Vec::new();
+    if found.activity != Activity::Running
+        && let Some(missing) = missing_prerequisite(unit, facts)
+    {
+        return vec![missing];
+    }
     if found.activity == Activity::Stopped {
-        if let Some(missing) = missing_prerequisite(unit, facts) {
-            return vec![missing];
-        }
         // A new instance gets the shared state from the running ones, so it needs no reload.
         if active.is_none() {
             return vec![Action::Start];

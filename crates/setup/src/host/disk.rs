@@ -63,7 +63,9 @@ pub(super) fn read(path: &str) -> Result<Option<(String, Access)>> {
         if !metadata.is_file() || metadata.len() > MAX_FILE_BYTES {
             return Err("it is not a regular file of a plausible size".into());
         }
-        Ok((String::from_utf8(read_up_to(&file, MAX_FILE_BYTES)?)?, Access::of_file(&metadata)))
+        let content = String::from_utf8(read_up_to(&file, MAX_FILE_BYTES)?)
+            .map_err(|_| "it is not text; if it is damaged, delete it and repeat the command")?;
+        Ok((content, Access::of_file(&metadata)))
     };
     read().map(Some).with_context(|| format!("cannot read {path}"))
 }

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coordinatool_cli_common::api::Api;
+use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_ha_model::config::replication::FilesDifference;
 
 use super::program::QUERY_TIMEOUT;
@@ -23,11 +23,16 @@ pub(super) async fn unloaded_edits(state: &State, report: &Report) -> Option<Obs
         return None;
     }
 
-    // A manager that does not respond cannot reload either, and that step reports the cause.
     let api = Api::new(Path::new(MANAGER_SOCKET));
     let query = api.get::<FilesDifference>("/api/v1/ha/config/diff");
-    let FilesDifference { mut changes, undone, .. } =
-        tokio::time::timeout(QUERY_TIMEOUT, query).await.ok()?.ok()?;
+    let FilesDifference { mut changes, undone, .. } = match tokio::time::timeout(QUERY_TIMEOUT, query).await {
+        Ok(Ok(difference)) => difference,
+        Ok(Err(ApiError::Refused { status, .. })) if status.is_client_error() => {
+            return Some(Obstacle::UnreadableHaFiles);
+        }
+        // A manager that does not respond cannot reload either, and that step reports the cause.
+        Ok(Err(_)) | Err(_) => return None,
+    };
 
     // Files that merely lag behind another manager's reload have no edits.
     changes.retain(|change| !undone.contains(change));
@@ -36,6 +41,9 @@ pub(super) async fn unloaded_edits(state: &State, report: &Report) -> Option<Obs
 
 /// Returns false after an installation that has written `ha.yaml` and was interrupted before the reload.
 fn has_loaded_own_changes(state: &State) -> bool {
+    if state.pending.contains_key(HA_FILE) {
+        return false;
+    }
     let written = state.files.get(HA_FILE).map(|version| &version.digest);
     state
         .units

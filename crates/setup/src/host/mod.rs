@@ -41,14 +41,19 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
         _lock = Some(lock_directory(Path::new(STATE_DIRECTORY), in_use)?);
     }
 
-    let state = load_state()?;
-    let facts = survey::facts(bundle, &state).await?;
-    let Comparison { mut report, writes, mut state } = compare(bundle, &state, &facts, overwrite);
+    let stored = load_state()?;
+    let facts = survey::facts(bundle, &stored).await?;
+    let Comparison { mut report, writes, mut state } = compare(bundle, &stored, &facts, overwrite);
     if matches!(step, Step::Examine | Step::WriteFiles) {
         add_findings(bundle, &state, &facts, &mut report).await?;
     }
     if step == Step::Examine {
-        report.obstacles.extend(manager::unloaded_edits(&state, &report).await);
+        let edits = manager::unloaded_edits(&stored, &report).await;
+        if overwrite {
+            report.overridden.extend(edits);
+        } else {
+            report.obstacles.extend(edits);
+        }
         return Ok(report);
     }
     if let Some(obstacle) = report.obstacles.first() {
@@ -57,7 +62,7 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
 
     match step {
         Step::WriteFiles => {
-            write_files(&writes, &mut state)?;
+            write_files(&writes, &stored, &mut state)?;
             firewall::open(&report.firewall).await?;
         }
         Step::Verify => verify(bundle, &facts, &report).await?,
@@ -85,8 +90,14 @@ async fn add_findings(bundle: &Bundle, state: &State, facts: &Facts, report: &mu
     Ok(())
 }
 
-fn write_files(writes: &[Write<'_>], state: &mut State) -> Result {
-    save_state(state)?;
+fn write_files(writes: &[Write<'_>], stored: &State, state: &mut State) -> Result {
+    // Until the files are written, the host still has its former certificates.
+    let mut unfinished = state.clone();
+    if let (Some(origin), Some(former)) = (&mut unfinished.origin, &stored.origin) {
+        origin.signer.clone_from(&former.signer);
+        origin.trusted.clone_from(&former.trusted);
+    }
+    save_state(&unfinished)?;
 
     let mut staged = Vec::new();
     for Write { file, content, change } in writes {
