@@ -35,7 +35,7 @@ const FULL_RUNS: [FullRun; 7] = [
         simulator: "hsm",
         models_hsm: true,
         fixed_seeds: 2_000,
-        fingerprint: "0x97e2a53f4dafef2",
+        fingerprint: "0x5f2b54aff6f66568",
         new_seeds: 10_000,
     },
     FullRun {
@@ -49,14 +49,14 @@ const FULL_RUNS: [FullRun; 7] = [
         simulator: "ha",
         models_hsm: false,
         fixed_seeds: 1_000,
-        fingerprint: "0x6085afd498a4623a",
+        fingerprint: "0x54ff06e6a825db80",
         new_seeds: 6_000,
     },
     FullRun {
         simulator: "jobs",
         models_hsm: false,
         fixed_seeds: 3_000,
-        fingerprint: "0xa797832b6949d2db",
+        fingerprint: "0x6fe24d5cdeb32041",
         new_seeds: 5_000,
     },
     FullRun {
