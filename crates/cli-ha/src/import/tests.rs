@@ -67,7 +67,10 @@ fn ldev_conf_lines_that_cannot_be_preserved_are_errors() {
         ("n1 n2 fs-OST0000 zfs:tank/a\nn1 - fs-OST0001 zfs:tank/b\n", "target fs-OST0001 on n1"),
         ("n1 n2 fs-OST0000 /dev/a\nn3 n4 fs-OST0000 /dev/b\n", "target fs-OST0000 on n3"),
         ("n1 n2 fs-OST0000 md:/dev/md0\n", "line 1: no resource is generated to assemble"),
-        ("n1 n2 fs-OST0000 /dev/a /dev/journal\n", "line 1: no resource is generated for the target's external journal"),
+        (
+            "n1 n2 fs-OST0000 /dev/a /dev/journal\n",
+            "line 1: no resource is generated for the target's external journal",
+        ),
     ] {
         expect_error(&[text], part);
     }
