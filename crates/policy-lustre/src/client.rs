@@ -121,9 +121,14 @@ impl Lustre {
     /// Opens the directory at `path`. Follows no symbolic link, because users control the directories on the
     /// way.
     pub(crate) fn directory_at(&self, path: &[u8]) -> io::Result<OwnedFd> {
+        self.walk_to(path, DIRECTORY_FLAGS)
+    }
+
+    /// Like [`Self::directory_at`], and opens each directory on the way with `flags`.
+    pub(crate) fn walk_to(&self, path: &[u8], flags: OFlags) -> io::Result<OwnedFd> {
         let mut directory = self.mount.clone_root()?;
         for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            directory = DirectoryEntry::new(directory.as_fd(), name)?.open(DIRECTORY_FLAGS)?;
+            directory = DirectoryEntry::new(directory.as_fd(), name)?.open(flags)?;
         }
         Ok(directory)
     }

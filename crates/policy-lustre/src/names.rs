@@ -233,19 +233,14 @@ impl<'a> Names<'a> {
 
     /// Returns the directory at `path` if `stripe` is one of its stripes.
     fn directory_with_stripe(&self, path: &[u8], stripe: Fid) -> io::Result<Option<Fid>> {
-        // Most directories have no stripes, so avoid the requests that opening them would cost. Each name is
-        // looked up separately, because a user can replace any of them with a symbolic link.
-        let mut directory = self.lustre.mount.clone_root()?;
-        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            directory =
-                DirectoryEntry::new(directory.as_fd(), name)?.open(OFlags::PATH | OFlags::DIRECTORY)?;
-        }
+        // Most directories have no stripes, so avoid the requests that opening them would cost.
+        let directory = self.lustre.walk_to(path, OFlags::PATH | OFlags::DIRECTORY)?;
 
         let layout = entry::xattr(directory.as_fd(), c".", STRIPES_XATTR)?;
         if !layout.as_deref().and_then(xattrs::stripes).unwrap_or_default().contains(&stripe) {
             return Ok(None);
         }
-        let opened = rustix::fs::openat(&directory, c".", DIRECTORY_FLAGS | OFlags::CLOEXEC, Mode::empty())?;
+        let opened = rustix::fs::openat(&directory, c".", DIRECTORY_FLAGS, Mode::empty())?;
         attributes::fid(opened).map(Some)
     }
 }
