@@ -1,5 +1,5 @@
 //! The JSON types of the HSM API. The daemon writes them. The command line, the web UI and the policy engine
-//! read them, and need no coordinator for that.
+//! read them, and need no coordinator for that. [`display`] formats them for people.
 //!
 //! Fields may be added but never changed. Readers ignore unknown fields and use defaults for missing ones.
 //!
@@ -10,6 +10,7 @@
 
 pub mod alert;
 mod counters;
+pub mod display;
 mod drain;
 mod event;
 mod failover;

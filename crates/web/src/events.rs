@@ -8,7 +8,7 @@ use std::path::{Path, PathBuf};
 use std::sync::Arc;
 
 use coordinatool_hsm_api::DeadLetter;
-use coordinatool_hsm_text::errno;
+use coordinatool_hsm_api::display::errno;
 use serde::{Deserialize, Serialize};
 
 use crate::files;

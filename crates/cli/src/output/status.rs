@@ -4,10 +4,10 @@ use std::time::Duration;
 
 use coordinatool_cli_common::table::{Table, folded, page};
 use coordinatool_cli_common::text::{ago, one_line, span};
+use coordinatool_hsm_api::display::daemon_role;
 use coordinatool_hsm_api::{
     Alert, ApiAlert, Counters, Counts, Failover, Load, Lock, OwnerLoad, STATES, Severity, Status, Top,
 };
-use coordinatool_hsm_text::daemon_role;
 use nix::unistd::{Gid, Group, Uid, User};
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
@@ -60,7 +60,7 @@ fn put_daemons(failover: &Failover, columns: usize, out: &mut String) {
             daemon_role(daemon.role).to_owned(),
             if daemon.healthy { "healthy" } else { "unhealthy" }.to_owned(),
             one_line(&daemon.version),
-            coordinatool_hsm_text::daemon_note(failover, daemon),
+            coordinatool_hsm_api::display::daemon_note(failover, daemon),
         ]);
     }
     if !table.is_empty() {

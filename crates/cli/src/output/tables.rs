@@ -1,9 +1,9 @@
 //! Renders requests and movers as tables.
 
 use coordinatool_cli_common::text::{Table, ago, count, moment, one_line, size};
+pub use coordinatool_hsm_api::display::{data, errno};
+use coordinatool_hsm_api::display::{milliseconds, result, took};
 use coordinatool_hsm_api::{DeadLetter, Ended, FileReport, History, Mover, Request};
-pub use coordinatool_hsm_text::{data, errno};
-use coordinatool_hsm_text::{milliseconds, result, took};
 
 fn table<const N: usize>(
     header: [&str; N],
@@ -54,7 +54,7 @@ pub fn request_header() -> String {
 
 /// Explains the state of the requests of a file, with times in the local zone.
 pub fn report(report: &FileReport, name: &str) -> String {
-    coordinatool_hsm_text::report(report, name, moment)
+    coordinatool_hsm_api::display::report(report, name, moment)
 }
 
 /// Returns a user's name, or the uid if this host cannot resolve it.
@@ -116,7 +116,7 @@ fn mover_row(mover: &Mover, now: i64) -> [String; 11] {
     let [max_restores, max_removes, max_archives] = mover.most;
     [
         one_line(&mover.id),
-        coordinatool_hsm_text::mover_state(mover).to_owned(),
+        coordinatool_hsm_api::display::mover_state(mover).to_owned(),
         if archives.is_empty() { "any".to_owned() } else { archives.join(",") },
         usage(mover.running.restore, max_restores),
         usage(mover.running.remove, max_removes),

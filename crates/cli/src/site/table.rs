@@ -62,7 +62,9 @@ fn movers(daemons: &Group) -> Vec<Row> {
     let Ok(Ok(status)) = daemons.status.as_ref().map(DaemonStatus::deserialize) else { return Vec::new() };
     let movers = status.movers.iter().filter(|mover| mover.is_mover);
     movers
-        .map(|mover| Row::reported(Kind::Mover, &mover.id, coordinatool_hsm_text::mover_state(mover), None))
+        .map(|mover| {
+            Row::reported(Kind::Mover, &mover.id, coordinatool_hsm_api::display::mover_state(mover), None)
+        })
         .collect()
 }
 

@@ -166,7 +166,9 @@ pub fn errno(text: &str) -> Option<String> {
         // A request dump has `rc REQUEST/REPLY`, where a reply status of -1 only means that there is no
         // reply.
         match value.split('/').next()?.strip_prefix('-')?.parse().ok()? {
-            number @ 1..=MAX_ERRNO => Some(format!("-{number} is {}.", coordinatool_hsm_text::errno(number))),
+            number @ 1..=MAX_ERRNO => {
+                Some(format!("-{number} is {}.", coordinatool_hsm_api::display::errno(number)))
+            }
             ENOTSUPP => Some(format!("-{ENOTSUPP} is ENOTSUPP: Operation is not supported.")),
             _ => None,
         }

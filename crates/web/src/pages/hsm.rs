@@ -1,7 +1,7 @@
 //! The HSM page of a file system: its daemons, request queues, movers and failed requests.
 
+use coordinatool_hsm_api::display::{daemon_note, daemon_role, errno};
 use coordinatool_hsm_api::{ApiStatus, ClassLoad, DaemonRole, DeadLetter, Failover, Load, Lock, Mover};
-use coordinatool_hsm_text::{daemon_note, daemon_role, errno};
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -255,7 +255,7 @@ impl<'a> Hsm<'a> {
         });
         self.view.table("movers", "Movers", &MOVER_COLUMNS).render(
             movers,
-            |mover| format!("{} {}", mover.id, coordinatool_hsm_text::mover_state(mover)),
+            |mover| format!("{} {}", mover.id, coordinatool_hsm_api::display::mover_state(mover)),
             |mover| self.mover_cells(mover),
         )
     }
@@ -276,7 +276,7 @@ impl<'a> Hsm<'a> {
 
         vec![
             Cell::header(html! { a href=(self.requests_page.with("mover", &mover.id)) { (mover.id) } }),
-            Cell::plain(badge(tone, coordinatool_hsm_text::mover_state(mover))),
+            Cell::plain(badge(tone, coordinatool_hsm_api::display::mover_state(mover))),
             Cell::plain(
                 html! { @if mover.archive_ids.is_empty() { "all" } @else { (list(&mover.archive_ids)) } },
             ),

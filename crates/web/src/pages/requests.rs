@@ -65,7 +65,8 @@ fn request_cells(view: &View<'_>, request: &Request) -> Vec<Cell> {
 /// Renders the HSM status of one file, with the same text as `ctool file explain`.
 pub(crate) fn file(view: &View<'_>, daemon_address: &str, report: &FileReport) -> Page {
     let fid = report.fid.to_string();
-    let text = coordinatool_hsm_text::report(report, &fid, |at| show(seconds(at), "%Y-%m-%d %H:%M:%S"));
+    let text =
+        coordinatool_hsm_api::display::report(report, &fid, |at| show(seconds(at), "%Y-%m-%d %H:%M:%S"));
     let content = html! {
         (view.missing_names_note())
         @for file in view.file_names.known.keys() { div.card { (view.path_and_owner(file)) } }

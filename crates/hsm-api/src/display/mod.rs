@@ -1,28 +1,17 @@
 //! Formats HSM requests as text, so that the command line and the web UI show the same descriptions.
-//!
-//! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
-//! has the stable names.
 
-#![warn(unreachable_pub)]
+mod errno;
 
 use std::time::Duration;
 
 use coordinatool_base::duration::{ago, span};
 use coordinatool_base::text::one_line;
-use coordinatool_hsm_api::{
-    AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport, Mover,
-};
+
+pub use self::errno::errno;
+use crate::{AtMdt, Attempt, Daemon, DaemonRole, Data, Ended, Explanation, Failover, FileReport, Mover};
 
 /// The maximum number of characters of request data in a table cell.
 const MAX_DATA_CHARS: usize = 40;
-
-/// Formats an errno with its name and description, or as `ok` for 0.
-pub fn errno(number: i32) -> String {
-    match number {
-        0 => "ok".to_owned(),
-        _ => nix::errno::Errno::from_raw(number).to_string(),
-    }
-}
 
 /// Returns a mover's state as one word. A mover that can get requests is `busy` or `idle`. `Mover::state`
 /// returns `waiting` for a mover that waits for more work. That word is not used here, because such a mover
@@ -231,9 +220,8 @@ fn ended_line(ended: &Ended, now: i64) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_hsm_api::{Position, Reason, Request};
-
     use super::*;
+    use crate::{Position, Reason, Request};
 
     #[test]
     fn an_explanation_starts_with_the_reason() {
@@ -274,6 +262,7 @@ mod tests {
             |outcome: &str, status| result(&Ended { outcome: outcome.into(), status, ..Ended::default() });
         assert_eq!(of("done", 0), "done");
         assert!(of("done", 5).starts_with("failed with EIO"), "{}", of("done", 5));
+        assert_eq!(of("done", 524), "failed with errno 524");
         assert!(of("cancelled", 125).starts_with("cancelled (ECANCELED"));
     }
 
