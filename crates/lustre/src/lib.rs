@@ -33,6 +33,7 @@ mod mdt_router;
 pub mod mount;
 mod mountinfo;
 pub mod path;
+pub mod permissions;
 mod pipe;
 mod registration_check;
 mod released;

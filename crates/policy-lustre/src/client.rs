@@ -7,8 +7,8 @@ use std::path::Path;
 use std::sync::Arc;
 
 use coordinatool_lustre::mount::Mount;
+use coordinatool_lustre::permissions::{Access, User};
 use coordinatool_lustre::{attributes, entry, targets};
-use coordinatool_permissions::{Access, User};
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::{Fid, paths};

@@ -4,8 +4,8 @@ use std::ffi::{CStr, CString};
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
+use coordinatool_lustre::permissions::Access;
 use coordinatool_lustre::{attributes, targets};
-use coordinatool_permissions::Access;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Details, Entry, FileType, Link};
 use coordinatool_policy_core::layout::{Ost, OstIndex};

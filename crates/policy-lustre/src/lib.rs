@@ -42,6 +42,6 @@ pub use self::client::Lustre;
 pub use self::credentials::{CapabilityError, check_purge_capabilities};
 pub use self::list_files::ListFiles;
 pub use self::probe::Prober;
-pub use coordinatool_permissions::{LookupError, User, UserView};
+pub use coordinatool_lustre::permissions::{LookupError, User, UserView};
 pub use reference::version_of;
 pub use saved_xattrs::is_restored_by_undelete;

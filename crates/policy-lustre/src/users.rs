@@ -4,7 +4,7 @@ use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 use std::sync::Arc;
 
-use coordinatool_permissions::{Access, OpenFile, User, UserView};
+use coordinatool_lustre::permissions::{Access, OpenFile, User, UserView};
 use coordinatool_policy_core::file::Entry;
 use coordinatool_policy_core::ports::Result;
 use coordinatool_system::parallel;

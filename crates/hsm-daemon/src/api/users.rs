@@ -10,7 +10,7 @@ use coordinatool_hsm_core::{Coordinator, OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::Mount;
-use coordinatool_permissions::{User, UserView};
+use coordinatool_lustre::permissions::{User, UserView};
 use coordinatool_system::logging::NOTICE;
 use coordinatool_user_access::hsm::{Cancellation, FileCommand, FileError, FileResult, FileVerb, MAX_FILES};
 use coordinatool_user_access::protocol::{FrameType, Refusal, RefusalKind, Service};

@@ -12,7 +12,7 @@ pub mod statfs;
 pub(crate) mod tests;
 pub mod xattrs;
 
-pub use coordinatool_permissions::acl;
+pub use coordinatool_lustre::permissions::acl;
 use coordinatool_policy_core::Fid;
 
 fn bytes_at<const N: usize>(bytes: &[u8], offset: usize) -> Option<[u8; N]> {

@@ -5,8 +5,8 @@
 
 use std::collections::HashMap;
 
-use coordinatool_permissions::acl::Acl;
-use coordinatool_permissions::{Access, FilePermissions, UserView};
+use coordinatool_lustre::permissions::acl::Acl;
+use coordinatool_lustre::permissions::{Access, FilePermissions, UserView};
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use coordinatool_policy_core::file::{ACCESS_ACL, FileType};
 use coordinatool_policy_core::ports::{self, Index, Lookup};

@@ -16,7 +16,7 @@ use clap::Args;
 use coordinatool_cli_common::text::shown;
 use coordinatool_cli_common::user_command::{UserCommand, UserVerb};
 use coordinatool_lustre::attributes;
-use coordinatool_permissions::{Access, OpenFile, User, UserView};
+use coordinatool_lustre::permissions::{Access, OpenFile, User, UserView};
 use coordinatool_policy_core::{Fid, paths, ports};
 use parking_lot::Mutex;
 use rustix::io::Errno;

@@ -5,7 +5,7 @@
 
 use std::io;
 
-use coordinatool_permissions::{Access, OpenFile, UserView};
+use coordinatool_lustre::permissions::{Access, OpenFile, UserView};
 use coordinatool_policy_core::condition::Truth;
 use coordinatool_policy_core::file::{Entry, FileType};
 use coordinatool_policy_core::ports::{FileSystem, Index};

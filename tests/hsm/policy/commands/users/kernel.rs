@@ -4,7 +4,7 @@ use std::fs::{self, File, Permissions};
 use std::os::fd::AsFd;
 use std::os::unix::fs::{PermissionsExt, chown};
 
-use coordinatool_permissions::{Access, User, UserView};
+use coordinatool_lustre::permissions::{Access, User, UserView};
 use harness::{Random, TestDirectory};
 use rustix::fs::{Access as KernelAccess, Gid, Uid, access};
 use rustix::thread::{set_thread_groups, set_thread_res_gid, set_thread_res_uid};

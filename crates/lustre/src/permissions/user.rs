@@ -4,7 +4,7 @@ use std::ffi::CString;
 
 use nix::unistd::{self, Group, Uid};
 
-use crate::acl::Acl;
+use super::acl::Acl;
 
 /// The bits for read, write and execute that an operation needs together.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]

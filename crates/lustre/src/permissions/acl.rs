@@ -1,6 +1,6 @@
 //! The value of `system.posix_acl_access`: a version and a list of entries, all little-endian (acl(5)).
 
-use crate::user::{Access, User};
+use super::user::{Access, User};
 
 const VERSION: u32 = 2;
 const ENTRY_BYTES: usize = 8;

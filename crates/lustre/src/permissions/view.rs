@@ -6,8 +6,8 @@ use std::os::fd::{AsRawFd, BorrowedFd, OwnedFd};
 use rustix::fs::{AtFlags, FileType, Mode, OFlags, StatxFlags, getxattr, openat, statx};
 use rustix::io::Errno;
 
-use crate::acl::Acl;
-use crate::user::{Access, FilePermissions, User};
+use super::acl::Acl;
+use super::user::{Access, FilePermissions, User};
 
 const ACCESS_ACL: &str = "system.posix_acl_access";
 /// `XATTR_SIZE_MAX` of Linux.

@@ -3,11 +3,6 @@
 //! A Lustre client applies Linux's rules for modes and ACLs (`ll_inode_permission` calls
 //! `generic_permission`). [`User::may`] applies the same rules, so it also works for a deleted file, and the
 //! services need no capability to change their user id. A test compares the results with those of the kernel.
-//!
-//! This crate is internal to coordinatool. Its interface can change in any version.
-
-#![forbid(unsafe_code)]
-#![warn(unreachable_pub)]
 
 pub mod acl;
 #[cfg(test)]

@@ -1,4 +1,4 @@
-//! Tests of paths. `tests/hsm/policy/users/kernel.rs` compares the rules for one file with the kernel's.
+//! Tests of paths. `tests/hsm/policy/commands/users/kernel.rs` compares the rules for one file with the kernel's.
 
 use std::fs::{self, File, Permissions};
 use std::os::fd::AsFd;
@@ -7,7 +7,7 @@ use std::os::unix::fs::{PermissionsExt, symlink};
 use rustix::io::Errno;
 use tempfile::TempDir;
 
-use crate::{User, UserView};
+use super::{User, UserView};
 
 /// Returns a tree, and its view for a user who owns nothing in it.
 fn stranger_view() -> (TempDir, UserView) {
