@@ -11,6 +11,7 @@ use axum::response::{IntoResponse, Response};
 use coordinatool_system::rate_limited_log::RateLimitedLog;
 use coordinatool_tls::pki::{Endpoint, Paths, Peer, Role, Trust};
 use tokio::net::{TcpListener, TcpStream};
+use tokio::task::spawn_local;
 
 use super::caller::{Caller, refuse};
 use super::envelope::Problem;
@@ -83,20 +84,16 @@ impl Listener {
 
         // Any host can cause a failed handshake, so the warnings have a rate limit.
         let warnings = Rc::new(RateLimitedLog::default());
-        let mut clients = clients(socket);
-        loop {
-            let (stream, from, slot) = clients.accept().await;
+        let serve_or_warn = |stream, from| {
             let serving = serve_client(stream, self.endpoint.clone(), router.clone(), rules.clone());
             let warnings = warnings.clone();
-            tokio::task::spawn_local(async move {
+            async move {
                 if let Err(error) = serving.await {
                     warnings.log(format_args!("the API refused a TLS connection from {from}: {error}"));
                 }
-                drop(slot);
-            });
-
-            tokio::time::sleep(ACCEPT_DELAY).await;
-        }
+            }
+        };
+        clients(socket).accept_delay(ACCEPT_DELAY).serve(spawn_local, serve_or_warn).await;
     }
 }
 

@@ -15,6 +15,7 @@ use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, UnixListener};
+use tokio::task::spawn_local;
 
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
@@ -40,16 +41,14 @@ pub(super) fn clients<L: Listener>(socket: L) -> Incoming<L> {
 /// Serves requests on a Unix socket for as long as the process runs, checking each caller's role.
 pub async fn serve(socket: UnixListener, router: Router, groups: Groups) {
     let router = router.layer(middleware::from_fn(caller::guard));
-    let mut clients = clients(socket);
-    loop {
-        let (stream, _, slot) = clients.accept().await;
+    let serve_client = |stream, _| {
         let router = router.clone();
-        tokio::task::spawn_local(async move {
+        async move {
             let caller = Caller::of(&stream, groups).await;
             serve_stream(stream, router.layer(Extension(ConnectInfo(caller)))).await;
-            drop(slot);
-        });
-    }
+        }
+    };
+    clients(socket).serve(spawn_local, serve_client).await;
 }
 
 /// Binds a non-blocking TCP port. This works before a Tokio runtime exists.
@@ -63,15 +62,7 @@ pub fn bind_tcp(address: &str) -> io::Result<std::net::TcpListener> {
 /// names.
 pub async fn metrics(socket: TcpListener, page: axum::routing::MethodRouter) {
     let router = with_whole_bodies(Router::new().route("/metrics", page).fallback(no_such_path));
-    let mut clients = clients(socket);
-    loop {
-        let (stream, _, slot) = clients.accept().await;
-        let router = router.clone();
-        tokio::task::spawn_local(async move {
-            serve_stream(stream, router).await;
-            drop(slot);
-        });
-    }
+    clients(socket).serve(spawn_local, |stream, _| serve_stream(stream, router.clone())).await;
 }
 
 pub(super) async fn serve_stream<S>(stream: S, router: Router)

@@ -137,18 +137,17 @@ pub async fn serve(
     logs: LogService,
 ) {
     let content = Content { readings, hsm, logs };
-    let mut incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
-    loop {
-        let (stream, _, slot) = incoming.accept().await;
+    let serve_or_log = |stream, _| {
         let tls = tls.clone();
         let content = content.clone();
-        tokio::spawn(async move {
+        async move {
             if let Err(error) = serve_client(stream, tls, &content).await {
                 tracing::debug!("client connection failed: {error}");
             }
-            drop(slot);
-        });
-    }
+        }
+    };
+    let incoming = accept::Incoming::new(listener, "cannot accept a client").max_connections(MAX_CLIENTS);
+    incoming.serve(tokio::spawn, serve_or_log).await;
 }
 
 async fn serve_client(stream: TcpStream, tls: Option<Endpoint>, content: &Content) -> io::Result<()> {

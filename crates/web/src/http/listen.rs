@@ -10,7 +10,7 @@ use std::time::{Duration, Instant};
 use std::{fmt, io};
 
 use axum::Router;
-use coordinatool_system::accept::{self, AddressLimit, Listener};
+use coordinatool_system::accept::{self, Listener};
 use hyper::body::Incoming;
 use hyper::server::conn::{http1, http2};
 use hyper::service::{Service, service_fn};
@@ -142,11 +142,15 @@ fn connections<L: Listener>(listener: L) -> accept::Incoming<L> {
 }
 
 async fn serve_proxy(listener: UnixListener, router: Router) {
-    let mut connections = connections(listener);
-    loop {
-        let (stream, ..) = connections.accept().await;
-        tokio::spawn(serve_http(stream, Protocol::Http1, Peer::Proxy, router.clone()));
-    }
+    let serve_connection = |stream, _| {
+        let serving = serve_http(stream, Protocol::Http1, Peer::Proxy, router.clone());
+        async move {
+            if let Err(error) = serving.await {
+                tracing::debug!("connection from the proxy failed: {error}");
+            }
+        }
+    };
+    connections(listener).serve(tokio::spawn, serve_connection).await;
 }
 
 /// Accepts HTTPS connections forever, and serves each in its own task. A connection beyond
@@ -157,13 +161,8 @@ async fn serve_browsers(
     certificate: Certificate,
     router: Router,
 ) {
-    let mut connections = connections(listener).max_connections(MAX_CONNECTIONS);
-    let mut per_address = AddressLimit::new(MAX_CONNECTIONS_PER_ADDRESS);
     let mut certificate_loaded_at = Instant::now();
-    loop {
-        let (stream, from, total_permit) = connections.accept().await;
-        let Some(address_permit) = per_address.admit(from.ip()) else { continue };
-
+    let serve_connection = |stream, from: SocketAddr| {
         // A renewed certificate takes effect without a restart.
         if certificate_loaded_at.elapsed() > CERTIFICATE_RELOAD_INTERVAL {
             certificate_loaded_at = Instant::now();
@@ -175,16 +174,19 @@ async fn serve_browsers(
             }
         }
 
-        let tls = tls.clone();
-        let router = router.clone();
-        tokio::spawn(async move {
-            if let Err(error) = serve_tls(stream, tls, Peer::Client(from.ip()), router).await {
+        let serving = serve_tls(stream, tls.clone(), Peer::Client(from.ip()), router.clone());
+        async move {
+            if let Err(error) = serving.await {
                 tracing::debug!("connection from {from} failed: {error}");
             }
-            // The connection counts towards both limits until here.
-            drop((total_permit, address_permit));
-        });
-    }
+        }
+    };
+
+    connections(listener)
+        .max_connections(MAX_CONNECTIONS)
+        .max_connections_per_address(MAX_CONNECTIONS_PER_ADDRESS)
+        .serve(tokio::spawn, serve_connection)
+        .await;
 }
 
 async fn serve_tls(mut stream: TcpStream, tls: TlsAcceptor, peer: Peer, router: Router) -> io::Result<()> {
