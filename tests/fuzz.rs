@@ -218,6 +218,7 @@ targets! {
     shim_replies
     mover_files
     lustre_statistics
+    mount_table
     agent_answers
     storage_answers
     page_config

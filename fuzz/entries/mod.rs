@@ -16,6 +16,7 @@ pub mod frames;
 pub mod ha;
 pub mod lustre;
 pub mod lustre_formats;
+pub mod mount_table;
 pub mod mover;
 pub mod observer;
 pub mod operators;
@@ -98,6 +99,7 @@ pub const TARGETS: &[Target] = &[
     ("shim_replies", mover::replies),
     ("mover_files", mover::files),
     ("lustre_statistics", observer::statistics),
+    ("mount_table", mount_table::table),
     ("agent_answers", agent::answers),
     ("storage_answers", observer::storage),
     ("page_config", observer::page_config),

@@ -1,6 +1,7 @@
-//! Parses lines of `/proc/self/mountinfo` (proc(5)).
+//! The mounts in `/proc/self/mountinfo`, and the Lustre targets among them.
 
 use coordinatool_ha_model::file_system::device::MountedTarget;
+use coordinatool_system::mount_table::MountEntry;
 
 /// A mounted file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -21,20 +22,13 @@ pub struct Mount {
 impl Mount {
     /// Parses one line. Returns `None` if it is malformed.
     pub fn parse(line: &str) -> Option<Self> {
-        let (mount, source) = line.split_once(" - ")?;
-        let mut mount = mount.split(' ').skip(2);
-        let device = mount.next()?;
-        let _root = mount.next()?;
-        let point = mount.next()?;
-        let mut rest = source.split(' ');
-        let kind = rest.next()?;
-        let source = rest.next()?;
+        let entry = MountEntry::from_mountinfo(line.as_bytes())?;
         Some(Self {
-            source: unescape(source),
-            point: unescape(point),
-            device: device.to_owned(),
-            kind: kind.to_owned(),
-            options: rest.next().unwrap_or_default().to_owned(),
+            source: entry.source.to_string_lossy().into_owned(),
+            point: entry.point.to_string_lossy().into_owned(),
+            device: entry.device_number?,
+            kind: entry.kind,
+            options: entry.options,
         })
     }
 
@@ -82,12 +76,6 @@ fn nodes(mut text: &str) -> Vec<String> {
         nodes.push(nids.join(","));
     }
     nodes
-}
-
-/// Decodes the octal escapes, such as `\040`, that the kernel uses for white space and backslashes.
-pub(super) fn unescape(text: &str) -> String {
-    let codes = [("\\040", " "), ("\\011", "\t"), ("\\012", "\n"), ("\\134", "\\")];
-    codes.iter().fold(text.to_owned(), |text, (code, letter)| text.replace(code, letter))
 }
 
 #[cfg(test)]

@@ -1,11 +1,9 @@
 //! Lustre client mounts in the kernel's mount table, `/proc/self/mountinfo` (proc(5)).
 
 use std::collections::BTreeMap;
-use std::ffi::OsString;
-use std::os::unix::ffi::OsStringExt;
 use std::path::{Path, PathBuf};
 
-const MOUNTINFO: &str = "/proc/self/mountinfo";
+use coordinatool_system::mount_table::{self, MountEntry};
 
 /// A Lustre client mount.
 pub(super) struct ClientMount {
@@ -20,55 +18,44 @@ pub(super) struct ClientMount {
 /// unreadable.
 pub(super) fn client_mount_of(path: &Path) -> Option<ClientMount> {
     let path = std::fs::canonicalize(path).ok()?;
-    innermost(&std::fs::read(MOUNTINFO).ok()?, &path)
+    innermost(&mount_table::read().ok()?, &path)
 }
 
 /// Returns one mount point per mounted Lustre file system, by name. The map is empty if the mount table is
 /// unreadable. This never waits for a Lustre server.
 pub fn client_mount_points() -> BTreeMap<String, PathBuf> {
-    mount_points(&std::fs::read(MOUNTINFO).unwrap_or_default())
+    mount_points(&mount_table::read().unwrap_or_default())
 }
 
 /// Returns the innermost mount that contains `path`, if it is a Lustre client mount.
-fn innermost(table: &[u8], path: &Path) -> Option<ClientMount> {
-    let containing = mounts(table).filter(|(point, _)| path.starts_with(point));
+fn innermost(table: &[MountEntry], path: &Path) -> Option<ClientMount> {
+    let containing = table.iter().filter(|mount| path.starts_with(&mount.point));
     // If several mounts share a mount point, the last one is visible, and `max_by_key` returns the last
     // maximum.
-    containing.max_by_key(|(point, _)| point.components().count())?.1
+    as_client(containing.max_by_key(|mount| mount.point.components().count())?)
 }
 
 /// Picks one mount point per file system, preferring a mount of its root to a subdirectory mount.
-fn mount_points(table: &[u8]) -> BTreeMap<String, PathBuf> {
+fn mount_points(table: &[MountEntry]) -> BTreeMap<String, PathBuf> {
     let mut points = BTreeMap::new();
-    for (point, client) in mounts(table) {
-        if let Some(client) = client
+    for mount in table {
+        if let Some(client) = as_client(mount)
             && (!client.is_subdirectory || !points.contains_key(&client.fsname))
         {
-            points.insert(client.fsname, point);
+            points.insert(client.fsname, mount.point.clone());
         }
     }
     points
 }
 
-/// Returns each mount point in the table, with details if it is a Lustre client mount.
-fn mounts(table: &[u8]) -> impl Iterator<Item = (PathBuf, Option<ClientMount>)> {
-    table.split(|byte| *byte == b'\n').filter_map(|line| {
-        let mut fields = line.split(|byte| *byte == b' ');
-        let point = PathBuf::from(OsString::from_vec(unescape(fields.nth(4)?)));
-        // The optional fields end with a lone `-`.
-        let mut rest = fields.skip_while(|field| *field != b"-").skip(1);
-        let fs_type = rest.next()?;
-        let source = rest.next()?;
-        let options = rest.next().unwrap_or_default();
-        let client = if fs_type == b"lustre" { parse_client(&unescape(source), options) } else { None };
-        Some((point, client))
-    })
-}
+/// Parses the source of a client mount, such as `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`. Returns `None` for
+/// other mounts. A server target has the same file system type, but a device as its source.
+fn as_client(mount: &MountEntry) -> Option<ClientMount> {
+    if mount.kind != "lustre" {
+        return None;
+    }
 
-/// Parses a mount source such as `10.0.0.1@tcp:10.0.0.2@tcp:/testfs0/sub`. Returns `None` for a server
-/// target, which has the same file system type but a device as its source.
-fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
-    let source = String::from_utf8_lossy(source);
+    let source = mount.source.to_string_lossy();
     let (_, path) = source.rsplit_once(":/")?;
     let (fsname, subdirectory) = path.split_once('/').unwrap_or((path, ""));
     if fsname.is_empty() {
@@ -78,33 +65,14 @@ fn parse_client(source: &[u8], options: &[u8]) -> Option<ClientMount> {
     Some(ClientMount {
         fsname: fsname.to_owned(),
         is_subdirectory: !subdirectory.is_empty(),
-        coherent_flock: options.split(|byte| *byte == b',').any(|option| option == b"flock"),
+        coherent_flock: mount.has_option("flock"),
     })
-}
-
-/// Decodes the octal escapes of mountinfo, such as `\040` for a space.
-fn unescape(field: &[u8]) -> Vec<u8> {
-    let mut out = Vec::with_capacity(field.len());
-    let mut rest = field;
-    while let Some((first, tail)) = rest.split_first() {
-        let digits = tail.get(..3).filter(|digits| digits.iter().all(|d| (b'0'..=b'7').contains(d)));
-        match (first, digits) {
-            (b'\\', Some(digits)) => {
-                let value = digits.iter().fold(0u32, |value, digit| value * 8 + u32::from(digit - b'0'));
-                out.push(value as u8);
-                rest = &tail[3..];
-            }
-            _ => {
-                out.push(*first);
-                rest = tail;
-            }
-        }
-    }
-    out
 }
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_system::mount_table::parse_mountinfo;
+
     use super::*;
 
     const MOUNTS: &[u8] = b"22 1 8:1 / / rw,relatime - ext4 /dev/sda1 rw\n\
@@ -125,7 +93,7 @@ mod tests {
             ("/", None),
         ];
         for (path, want) in cases {
-            let found = innermost(MOUNTS, Path::new(path)).map(|mount| mount.fsname);
+            let found = innermost(&parse_mountinfo(MOUNTS), Path::new(path)).map(|mount| mount.fsname);
             assert_eq!(found.as_deref(), want, "{path}");
         }
     }
@@ -140,7 +108,7 @@ mod tests {
             ("rw", false),
         ] {
             let list = format!("40 22 0:35 / /mnt/lustre rw - lustre m@tcp:/fs {options}\n");
-            let mount = innermost(list.as_bytes(), Path::new("/mnt/lustre")).unwrap();
+            let mount = innermost(&parse_mountinfo(list.as_bytes()), Path::new("/mnt/lustre")).unwrap();
             assert_eq!(mount.coherent_flock, want, "{options}");
         }
     }
@@ -154,7 +122,7 @@ mod tests {
             34 22 0:34 / /home rw - nfs nfs:/home rw\n\
             35 22 0:35 / /store rw - lustre 10.0.1.1@o2ib:/store/sub rw\n";
         let expected = [("scratch".into(), "/mnt/a b\tc\\d".into()), ("store".into(), "/store".into())];
-        assert_eq!(mount_points(table), BTreeMap::from(expected));
-        assert!(mount_points(b"").is_empty());
+        assert_eq!(mount_points(&parse_mountinfo(table)), BTreeMap::from(expected));
+        assert!(mount_points(&parse_mountinfo(b"")).is_empty());
     }
 }

@@ -14,6 +14,7 @@ pub mod fence_path;
 pub mod file_limit;
 pub mod files;
 pub mod logging;
+pub mod mount_table;
 pub mod parallel;
 pub mod plugin;
 pub mod process_tree;

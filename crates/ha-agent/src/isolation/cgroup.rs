@@ -10,6 +10,7 @@ use std::path::{Path, PathBuf};
 use std::{fs, io};
 
 use coordinatool_ha_model::ids::OperationId;
+use coordinatool_system::mount_table;
 use rustix::process::{Pid, Signal, kill_process};
 
 /// Maximum depth searched below an operation's cgroup. Resource agents may create nested cgroups.
@@ -48,7 +49,7 @@ impl Cgroups {
     pub(crate) fn open(agent: &str, root: Option<&Path>) -> io::Result<Self> {
         let mounts = match root {
             Some(root) => vec![(root.to_owned(), root.join("cgroup.controllers").exists())],
-            None => mounted(&fs::read_to_string("/proc/self/mounts")?),
+            None => mounted(&fs::read("/proc/self/mounts")?),
         };
         Self::open_in(agent, mounts)
     }
@@ -151,20 +152,18 @@ impl Cgroups {
 }
 
 /// Lists the hierarchies in `/proc/self/mounts` in order of preference. The flag is true for version 2.
-fn mounted(mounts: &str) -> Vec<(PathBuf, bool)> {
+fn mounted(mounts: &[u8]) -> Vec<(PathBuf, bool)> {
     let mut found: Vec<(u8, PathBuf, bool)> = Vec::new();
-    for line in mounts.lines() {
-        let [_, path, kind, options, ..] = line.split(' ').collect::<Vec<_>>()[..] else { continue };
-        let options: Vec<&str> = options.split(',').collect();
-        let rank = match kind {
+    for mount in mount_table::parse_mounts(mounts) {
+        let rank = match mount.kind.as_str() {
             "cgroup2" => 0,
-            "cgroup" if options.contains(&"freezer") => 1,
-            "cgroup" if options.contains(&"pids") => 2,
-            "cgroup" if options.contains(&"name=systemd") => 4,
+            "cgroup" if mount.has_option("freezer") => 1,
+            "cgroup" if mount.has_option("pids") => 2,
+            "cgroup" if mount.has_option("name=systemd") => 4,
             "cgroup" => 3,
             _ => continue,
         };
-        found.push((rank, PathBuf::from(path.replace("\\040", " ")), kind == "cgroup2"));
+        found.push((rank, mount.point, mount.kind == "cgroup2"));
     }
 
     found.sort();
@@ -234,12 +233,12 @@ mod tests {
             cgroup /sys/fs/cgroup/pids cgroup rw,pids 0 0\n\
             cgroup /sys/fs/cgroup/freezer cgroup rw,freezer 0 0\n\
             cgroup2 /sys/fs/cgroup/unified cgroup2 rw,nsdelegate 0 0\n";
-        let found: Vec<_> = mounted(hybrid);
+        let found: Vec<_> = mounted(hybrid.as_bytes());
         assert_eq!(found[0], ("/sys/fs/cgroup/unified".into(), true));
         assert_eq!(found[1], ("/sys/fs/cgroup/freezer".into(), false));
         assert_eq!(found[2], ("/sys/fs/cgroup/pids".into(), false));
         assert_eq!(found.len(), 5);
-        assert!(mounted("proc /proc proc rw 0 0\nbroken").is_empty());
+        assert!(mounted(b"proc /proc proc rw 0 0\nbroken").is_empty());
     }
 
     #[test]

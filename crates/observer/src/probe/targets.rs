@@ -37,7 +37,7 @@ pub(super) fn find<'a>(
     root: &Path,
     directories: impl Iterator<Item = &'a Path>,
 ) -> Vec<Target> {
-    let mounts = lustre_mounts(&fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default());
+    let mounts = lustre_mounts(&fs::read(root.join("proc/self/mounts")).unwrap_or_default());
     let mut directory_of_file_system = BTreeMap::new();
     for directory in directories {
         let Some(file_system) = file_system_of(&mounts, directory) else {

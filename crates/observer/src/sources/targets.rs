@@ -155,7 +155,7 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
 
 /// Each mounted target has a directory below `osd-ldiskfs` or `osd-zfs`.
 fn mounted_targets(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Vec<Target> {
-    let mounts = lustre_mounts(&fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default());
+    let mounts = lustre_mounts(&fs::read(root.join("proc/self/mounts")).unwrap_or_default());
     let mut targets = Vec::new();
     for directory in parameters.names("") {
         let Some(backend) = directory.strip_prefix("osd-") else { continue };
@@ -336,7 +336,7 @@ mod tests {
     fn mount_points() {
         let mounts = "/dev/sda1 / ext4 rw 0 0\n/dev/vdb /mnt/mdt\\0400 lustre ro,svname=a 0 0\n\
             pool/ost0 /mnt/ost0 lustre_tgt rw 0 0\n";
-        let mounts = &lustre_mounts(mounts);
+        let mounts = &lustre_mounts(mounts.as_bytes());
         assert_eq!(mount_point(mounts, "/dev/vdb").as_deref(), Some("/mnt/mdt 0"));
         assert_eq!(mount_point(mounts, "pool/ost0").as_deref(), Some("/mnt/ost0"));
         assert_eq!(mount_point(mounts, "/dev/sda1"), None);

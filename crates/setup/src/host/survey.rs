@@ -9,7 +9,7 @@ use coordinatool_base::error::{Context, Result};
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_model::config as ha;
-use coordinatool_system::hostname;
+use coordinatool_system::{hostname, mount_table};
 use coordinatool_tls::mover::files::certificates;
 use coordinatool_tls::pki::peer::Facts as Certificate;
 
@@ -68,11 +68,10 @@ fn files(bundle: &Bundle, state: &State) -> Result<BTreeMap<String, Found>> {
     Ok(files)
 }
 
-/// Reads the mount table, because a call on Lustre itself can hang. See proc_pid_mountinfo(5).
+/// Reads the mount table, because a call on Lustre itself can hang.
 fn mount_points() -> Result<BTreeSet<String>> {
-    let table = std::fs::read("/proc/self/mountinfo").context("cannot read /proc/self/mountinfo")?;
-    let table = String::from_utf8_lossy(&table);
-    Ok(table.lines().filter_map(|line| line.split(' ').nth(4)).map(str::to_owned).collect())
+    let table = mount_table::read().context("cannot read /proc/self/mountinfo")?;
+    Ok(table.iter().map(|mount| mount.point.to_string_lossy().into_owned()).collect())
 }
 
 /// Returns the reasons why this host cannot run the bundle's services, apart from its files and units.

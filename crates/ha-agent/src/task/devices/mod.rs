@@ -12,8 +12,9 @@ use std::path::Path;
 
 use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountOptions, MountedTarget};
 use coordinatool_system::block::{SECTOR, entries, text};
+use coordinatool_system::mount_table::unescape;
 
-use crate::mounts::{Mount, unescape};
+use crate::mounts::Mount;
 use crate::root::{MountTableError, Root};
 
 /// A disk of an imported ZFS pool.
@@ -187,7 +188,7 @@ impl<'a> Devices<'a> {
 
         let swaps = fs::read_to_string(root.path("/proc/swaps")).unwrap_or_default();
         for file in swaps.lines().filter_map(|line| line.split_whitespace().next()) {
-            if let Some(index) = devices.index_if_in_dev(&unescape(file)) {
+            if let Some(index) = devices.index_if_in_dev(&unescape(file.as_bytes()).to_string_lossy()) {
                 devices.other_uses.push((index, "it is swap space".to_owned()));
             }
         }

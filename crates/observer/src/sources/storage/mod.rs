@@ -7,6 +7,7 @@ use std::fs;
 use std::path::Path;
 
 use coordinatool_system::block::{SECTOR, entries, text};
+use coordinatool_system::mount_table;
 use serde::Serialize;
 use serde_json::{Value, json};
 
@@ -55,7 +56,7 @@ struct Pool {
 pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let block = root.join("sys/block");
     let devices: Vec<Device> = entries(&block).into_iter().filter_map(|name| device(&block, name)).collect();
-    let mounts = fs::read_to_string(root.join("proc/self/mounts")).unwrap_or_default();
+    let mounts = fs::read(root.join("proc/self/mounts")).unwrap_or_default();
     let pools =
         zpools(&optional_output(parameters, "zpool", &["list", "-Hp", "-o", "name,size,free,health"]));
 
@@ -118,14 +119,13 @@ fn device(block: &Path, name: String) -> Option<Device> {
     })
 }
 
-/// Returns the Lustre target and client mounts in `/proc/self/mounts`, which escapes a space as `\040`.
-pub(crate) fn lustre_mounts(mounts: &str) -> Vec<Mount> {
+/// Returns the Lustre target and client mounts in the content of `/proc/self/mounts`.
+pub(crate) fn lustre_mounts(table: &[u8]) -> Vec<Mount> {
     let mut found = Vec::new();
-    for line in mounts.lines() {
-        if let [source, path, kind, ..] = line.split(' ').collect::<Vec<_>>()[..]
-            && kind.starts_with("lustre")
-        {
-            found.push(Mount { source: source.replace("\\040", " "), path: path.replace("\\040", " ") });
+    for mount in mount_table::parse_mounts(table) {
+        if mount.kind.starts_with("lustre") {
+            let source = mount.source.to_string_lossy().into_owned();
+            found.push(Mount { source, path: mount.point.to_string_lossy().into_owned() });
         }
     }
     found
