@@ -42,15 +42,10 @@ impl Target for Lustre {
 impl Lustre {
     fn open_for_recovery(&self, path: &[u8]) -> io::Result<Option<OpenDirectory<'_>>> {
         // With `O_PATH`, the ancestors need no requests to open and close them.
-        let mut ancestor = self.mount.clone_root()?;
-        for name in path.split(|byte| *byte == b'/').filter(|name| !name.is_empty()) {
-            let dir_entry = DirectoryEntry::new(ancestor.as_fd(), name)?;
-            let Some(next) = if_directory(dir_entry.open(OFlags::PATH | OFlags::DIRECTORY))? else {
-                return Ok(None);
-            };
-            ancestor = next;
-        }
-        let descriptor = fs::openat(&ancestor, ".", DIRECTORY_FLAGS, Mode::empty())?;
+        let Some(directory) = if_directory(self.walk_to(path, OFlags::PATH | OFlags::DIRECTORY))? else {
+            return Ok(None);
+        };
+        let descriptor = fs::openat(&directory, ".", DIRECTORY_FLAGS, Mode::empty())?;
 
         let default_acl = attributes::extended(&descriptor, DEFAULT_ACL).none_on_errno(Errno::OPNOTSUPP)?;
         let inherited_acls =
