@@ -20,7 +20,7 @@ const POLL_INTERVAL: Duration = Duration::from_millis(100);
 const MIN_RESTART_DELAY: Duration = Duration::from_millis(500);
 const MAX_RESTART_DELAY: Duration = Duration::from_secs(30);
 const STABLE_RUN_TIME: Duration = Duration::from_secs(60);
-/// Time between SIGTERM and SIGKILL.
+/// How long the manager has to exit after SIGTERM, and again after SIGKILL.
 const STOP_TIMEOUT: Duration = Duration::from_secs(5);
 
 /// Handle to the thread that supervises and restarts the HA manager process.
@@ -163,14 +163,26 @@ fn signal(child: &Child, signal: Signal) {
 
 fn stop(child: &mut Child) {
     signal(child, Signal::TERM);
+    if wait_for_exit(child) {
+        return;
+    }
+
+    // A process that is blocked on a hung disk survives SIGKILL. It must not keep the daemon from exiting.
+    tracing::warn!("the HA manager did not exit after SIGTERM; killing it");
+    let _ = child.kill();
+    if !wait_for_exit(child) {
+        tracing::error!("the HA manager did not exit after SIGKILL; check the disk of its state directory");
+    }
+}
+
+/// Returns `false` if the child is still running after [`STOP_TIMEOUT`].
+fn wait_for_exit(child: &mut Child) -> bool {
     let until = Instant::now() + STOP_TIMEOUT;
     while Instant::now() < until {
         if !matches!(child.try_wait(), Ok(None)) {
-            return;
+            return true;
         }
         std::thread::sleep(POLL_INTERVAL / 4);
     }
-    tracing::warn!("the HA manager did not exit after SIGTERM; killing it");
-    let _ = child.kill();
-    let _ = child.wait();
+    false
 }

@@ -14,7 +14,7 @@ use clap::ValueEnum;
 use coordinatool_base::error::{Context, Result};
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
-use rustix::process::{Signal, set_parent_process_death_signal};
+use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
 use rustix::time::{ClockId, clock_gettime};
 use serde::Deserialize;
 use serde_json::value::RawValue;
@@ -321,8 +321,8 @@ async fn read(
     Ok((RawValue::from_string(facts.to_owned())?, metrics.into()))
 }
 
-/// Returns the standard output and the standard error of a reader process. Kills the process at the
-/// `deadline`. The caller must still reap it.
+/// Returns the standard output and the standard error of a reader process. Kills its process group at the
+/// `deadline`. The caller must still reap the process.
 async fn collect_output(child: &mut Child, source: Source, deadline: Duration) -> (Vec<u8>, String) {
     let mut output = Vec::new();
     let mut errors = String::new();
@@ -340,7 +340,11 @@ async fn collect_output(child: &mut Child, source: Source, deadline: Duration) -
             "reader process timed out after {} s; killing it",
             deadline.as_secs()
         );
-        let _ = child.start_kill();
+        // The reader may be waiting for a hung program, such as `zpool`. If that program survived, each
+        // reading would leave another one behind.
+        if let Some(group) = child.id().and_then(|id| Pid::from_raw(id.try_into().ok()?)) {
+            let _ = kill_process_group(group, Signal::KILL);
+        }
     }
     (output, errors)
 }
@@ -348,7 +352,7 @@ async fn collect_output(child: &mut Child, source: Source, deadline: Duration) -
 /// Starts a reader process. Creates the source's `baseline` file when it is first needed.
 fn start(source: Source, baseline: &mut Option<File>, options: &Options) -> io::Result<Child> {
     let mut command = command(options);
-    command.args(["read", source.name()]);
+    command.args(["read", source.name()]).process_group(0);
     if source.uses_baseline() {
         let file = match baseline {
             Some(file) => file,
@@ -411,4 +415,26 @@ fn lock(source: &str, directory: &Path) -> Result<File> {
     flock(&file, FlockOperation::NonBlockingLockExclusive)
         .map_err(|_| "a reader process of a previous observer is still blocked on this source")?;
     Ok(file)
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_system::program;
+
+    use super::*;
+
+    #[tokio::test]
+    async fn the_deadline_also_ends_the_program_that_a_reader_waits_for() {
+        // `sleep` inherits the pipe, which therefore ends only when `sleep` has exited.
+        let (mut pipe, pipe_end) = io::pipe().unwrap();
+        let script = "exec 3>&0; sleep 1000 & echo >&3; wait";
+        let mut child =
+            program::command("sh").args(["-c", script]).stdin(pipe_end).process_group(0).spawn().unwrap();
+        io::Read::read_exact(&mut pipe, &mut [0]).unwrap();
+
+        collect_output(&mut child, Source::Storage, Duration::from_millis(10)).await;
+
+        assert!(!child.wait().await.unwrap().success());
+        assert_eq!(io::read_to_string(pipe).unwrap(), "");
+    }
 }

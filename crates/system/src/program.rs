@@ -127,6 +127,15 @@ pub async fn run(command: &mut Command, input: &[u8], keep: Keep, limit: Duratio
     Ok(Run { status, output, errors })
 }
 
+/// Like [`run`] without input, for a thread that has no async runtime. This returns at the `limit` even if
+/// the program is blocked in the kernel and survives the kill.
+///
+/// # Errors
+/// See [`run`].
+pub fn run_blocking(command: &mut Command, keep: Keep, limit: Duration) -> Result<Run, RunError> {
+    crate::runtime().map_err(RunError::Start)?.block_on(run(command, b"", keep, limit))
+}
+
 /// Runs a [`command`] and returns the first 16 MiB of its standard output, regardless of its exit status.
 ///
 /// # Errors

@@ -43,7 +43,8 @@ async fn exchange(
         Ok((text, timeout_at(deadline, child.wait()).await.ok().and_then(Result::ok)))
     };
     let response = response.await;
-    // Reap the child now, because the runtime is dropped after this call.
+    // Reap the child now, because the runtime is dropped after this call. This wait has no limit, so that
+    // programs that survive the kill cannot pile up. The core has its own timeout for a location.
     child.kill_group();
     child.wait().await.map_err(io::Error::other)?;
     response

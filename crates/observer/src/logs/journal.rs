@@ -17,6 +17,8 @@ const BACKLOG_ENTRIES: usize = 5000;
 const MAX_ENTRY_BYTES: usize = 256 << 10;
 const MAX_STDERR_BYTES: usize = 300;
 const RETRY_DELAY: Duration = Duration::from_secs(5);
+/// The time limit for a run of journalctl that reads old entries. New entries are not read during such a run.
+const SEARCH_TIMEOUT: Duration = Duration::from_secs(600);
 
 /// Returns the matches for journalctl. `--unit=coordinatool*` would miss units that first log later, because
 /// journalctl expands the pattern only once.
@@ -78,6 +80,7 @@ struct Reader {
     /// The purpose of the current run.
     purpose: Purpose,
     has_searched_boot: bool,
+    search_timeout: Duration,
     stream: Stream,
     root: PathBuf,
     logs: Logs,
@@ -95,6 +98,7 @@ impl Reader {
             journalctl,
             purpose: Purpose::NewEntries,
             has_searched_boot: false,
+            search_timeout: SEARCH_TIMEOUT,
             stream,
             root,
             logs,
@@ -107,7 +111,8 @@ impl Reader {
     async fn follow(&mut self) -> Result<(), JournalctlError> {
         // Catch up in a separate run, because `--follow` shows only the current boot (seen with systemd 252).
         let backlog = format!("--lines={BACKLOG_ENTRIES}");
-        self.run(Purpose::NewEntries, &[if self.cursor.is_none() { &backlog } else { "--no-tail" }]).await?;
+        let range = if self.cursor.is_none() { &backlog } else { "--no-tail" };
+        self.run(Purpose::NewEntries, &[range], self.search_timeout).await?;
 
         // Every kernel logs messages while it boots. If the journal has none, journald is not recording
         // kernel messages.
@@ -124,14 +129,27 @@ impl Reader {
             && let Some(boot_id) = &self.boot_id
         {
             let this_boot = format!("_BOOT_ID={boot_id}");
-            self.run(Purpose::PermanentFaults, &["--priority=warning", &this_boot]).await?;
+            let options = ["--priority=warning", &this_boot];
+            match self.run(Purpose::PermanentFaults, &options, self.search_timeout).await {
+                // Another search would take as long, and new entries would never be followed.
+                Err(JournalctlError::Run(RunError::Timeout)) => tracing::warn!(
+                    "journalctl timed out while searching the kernel log of this boot; an LBUG from before the \
+                     observer's start may not be reported"
+                ),
+                result => result?,
+            }
         }
         self.has_searched_boot = true;
 
-        self.run(Purpose::NewEntries, &["--follow", "--no-tail"]).await
+        self.run(Purpose::NewEntries, &["--follow", "--no-tail"], Duration::MAX).await
     }
 
-    async fn run(&mut self, purpose: Purpose, options: &[&str]) -> Result<(), JournalctlError> {
+    async fn run(
+        &mut self,
+        purpose: Purpose,
+        options: &[&str],
+        limit: Duration,
+    ) -> Result<(), JournalctlError> {
         self.purpose = purpose;
         let mut command = program::command(&self.journalctl);
         command.args(["--quiet", "--all", "--output=json"]).arg(format!("--output-fields={FIELDS}"));
@@ -145,7 +163,7 @@ impl Reader {
 
         self.partial.clear();
         let mut errors = Output::new(Keep::Last(MAX_STDERR_BYTES));
-        let status = Running::start(&mut command, b"")?.finish(self, &mut errors, Duration::MAX).await?;
+        let status = Running::start(&mut command, b"")?.finish(self, &mut errors, limit).await?;
         if !status.success() {
             return Err(JournalctlError::Failed { status, stderr: errors.text().to_string() });
         }
@@ -246,5 +264,16 @@ esac
 
         assert_eq!(reader.logs.fault_report()["faults"][0]["kind"], "lbug");
         assert_eq!(reader.cursor.as_deref(), Some("9000"));
+    }
+
+    #[tokio::test]
+    async fn a_hung_journalctl_ends_the_attempt() {
+        let directory = tempfile::tempdir().unwrap();
+        let journalctl = directory.path().join("journalctl");
+        harness::write_program(&journalctl, "#!/bin/sh\nexec sleep 1000\n");
+
+        let mut reader = Reader::new(journalctl, Stream::Kernel, "/".into(), Logs::empty());
+        reader.search_timeout = Duration::from_millis(50);
+        assert!(matches!(reader.follow().await, Err(JournalctlError::Run(RunError::Timeout))));
     }
 }

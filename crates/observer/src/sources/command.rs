@@ -31,7 +31,8 @@ impl fmt::Display for CommandError {
     }
 }
 
-/// Runs a program and returns its standard output.
+/// Runs a program and returns its standard output. There is no timeout here: the observer kills a reader
+/// process together with its programs, and a probe reports an attempt that takes too long.
 pub(crate) fn output_of(program: &str, arguments: &[&str]) -> Result<String, CommandError> {
     let error = |status, message| CommandError {
         command_line: format!("{program} {}", arguments.join(" ")),

@@ -8,7 +8,7 @@ use coordinatool_policy_core::ports::Result;
 use coordinatool_policy_lustre::Lustre;
 
 use super::Findings;
-use super::mdt_parameters::get;
+use super::lctl::get_param;
 
 /// The check warns if `atime_diff` is larger than the rule's `age` divided by this number.
 const MAX_ATIME_DIFF_DIVISOR: u32 = 10;
@@ -29,7 +29,14 @@ pub(super) fn check(config: &Config, lustre: &Lustre, findings: &mut Findings<'_
 
     let mut remote_mdts = Vec::new();
     for name in lustre.mdts()?.into_iter().map(|mdt| lustre.mdt_name(mdt)) {
-        match get(&format!("mdd.{name}.atime_diff")).and_then(|value| value.trim().parse().ok()) {
+        let atime_diff = match get_param(&format!("mdd.{name}.atime_diff")) {
+            Ok(value) => value,
+            Err(timeout) => {
+                findings.unchecked.push(format!("`atime_diff` of {name}: {timeout}"));
+                continue;
+            }
+        };
+        match atime_diff.and_then(|value| value.trim().parse().ok()) {
             Some(seconds) if Duration::from_secs(seconds) > age / MAX_ATIME_DIFF_DIVISOR => {
                 let message = format!(
                     "age: {name} updates a file's atime only if the stored atime is older than {}, so a \

@@ -48,16 +48,18 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
         check_changelog_user(config, &cursor, mdt, &name, findings);
 
         // The MDT's parameters can be read only on its server.
-        if let Some(parameters) = MdtParameters::read(&name) {
-            parameters.check(config, mdt, &name, findings);
-            continue;
+        match MdtParameters::read(&name) {
+            Ok(Some(parameters)) => parameters.check(config, mdt, &name, findings),
+            Ok(None) => {
+                // From a client, test the changelog instead by changing a file and looking for the records.
+                if config.changelog_user.of(mdt).is_some() {
+                    probe_changelog(lustre, &cursor, mdt, findings);
+                }
+                remote_mdts.push(name);
+            }
+            // The MDT may be stuck, so the test with a file could block too.
+            Err(timeout) => findings.unchecked.push(format!("the parameters of {name}: {timeout}")),
         }
-
-        // From a client, test the changelog instead by changing a file and looking for the records.
-        if config.changelog_user.of(mdt).is_some() {
-            probe_changelog(lustre, &cursor, mdt, findings);
-        }
-        remote_mdts.push(name);
     }
 
     if !remote_mdts.is_empty() {

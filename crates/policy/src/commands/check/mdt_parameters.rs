@@ -1,14 +1,13 @@
 //! Checks the parameters of an MDT on which the policy depends. `lctl` can read them only on the MDT's
 //! server.
 
-use std::process::{Command, Stdio};
-
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::policy::{Action, MdtSetting};
 use coordinatool_policy_core::probe::{ChangelogFault, MissingRecords};
 
 use super::Findings;
+use super::lctl::{LctlTimeout, get_param};
 
 /// The types of changelog records without which the index or the paths of deleted files become wrong.
 const NEEDED_RECORDS: [&str; 15] = [
@@ -27,15 +26,24 @@ pub(super) struct MdtParameters {
 
 impl MdtParameters {
     /// Returns `None` if the MDT is not on this host.
-    pub(super) fn read(mdt: &str) -> Option<Self> {
-        Some(Self {
-            remove_archive_on_last_unlink: get(&format!("mdt.{mdt}.hsm.remove_archive_on_last_unlink"))?,
-            migrate_hsm_allowed: get(&format!("mdt.{mdt}.migrate_hsm_allowed")),
-            changelog_users: get(&format!("mdd.{mdt}.changelog_users")),
-            // From Lustre 2.15, the first parameter includes the masks of single users.
-            changelog_mask: get(&format!("mdd.{mdt}.changelog_current_mask"))
-                .or_else(|| get(&format!("mdd.{mdt}.changelog_mask"))),
-        })
+    pub(super) fn read(mdt: &str) -> Result<Option<Self>, LctlTimeout> {
+        let Some(remove_archive_on_last_unlink) =
+            get_param(&format!("mdt.{mdt}.hsm.remove_archive_on_last_unlink"))?
+        else {
+            return Ok(None);
+        };
+
+        // From Lustre 2.15, the first parameter includes the masks of single users.
+        let changelog_mask = match get_param(&format!("mdd.{mdt}.changelog_current_mask"))? {
+            Some(mask) => Some(mask),
+            None => get_param(&format!("mdd.{mdt}.changelog_mask"))?,
+        };
+        Ok(Some(Self {
+            remove_archive_on_last_unlink,
+            migrate_hsm_allowed: get_param(&format!("mdt.{mdt}.migrate_hsm_allowed"))?,
+            changelog_users: get_param(&format!("mdd.{mdt}.changelog_users"))?,
+            changelog_mask,
+        }))
     }
 
     /// Adds an error to `findings` for each parameter that conflicts with the policy. The changelog is
@@ -83,15 +91,6 @@ impl MdtParameters {
             findings.error("changelog_user", format!("changelog_user: {fault}"));
         }
     }
-}
-
-pub(super) fn get(parameter: &str) -> Option<String> {
-    let output =
-        Command::new("lctl").args(["get_param", "-n", parameter]).stdin(Stdio::null()).output().ok()?;
-    if !output.status.success() {
-        return None;
-    }
-    Some(String::from_utf8_lossy(&output.stdout).into_owned())
 }
 
 fn is_set(value: &str) -> bool {

@@ -2,6 +2,7 @@
 
 mod access_times;
 mod file_system;
+mod lctl;
 mod mdt_parameters;
 
 use std::path::Path;
