@@ -28,6 +28,7 @@
 
 #![warn(unreachable_pub)]
 
+pub mod adoption;
 pub mod alerts;
 pub mod bucket;
 mod collections;

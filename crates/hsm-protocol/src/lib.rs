@@ -10,6 +10,7 @@
 #![warn(unreachable_pub)]
 
 pub mod action;
+pub mod copytools;
 pub mod errno;
 pub mod failover;
 pub mod index;

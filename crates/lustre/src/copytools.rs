@@ -5,36 +5,29 @@
 //! `mdt_hsm_agent_debugfs_show`). The daemon adopts the requests of a copytool that is not listed, so a line
 //! that is not understood must never make a copytool look absent.
 
-use std::collections::{BTreeMap, BTreeSet};
+use coordinatool_hsm_protocol::copytools::{Copytools, MAX_UUID_BYTES};
 
 use super::lctl_prefix::Line;
 use super::tunables::{index_of, is_mdt_of};
 
-/// Maximum number of copytools per listing, to bound memory use.
-const MAX_COPYTOOLS: usize = 16_384;
-/// `UUID_MAX` in lustre_user.h, without the NUL.
-pub const MAX_UUID_BYTES: usize = 39;
-
-/// The registered copytools that a listing shows.
-#[derive(Debug, Clone, Default, PartialEq, Eq)]
-pub struct Copytools {
-    mdts: BTreeSet<u32>,
-    /// The number of requests that the MDTs have sent to each copytool since it registered.
-    sent: BTreeMap<Box<str>, u64>,
-    /// Whether a line was invalid or a limit was reached, so that a copytool may be missing from `sent`.
-    is_incomplete: bool,
+/// Finds the registered copytools in the lines of one listing.
+#[derive(Debug, Default)]
+pub(super) struct CopytoolParser {
     /// Whether the latest heading in the listing names an MDT of another file system.
     is_elsewhere: bool,
 }
 
-impl Copytools {
-    /// Parses a line of a listing that is not a request.
-    pub fn line(&mut self, line: &str, fsname: &str) {
+impl CopytoolParser {
+    /// Parses a line of a listing that is not a request, and adds what it shows to `copytools`.
+    pub(super) fn line(&mut self, line: &str, fsname: &str, copytools: &mut Copytools) {
         let Line { parameter, text, .. } = Line::split(line);
         if let Some(parameter) = parameter {
             self.is_elsewhere = !is_mdt_of(parameter.mdt, fsname);
-            if !self.is_elsewhere && matches!(parameter.name, "hsm.agents" | "hsm/agents") {
-                self.mdts.extend(index_of(parameter.mdt));
+            if !self.is_elsewhere
+                && matches!(parameter.name, "hsm.agents" | "hsm/agents")
+                && let Some(index) = index_of(parameter.mdt)
+            {
+                copytools.add_mdt(index);
             }
         }
         let Some((prefix, entry)) = text.split_once("uuid=") else { return };
@@ -44,50 +37,9 @@ impl Copytools {
             return;
         }
         match parse_entry(entry) {
-            Some((uuid, sent)) => self.add(uuid, sent),
-            None => self.is_incomplete = true,
+            Some((uuid, sent)) => copytools.add(uuid, sent),
+            None => copytools.note_invalid_line(),
         }
-    }
-
-    /// Records that a line of the listing was invalid. It may have named a copytool.
-    pub(super) fn note_invalid_line(&mut self) {
-        self.is_incomplete = true;
-    }
-
-    fn add(&mut self, uuid: &str, sent: u64) {
-        if self.sent.len() >= MAX_COPYTOOLS && !self.sent.contains_key(uuid) {
-            self.is_incomplete = true;
-            return;
-        }
-        let total = self.sent.entry(uuid.into()).or_insert(0);
-        *total = total.wrapping_add(sent);
-    }
-
-    /// Adds the copytools from `other`, which was parsed from the listing of other MDTs.
-    pub fn merge(&mut self, other: &Self) {
-        self.mdts.extend(&other.mdts);
-        self.is_incomplete |= other.is_incomplete;
-        other.sent.iter().for_each(|(uuid, sent)| self.add(uuid, *sent));
-    }
-
-    /// Returns the indexes of the MDTs whose `hsm/agents` is in the listing.
-    pub fn mdts(&self) -> &BTreeSet<u32> {
-        &self.mdts
-    }
-
-    /// Returns the UUIDs of the registered copytools.
-    pub fn uuids(&self) -> impl Iterator<Item = &str> {
-        self.sent.keys().map(|uuid| &**uuid)
-    }
-
-    /// Returns how many requests the MDTs have sent to a copytool, or `None` if it is not listed.
-    pub fn request_count_of(&self, uuid: &str) -> Option<u64> {
-        self.sent.get(uuid).copied()
-    }
-
-    /// Returns whether the listing proves that this client has no copytool on any of [`Self::mdts`].
-    pub fn is_absent(&self, uuid: &str) -> bool {
-        !self.mdts.is_empty() && !self.is_incomplete && !self.sent.contains_key(uuid)
     }
 }
 
@@ -112,7 +64,8 @@ mod tests {
 
     fn read(text: &str) -> Copytools {
         let mut copytools = Copytools::default();
-        text.lines().for_each(|line| copytools.line(line, "lus"));
+        let mut parser = CopytoolParser::default();
+        text.lines().for_each(|line| parser.line(line, "lus", &mut copytools));
         copytools
     }
 

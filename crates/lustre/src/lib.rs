@@ -13,7 +13,7 @@ pub mod active_requests;
 pub mod attributes;
 mod call;
 pub mod calls;
-pub mod copytools;
+mod copytools;
 pub mod entry;
 pub mod epoch_locks;
 pub mod feed;

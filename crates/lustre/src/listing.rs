@@ -3,8 +3,10 @@
 //!
 //! Only an incomplete line is buffered, so a listing can have any length.
 
+use coordinatool_hsm_protocol::copytools::Copytools;
+
 use super::active_requests::{Line, Lines, Record};
-use super::copytools::Copytools;
+use super::copytools::CopytoolParser;
 use super::lctl_prefix;
 use super::tunables::{Tunables, is_mdt_of};
 
@@ -18,6 +20,7 @@ const MAX_REPORTED_ERRORS: usize = 5;
 pub struct Reader {
     fsname: String,
     lines: Lines,
+    copytool_parser: CopytoolParser,
     incomplete_line: Vec<u8>,
     /// The current line is too long and is being skipped.
     skipping: bool,
@@ -72,6 +75,7 @@ impl Reader {
         Self {
             fsname: fsname.to_owned(),
             lines,
+            copytool_parser: CopytoolParser::default(),
             incomplete_line: Vec::new(),
             skipping: false,
             summary,
@@ -151,7 +155,7 @@ impl Reader {
             Ok((Line::Empty, _)) => {
                 if let Ok(text) = std::str::from_utf8(line) {
                     self.summary.tunables.line(text, &self.fsname);
-                    self.contents.copytools.line(text, &self.fsname);
+                    self.copytool_parser.line(text, &self.fsname, &mut self.contents.copytools);
                     let heading = lctl_prefix::Line::split(text).parameter;
                     self.contents.has_request_list |= heading
                         .is_some_and(|heading| heading.is_list() && is_mdt_of(heading.mdt, &self.fsname));

@@ -2,10 +2,10 @@
 //!
 //! A listing comes from the observers or from a command ([`periodic`]), or from an administrator, possibly on
 //! another thread. It reaches the core in steps: [`super::shell::Shell::reconcile`] starts the comparison,
-//! and a `Session` parses the bytes into steps for [`super::shell::Shell::reconcile_step`]. The module
-//! `adoption` decides which unknown requests the core may adopt, in particular those of the [`predecessors`].
+//! and a `Session` parses the bytes into steps for [`super::shell::Shell::reconcile_step`].
+//! [`coordinatool_hsm_core::adoption`] decides which unknown requests the core may adopt, in particular those
+//! of the [`predecessors`].
 
-mod adoption;
 pub mod command;
 pub(crate) mod condition;
 pub(crate) mod error;
@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_core::adoption::{AdoptableRequests, Departures};
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconciled};
 use coordinatool_lustre::feed::Feed;
@@ -28,11 +29,11 @@ use coordinatool_lustre::health::Health;
 use coordinatool_lustre::link::CurrentMount;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::tunables::{MdtWarning, Tunables};
+use coordinatool_system::clock::Clock;
 use lustreapi_sys::Fid;
 use parking_lot::Mutex;
 use tokio::sync::{Notify, oneshot, watch};
 
-use self::adoption::Departures;
 use self::condition::{Condition, Coverage, Unadopted};
 use self::error::ListingError;
 use self::known_settings::{KnownSettings, RegistrationState};
@@ -91,6 +92,17 @@ impl AdoptionScope {
     }
 }
 
+/// The core has its own type, because the released [`AdoptionScope::on`] reads from a mount.
+impl From<AdoptionScope> for AdoptableRequests {
+    fn from(scope: AdoptionScope) -> Self {
+        match scope {
+            AdoptionScope::None => Self::None,
+            AdoptionScope::Own => Self::Own,
+            AdoptionScope::All => Self::All,
+        }
+    }
+}
+
 fn log_uuid_error(error: &std::io::Error) {
     tracing::warn!(
         "cannot read the UUID of this Lustre client: {error}; the daemon will not adopt unknown requests \
@@ -124,6 +136,8 @@ struct State {
     archive_ids: Vec<u32>,
     coverage: Coverage,
     departures: Departures,
+    /// The clock of the times in `departures`.
+    clock: Clock,
     unadopted: Option<Unadopted>,
     /// The error of the latest reconciliation from the configured source.
     failure: Option<String>,

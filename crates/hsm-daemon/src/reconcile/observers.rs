@@ -8,8 +8,8 @@ use std::time::Duration;
 
 use axum::body::Body;
 use axum::http::{Request, StatusCode, header};
+use coordinatool_hsm_protocol::copytools::Copytools;
 use coordinatool_http_client::{Connection, address, connect_tcp, read_body};
-use coordinatool_lustre::copytools::Copytools;
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::tunables::Tunables;
 use coordinatool_tls::pki;

@@ -8,7 +8,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_lustre::copytools::Copytools;
+use coordinatool_hsm_core::adoption::StoreOf;
+use coordinatool_hsm_protocol::copytools::Copytools;
 use coordinatool_lustre::guard::{Claim, StoredPredecessor};
 use parking_lot::Mutex;
 use tokio::sync::Notify;
@@ -42,15 +43,6 @@ pub(crate) struct Predecessor {
     store: StoreOf,
     /// When the predecessor was added, or when its registration was found to be gone.
     since: Instant,
-}
-
-/// Which store a predecessor has used.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum StoreOf {
-    /// The predecessor used the same store as this daemon. It stored every request there before dispatching
-    /// the request, and it recorded every mover there.
-    ThisDaemon,
-    Unknown,
 }
 
 /// The state of a predecessor's copytool registration, according to the latest listing.
@@ -296,7 +288,14 @@ mod tests {
     use Registration::{Gone, MissingOnce, Present, RegisteredAgain, Unknown};
 
     use super::*;
-    use crate::reconcile::adoption::tests::copytools;
+
+    /// Returns a listing of one MDT with these registered copytools.
+    fn copytools(uuids: &[&str]) -> Copytools {
+        let mut copytools = Copytools::default();
+        copytools.add_mdt(0);
+        uuids.iter().for_each(|uuid| copytools.add(uuid, 1));
+        copytools
+    }
 
     fn update(predecessors: &Predecessors, registered: &[&str], covers_all_mdts: bool, is_conclusive: bool) {
         let now = Instant::now();

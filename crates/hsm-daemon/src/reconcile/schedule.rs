@@ -2,7 +2,8 @@
 
 use std::time::Duration;
 
-use super::adoption::DEPARTURE_DELAY;
+use coordinatool_hsm_core::adoption::DEPARTURE_DELAY;
+
 use super::predecessors::Watch;
 
 /// The pause between listings while new requests may be going to a predecessor.

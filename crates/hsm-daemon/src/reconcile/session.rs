@@ -1,17 +1,17 @@
 //! One reconciliation: converts the bytes of a listing into steps under the adoption rule, and records the
 //! result.
 //!
-//! The *adoption rule* (`adoption.rs`) decides which requests the daemon may adopt. A *predecessor* is an
-//! earlier daemon that did not stop cleanly. A copytool has *departed* if two listings show that it is no
-//! longer registered.
+//! The *adoption rule* ([`coordinatool_hsm_core::adoption`]) decides which requests the daemon may adopt. A
+//! *predecessor* is an earlier daemon that did not stop cleanly. A copytool has *departed* if two listings
+//! show that it is no longer registered.
 
 use std::time::Instant;
 
+use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords};
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile, Reconciled};
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::tunables::Tunables;
 
-use super::adoption::{Rule, Seen};
 use super::condition::Unadopted;
 use super::known_settings::RegistrationState;
 use super::predecessors::Evidence;
@@ -25,9 +25,9 @@ pub(crate) struct Plan {
     pub all_mdts: bool,
     /// Overrides `reconcile_adopt`.
     pub scope: Option<AdoptionScope>,
-    /// See [`Rule::is_claim_period_over`].
+    /// See [`AdoptionRule::is_claim_period_over`].
     pub is_claim_period_over: bool,
-    /// See [`Rule::has_active_requests`].
+    /// See [`AdoptionRule::has_active_requests`].
     pub has_active_requests: bool,
 }
 
@@ -35,7 +35,7 @@ pub(crate) struct Plan {
 pub(crate) struct Session {
     reconciler: Reconciler,
     feed: Feed,
-    rule: Rule,
+    rule: AdoptionRule,
     began: Instant,
     /// The state of the daemon's registration when the listing began.
     pub registration_before: RegistrationState,
@@ -52,15 +52,15 @@ impl Session {
         let own_uuid = reconciler.client_uuid().map(Into::into);
 
         let state = reconciler.state.lock();
-        let rule = Rule {
-            scope,
+        let rule = AdoptionRule {
+            scope: scope.into(),
             own_uuid,
             archive_ids: state.archive_ids.clone(),
             predecessors: reconciler.predecessors.adoptable(),
-            departed: state.departures.departed(began),
+            departed: state.departures.departed(state.clock.now().mono),
             is_claim_period_over: plan.is_claim_period_over,
             has_active_requests: plan.has_active_requests,
-            seen: Seen::default(),
+            seen: SeenRecords::default(),
         };
         let adopt = rule.for_core(reconciler.mount.is_some());
 
@@ -78,27 +78,22 @@ impl Session {
     /// Parses the next bytes, and returns the steps that are now complete.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Reconcile> {
         let mut steps = self.feed.push(bytes);
-        self.apply_rule(&mut steps);
+        self.rule.apply_to_steps(&mut steps, &self.feed.contents().copytools);
         steps
     }
 
     /// Ends the input. Returns the last steps and the MDTs' settings.
     pub(crate) fn end(&mut self) -> (Vec<Reconcile>, Tunables) {
         let (mut steps, summary) = self.feed.end();
-        self.apply_rule(&mut steps);
+        let is_complete = steps.last() == Some(&Reconcile::End);
         let contents = self.feed.contents();
+        self.rule.apply_to_steps(&mut steps, &contents.copytools);
 
-        if let Some(last @ Reconcile::End) = steps.last_mut() {
-            // An abort makes the core discard the listing, including the records that the adoption rule has
-            // already allowed.
-            if let Err(contradiction) = self.rule.verify(&contents.copytools) {
-                *last = Reconcile::Abort(contradiction.to_string());
-            }
-            if contents.shows_requests() {
-                let departures = &mut self.reconciler.state.lock().departures;
-                self.unconfirmed_departures =
-                    departures.update(&self.rule, &contents.copytools, Instant::now());
-            }
+        // A listing that contradicts the rule is aborted, but it still shows which copytools are registered.
+        if is_complete && contents.shows_requests() {
+            let mut state = self.reconciler.state.lock();
+            let now = state.clock.now().mono;
+            self.unconfirmed_departures = state.departures.update(&self.rule, &contents.copytools, now);
         }
         (steps, summary.tunables)
     }
@@ -108,20 +103,12 @@ impl Session {
         self.feed.contents().copytools.mdts().contains(&index)
     }
 
-    fn apply_rule(&mut self, steps: &mut [Reconcile]) {
-        for step in steps {
-            if let Reconcile::Part(records) = step {
-                self.rule.apply(records, &self.feed.contents().copytools);
-            }
-        }
-    }
-
     /// Records the core's report. Returns whether another listing is needed soon.
     pub(crate) fn record_report(self, report: &Reconciled) -> bool {
         let contents = self.feed.contents();
         let has_request_list = contents.shows_requests();
-        let can_adopt = self.rule.scope != AdoptionScope::None
-            && (self.rule.own_uuid.is_some() || self.rule.scope == AdoptionScope::All);
+        let can_adopt = self.rule.scope != AdoptableRequests::None
+            && (self.rule.own_uuid.is_some() || self.rule.scope == AdoptableRequests::All);
         let is_unfinished = report.undecided > 0 || (can_adopt && report.left > 0);
         let is_conclusive = has_request_list && self.rule.is_claim_period_over && !is_unfinished;
 
@@ -146,7 +133,7 @@ impl Session {
     ///
     /// Only the first reason that applies is returned.
     fn reason_for_not_adopting(&self, report: &Reconciled, can_adopt: bool) -> Option<Unadopted> {
-        let Seen { orphaned_requests, requests_for_other_archives, .. } = self.rule.seen;
+        let SeenRecords { orphaned_requests, requests_for_other_archives, .. } = self.rule.seen;
         let Reconciled {
             left: deferred_requests,
             undecided: failed_mdt_queries,
@@ -160,7 +147,7 @@ impl Session {
             && deferred_requests > 0
             && (orphaned_requests > 0 || !self.unconfirmed_departures.is_empty())
         {
-            return Some(if self.rule.scope == AdoptionScope::None {
+            return Some(if self.rule.scope == AdoptableRequests::None {
                 Unadopted::AdoptionOff
             } else {
                 Unadopted::OwnUuidUnknown

@@ -8,7 +8,7 @@
 use std::fmt;
 use std::ops::RangeInclusive;
 
-use crate::copytools::MAX_UUID_BYTES;
+use coordinatool_hsm_protocol::copytools::MAX_UUID_BYTES;
 
 const NAME_MAX: usize = 255;
 /// Maximum length of the list of archive ids in the file name. With a host name of 64 bytes, this limit keeps

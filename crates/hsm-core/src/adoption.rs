@@ -1,11 +1,11 @@
-//! Decides which listed requests this daemon may adopt. This module does no I/O.
+//! Decides which listed requests this daemon may adopt.
 //!
 //! The core adopts an unknown request if its record names this daemon's mount or no copytool
-//! ([`Adopt::Agent`]). [`Rule`] rewrites the copytool of each record accordingly. It allows a request that
+//! ([`Adopt::Agent`]). [`AdoptionRule`] rewrites the copytool of each record accordingly. It allows a request that
 //! the MDT sent to:
 //!
 //! - this daemon's mount,
-//! - the mount of a [predecessor](super::predecessors), or
+//! - the mount of a *predecessor*: an earlier daemon that did not stop cleanly, or
 //! - a copytool that has *departed*: it was missing from `hsm.agents` in an earlier listing, and is missing
 //!   from this one.
 //!
@@ -13,39 +13,54 @@
 //! briefly unregistered while it renews its registration.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
+use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
-use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus};
-use coordinatool_lustre::copytools::{Copytools, MAX_UUID_BYTES};
-
-use super::AdoptionScope;
-use super::predecessors::StoreOf;
+use coordinatool_hsm_protocol::copytools::{Copytools, MAX_UUID_BYTES};
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Reconcile};
 
 /// Minimum time between the two listings that must both lack a copytool before it counts as departed (no
 /// longer registered).
-pub(super) const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
+pub const DEPARTURE_DELAY: Duration = Duration::from_secs(5);
 /// The value that replaces the copytool's UUID in a record that must not be adopted. It is not a valid UUID.
 const WITHHELD: &str = "(withheld)";
 /// Maximum number of other copytools that are tracked per listing.
 const MAX_OTHER_COPYTOOLS: usize = 1024;
 
+/// The requests that `reconcile_adopt` allows the daemon to adopt.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum AdoptableRequests {
+    None,
+    /// Those of this daemon's mount, of a predecessor, or of a departed copytool.
+    Own,
+    All,
+}
+
+/// Which store a predecessor has used.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoreOf {
+    /// The predecessor used the same store as this daemon. It stored every request there before dispatching
+    /// the request, and it recorded every mover there.
+    ThisDaemon,
+    Unknown,
+}
+
 /// The copytools that have active requests but are not registered, and when that was first seen.
 #[derive(Debug, Default)]
-pub(super) struct Departures(BTreeMap<Box<str>, Instant>);
+pub struct Departures(BTreeMap<Box<str>, Mono>);
 
 impl Departures {
     /// Returns the copytools that count as departed in a listing that begins now.
-    pub(super) fn departed(&self, now: Instant) -> BTreeSet<Box<str>> {
-        let old =
-            self.0.iter().filter(|(_, since)| now.saturating_duration_since(**since) >= DEPARTURE_DELAY);
+    pub fn departed(&self, now: Mono) -> BTreeSet<Box<str>> {
+        let old = self.0.iter().filter(|(_, since)| now.since(**since) >= DEPARTURE_DELAY);
         old.map(|(uuid, _)| uuid.clone()).collect()
     }
 
     /// Records which copytools are no longer registered, according to a listing that has just ended. Returns
     /// the copytools that the listing shows as unregistered, but that did not count as departed yet. Their
     /// requests have not been adopted.
-    pub(super) fn update(&mut self, rule: &Rule, copytools: &Copytools, now: Instant) -> Vec<Box<str>> {
+    pub fn update(&mut self, rule: &AdoptionRule, copytools: &Copytools, now: Mono) -> Vec<Box<str>> {
         let absent = rule.seen.other_copytools.iter().filter(|uuid| copytools.is_absent(uuid));
         self.0 = absent.map(|uuid| (uuid.clone(), self.0.get(uuid).copied().unwrap_or(now))).collect();
         self.0.keys().filter(|uuid| !rule.departed.contains(*uuid)).cloned().collect()
@@ -54,8 +69,8 @@ impl Departures {
 
 /// The adoption rule for one listing.
 #[derive(Debug)]
-pub(super) struct Rule {
-    pub scope: AdoptionScope,
+pub struct AdoptionRule {
+    pub scope: AdoptableRequests,
     /// The client UUID of this daemon's mount. `None` if the UUID cannot be read, or if the daemon runs
     /// without Lustre.
     pub own_uuid: Option<Box<str>>,
@@ -69,12 +84,12 @@ pub(super) struct Rule {
     /// The listing includes the list `active_requests` of every listed MDT. The started requests in the list
     /// `actions` are then duplicates.
     pub has_active_requests: bool,
-    pub seen: Seen,
+    pub seen: SeenRecords,
 }
 
-/// The records that a [`Rule`] has processed.
+/// The records that a [`AdoptionRule`] has processed.
 #[derive(Debug, Default)]
-pub(super) struct Seen {
+pub struct SeenRecords {
     /// The number of requests that belong to a predecessor or to a copytool that is no longer registered.
     /// Only the archives that this daemon serves are counted.
     pub orphaned_requests: u64,
@@ -92,7 +107,7 @@ pub(super) struct Seen {
 /// The start of a listing led to an assumption, and a later part of the listing has disproved that
 /// assumption.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub(super) enum Contradiction {
+enum Contradiction {
     #[error(
         "the copytool on client {0} was not registered according to an earlier listing, but may be \
          registered now; repeat the reconciliation"
@@ -109,19 +124,37 @@ fn is_active(record: &Listed) -> bool {
     matches!(record.status, ListedStatus::Started | ListedStatus::Cancelling)
 }
 
-impl Rule {
+impl AdoptionRule {
     /// Returns the rule for the core. `has_mount` is false if the daemon runs without Lustre.
-    pub(super) fn for_core(&self, has_mount: bool) -> Adopt {
+    pub fn for_core(&self, has_mount: bool) -> Adopt {
         match (self.scope, &self.own_uuid) {
-            (AdoptionScope::All, _) if has_mount && self.is_claim_period_over => Adopt::All,
-            (AdoptionScope::None, _) | (_, None) => Adopt::Nothing,
-            (AdoptionScope::Own | AdoptionScope::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
+            (AdoptableRequests::All, _) if has_mount && self.is_claim_period_over => Adopt::All,
+            (AdoptableRequests::None, _) | (_, None) => Adopt::Nothing,
+            (AdoptableRequests::Own | AdoptableRequests::All, Some(uuid)) => Adopt::Agent(uuid.clone()),
+        }
+    }
+
+    /// Applies the rule to the next steps of the listing, before the core gets them. `copytools` are those
+    /// that the listing has shown so far.
+    pub fn apply_to_steps(&mut self, steps: &mut [Reconcile], copytools: &Copytools) {
+        for step in steps {
+            match step {
+                Reconcile::Part(records) => self.apply(records, copytools),
+                // An abort makes the core discard the listing, including the records that this rule has
+                // already allowed.
+                Reconcile::End => {
+                    if let Err(contradiction) = self.verify(copytools) {
+                        *step = Reconcile::Abort(contradiction.to_string());
+                    }
+                }
+                Reconcile::Begin(_) | Reconcile::Elsewhere(_) | Reconcile::Abort(_) => {}
+            }
         }
     }
 
     /// Applies the rule to the next records: rewrites the `agent` of each active request to show the core
-    /// whether it may adopt the request. `copytools` are those that the listing has shown so far.
-    pub(super) fn apply(&mut self, records: &mut Vec<Listed>, copytools: &Copytools) {
+    /// whether it may adopt the request.
+    fn apply(&mut self, records: &mut Vec<Listed>, copytools: &Copytools) {
         if self.has_active_requests {
             records.retain(|record| !(is_active(record) && record.agent.is_empty()));
         }
@@ -195,7 +228,7 @@ impl Rule {
     }
 
     /// Returns whether a copytool is a predecessor or has departed. A departure counts only for a copytool in
-    /// [`Seen::other_copytools`], because [`Self::verify`] checks no others.
+    /// [`SeenRecords::other_copytools`], because `Self::verify` checks no others.
     fn is_gone(&self, uuid: &str) -> bool {
         self.predecessors.contains_key(uuid)
             || (self.departed.contains(uuid) && self.seen.other_copytools.contains(uuid))
@@ -213,8 +246,8 @@ impl Rule {
 
     /// Checks the assumptions of [`Self::apply`] against the complete listing. After an error, the listing
     /// must be aborted.
-    pub(super) fn verify(&self, copytools: &Copytools) -> Result<(), Contradiction> {
-        if self.scope != AdoptionScope::Own || self.own_uuid.is_none() {
+    fn verify(&self, copytools: &Copytools) -> Result<(), Contradiction> {
+        if self.scope != AdoptableRequests::Own || self.own_uuid.is_none() {
             return Ok(());
         }
 
@@ -230,37 +263,35 @@ impl Rule {
 }
 
 #[cfg(test)]
-pub(super) mod tests {
+mod tests {
     use coordinatool_hsm_protocol::action::ActionItem;
     use lustreapi_sys::Fid;
 
     use super::*;
 
     /// Returns a listing of one MDT with these registered copytools.
-    pub(crate) fn copytools(uuids: &[&str]) -> Copytools {
+    fn copytools(uuids: &[&str]) -> Copytools {
         let mut copytools = Copytools::default();
-        copytools.line("mdt.lus-MDT0000.hsm.agents=", "lus");
-        for uuid in uuids {
-            copytools.line(&format!("uuid={uuid} archive_id=ANY requests=[current:1 ok:0 errors:0]"), "lus");
-        }
+        copytools.add_mdt(0);
+        uuids.iter().for_each(|uuid| copytools.add(uuid, 1));
         copytools
     }
 
-    fn rule() -> Rule {
-        Rule {
-            scope: AdoptionScope::Own,
+    fn rule() -> AdoptionRule {
+        AdoptionRule {
+            scope: AdoptableRequests::Own,
             own_uuid: Some("own".into()),
             archive_ids: vec![1],
             predecessors: [("peer".into(), StoreOf::ThisDaemon), ("claim".into(), StoreOf::Unknown)].into(),
             departed: ["departed".into()].into(),
             is_claim_period_over: true,
             has_active_requests: false,
-            seen: Seen::default(),
+            seen: SeenRecords::default(),
         }
     }
 
     fn is_adopted(
-        rule: &mut Rule,
+        rule: &mut AdoptionRule,
         agent: &str,
         action: Action,
         archive_id: u32,
@@ -289,14 +320,15 @@ pub(super) mod tests {
             ("", Archive, 1, false, true),
         ] {
             for (is_claim_period_over, expected) in [(false, early), (true, settled)] {
-                let mut rule = Rule { is_claim_period_over, ..rule() };
+                let mut rule = AdoptionRule { is_claim_period_over, ..rule() };
                 let adopted = is_adopted(&mut rule, agent, action, archive_id, &["own", "peer"]);
 
                 assert_eq!(adopted, expected, "{agent} {action} {archive_id} settled={is_claim_period_over}");
             }
         }
         assert_eq!(
-            Rule { scope: AdoptionScope::All, is_claim_period_over: false, ..rule() }.for_core(true),
+            AdoptionRule { scope: AdoptableRequests::All, is_claim_period_over: false, ..rule() }
+                .for_core(true),
             Adopt::Agent("own".into())
         );
     }
@@ -304,16 +336,26 @@ pub(super) mod tests {
     #[test]
     fn records_without_a_copytool_are_not_adopted_next_to_a_foreign_copytool() {
         assert!(!is_adopted(&mut rule(), "", Action::Archive, 1, &["foreign"]));
-        assert!(!is_adopted(&mut Rule { has_active_requests: true, ..rule() }, "", Action::Archive, 1, &[]));
+        assert!(!is_adopted(
+            &mut AdoptionRule { has_active_requests: true, ..rule() },
+            "",
+            Action::Archive,
+            1,
+            &[]
+        ));
         let mut listed_later = rule();
         assert!(is_adopted(&mut listed_later, "", Action::Archive, 1, &[]));
         assert!(listed_later.verify(&copytools(&["own"])).is_ok());
         assert!(listed_later.verify(&copytools(&["own", "foreign"])).is_err());
+
+        let mut steps = [Reconcile::End];
+        listed_later.apply_to_steps(&mut steps, &copytools(&["own", "foreign"]));
+        assert!(matches!(steps, [Reconcile::Abort(_)]));
     }
 
     #[test]
     fn a_departure_needs_two_listings_that_lack_the_copytool() {
-        let start = Instant::now();
+        let start = Mono(0);
         let mut departures = Departures::default();
         // Columns: seconds, the registered copytools, whether the request is adopted, and whether the listing
         // is valid.
@@ -326,7 +368,7 @@ pub(super) mod tests {
             (30, &[], false, true),
         ] {
             let now = start + Duration::from_secs(seconds);
-            let mut rule = Rule { departed: departures.departed(now), ..rule() };
+            let mut rule = AdoptionRule { departed: departures.departed(now), ..rule() };
             assert_eq!(is_adopted(&mut rule, "x", Action::Restore, 1, &[]), adopted, "at {seconds} s");
             assert_eq!(rule.verify(&copytools(registered)).is_ok(), is_valid, "at {seconds} s");
             let unconfirmed = departures.update(&rule, &copytools(registered), now);
