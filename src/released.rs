@@ -209,12 +209,12 @@ pub mod commit {
 
 pub mod config {
     pub use coordinatool_base::config::{
-        CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, Key, Line, LineKind, Owner, Permission,
-        Problem, THIS_HOST, Verbosity, decode, fallback_host as instead_of, lines, parse_int, parse_limit, parse_port,
-        parse_size, parse_switch, unknown_key,
+        DEFAULT_HOST, DEFAULT_PORT, Line, LineKind, Permission, Problem, THIS_HOST, Verbosity, decode,
+        fallback_host as instead_of, lines, parse_int, parse_limit, parse_port, parse_size, parse_switch,
     };
+    pub use coordinatool_config::{CONF_ENV, DEFAULT_PATH, KEYS, Key, Owner, unknown_key};
     pub mod host { pub use coordinatool_base::config::host::{THIS_HOST, fallback_host as instead_of, listener}; }
-    pub mod keys { pub use coordinatool_base::config::keys::{KEYS, Key, Owner, find, nearest, nearest_of}; }
+    pub mod keys { pub use {coordinatool_base::config::suggest::nearest as nearest_of, coordinatool_config::{KEYS, Key, Owner, find, nearest}}; }
     pub mod nodeset { pub use coordinatool_base::config::nodeset::NodeSet; }
     pub mod reader { pub use coordinatool_base::config::reader::{Line, LineKind, decode, lines}; }
     pub mod value {

@@ -144,10 +144,8 @@ pub fn replies(data: &[u8]) {
 pub fn files(data: &[u8]) {
     let _ = coordinatool_mover::destinations::CopytoolConfig::parse(data);
     let _ = coordinatool_mover::maintenance::parse_rebind_list(data);
-    let setting = |value: &str| coordinatool_mover::destinations::Setting {
-        place: String::new(),
-        value: value.to_owned(),
-    };
+    let setting =
+        |value: &str| coordinatool_base::config::Setting { place: String::new(), value: value.to_owned() };
     let lines: Vec<_> = String::from_utf8_lossy(data).lines().map(setting).collect();
     if let Ok(archives) = coordinatool_mover::destinations::configured_archives(&lines, &[].into()) {
         assert_eq!(archives.iter().flat_map(|archive| archive.all()).count(), lines.len());

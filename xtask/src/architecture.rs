@@ -15,8 +15,9 @@ const HA_PREFIX: &str = "coordinatool-ha-";
 const HSM_PREFIX: &str = "coordinatool-hsm-";
 
 /// Crates without I/O, clocks or threads. The simulators depend on that to be deterministic.
-const PURE_CRATES: [&str; 8] = [
+const PURE_CRATES: [&str; 9] = [
     "coordinatool-base",
+    "coordinatool-config",
     "coordinatool-ha-core",
     "coordinatool-ha-model",
     "coordinatool-hsm-api",

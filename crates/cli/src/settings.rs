@@ -2,13 +2,15 @@
 
 use std::ffi::OsString;
 use std::io;
-use std::path::PathBuf;
+use std::path::{Path, PathBuf};
 
-use coordinatool_base::config::{
-    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
-    keys, lines, parse_limit, parse_port, parse_size, unknown_key,
-};
+use coordinatool_base::config::{Problem, Verbosity};
 use coordinatool_base::error::Result;
+use coordinatool_config::keys::{ClientKey, CommonKey, DaemonFileKey, LocalSocketKey, TlsKey, UserKey};
+use coordinatool_config::programs::{CommandLineSetting, UserCommandSetting};
+use coordinatool_config::{
+    Assignment, ConfigFile, LoadEvent, Sources, apply_until_error, defaults, load, values_in_file,
+};
 use coordinatool_tls::mover::ClientSettings;
 
 use crate::options::args::Options;
@@ -62,19 +64,19 @@ pub struct Settings {
 impl Default for Settings {
     fn default() -> Self {
         Self {
-            host: DEFAULT_HOST.to_owned(),
-            port: DEFAULT_PORT.to_owned(),
-            max_restore: None,
-            max_archive: None,
-            max_remove: None,
-            hal_size: 1 << 20,
+            host: defaults::host(),
+            port: defaults::port(),
+            max_restore: defaults::max_restore(),
+            max_archive: defaults::max_archive(),
+            max_remove: defaults::max_remove(),
+            hal_size: defaults::hal_size(),
             server_set: false,
             security: ClientSettings::default(),
             local_socket: LocalSocket::default(),
             api_socket: None,
             record_dir: None,
-            verbosity: Verbosity::default(),
-            verbose: Verbosity::default() as i32,
+            verbosity: defaults::verbose(),
+            verbose: defaults::verbose() as i32,
         }
     }
 }
@@ -103,6 +105,19 @@ impl SettingsSource for HostEnvironment {
     }
 }
 
+/// Adapts the released [`SettingsSource`], whose paths are text, to the loader.
+struct LoaderSources<'a>(&'a dyn SettingsSource);
+
+impl Sources for LoaderSources<'_> {
+    fn env(&self, name: &str) -> Option<OsString> {
+        self.0.variable(name)
+    }
+
+    fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        self.0.file(path.to_str().ok_or_else(|| io::Error::other("its path is not valid UTF-8"))?)
+    }
+}
+
 impl Settings {
     /// Combines all sources of settings. Appends harmless problems, such as unknown keys, to `warnings`.
     ///
@@ -116,27 +131,13 @@ impl Settings {
     ) -> Result<Self, Problem> {
         // Each source overrides the ones before it.
         let mut settings = Self::default();
-        let ConfigFile { path, is_default } = config_file(options, source)?;
-        match source.file(&path) {
-            Ok(content) => settings.read_file(&path, &content, warnings)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && is_default => {}
-            Err(error) => {
-                return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
-            }
-        }
-
-        settings.read_environment(source)?;
+        apply_until_error(
+            load(&config_file(options, source), &LoaderSources(source)),
+            &mut |setting, assignment| settings.set(setting, assignment),
+            &mut |warning| warnings.push(warning),
+        )?;
         settings.apply_options(options);
         Ok(settings)
-    }
-
-    fn read_environment(&mut self, source: &dyn SettingsSource) -> Result<(), Problem> {
-        for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
-            let Some(name) = key.env else { continue };
-            let Some(value) = source.variable(name) else { continue };
-            self.set(key.name, &text(name, value)?).map_err(|error| Problem::at(name, error.to_string()))?;
-        }
-        Ok(())
     }
 
     fn apply_options(&mut self, options: &Options) {
@@ -154,60 +155,51 @@ impl Settings {
         self.verbosity = self.verbosity.moved(options.verbosity);
     }
 
-    fn read_file(&mut self, path: &str, content: &[u8], warnings: &mut Vec<Problem>) -> Result<(), Problem> {
-        for line in lines(&decode(content)) {
-            let at = |message: String| Problem::at_line(path, line.number, message);
-            match line.kind {
-                LineKind::Pair { key, value } => match keys::find(key) {
-                    Some(key) if key.owner == Owner::Server => {}
-                    Some(key) => self.set(key.name, value).map_err(|error| at(error.to_string()))?,
-                    None => warnings.push(at(unknown_key(key, Owner::Client))),
-                },
-                LineKind::Bare { key } => {
-                    if !keys::find(key).is_some_and(|key| key.may_be_empty) {
-                        warnings.push(at(format!("skipping `{key}`, which has no value")));
-                    }
-                }
-                LineKind::NotText => warnings.push(at("skipping a line that is not UTF-8".to_owned())),
+    fn set(&mut self, setting: CommandLineSetting, assignment: &Assignment) -> Result {
+        use CommandLineSetting::{Client, Common, DaemonFile, Tls};
+
+        match setting {
+            Common(CommonKey::Host(host)) => (self.host, self.server_set) = (host, true),
+            Common(CommonKey::Port(port)) => (self.port, self.server_set) = (port, true),
+            Common(CommonKey::Verbose(level)) => self.verbosity = level,
+
+            CommandLineSetting::LocalSocket(LocalSocketKey::Path(path)) => {
+                self.local_socket = path.map_or(LocalSocket::Off, LocalSocket::At);
             }
-        }
-        Ok(())
-    }
+            DaemonFile(DaemonFileKey::ApiSocket(path)) => {
+                self.api_socket = if path.is_empty() { None } else { Some(path) };
+            }
+            DaemonFile(DaemonFileKey::RecordDir(path)) => self.record_dir = Some(path),
 
-    fn set(&mut self, key: &str, value: &str) -> Result {
-        match key {
-            "host" => (self.host, self.server_set) = (value.to_owned(), true),
-            "port" => (self.port, self.server_set) = (parse_port(value)?, true),
-            "local_socket" if value.eq_ignore_ascii_case("off") => self.local_socket = LocalSocket::Off,
-            "local_socket" if value.starts_with('/') => self.local_socket = LocalSocket::At(value.into()),
-            "local_socket" => return Err(format!("`{value}` is neither an absolute path nor `off`").into()),
-            "verbose" => self.verbosity = value.parse()?,
-            "max_restore" => self.max_restore = parse_limit(value)?,
-            "max_archive" => self.max_archive = parse_limit(value)?,
-            "max_remove" => self.max_remove = parse_limit(value)?,
-            "hal_size" => self.hal_size = parse_size(value)?,
-            "record_dir" => self.record_dir = Some(value.to_owned()),
-            "api_socket" => self.api_socket = Some(value.to_owned()).filter(|value| !value.is_empty()),
-            // The remaining keys are TLS settings or apply only to movers. In particular, only `-I` sets this
-            // client's id.
-            _ => self.security.set(key, value).unwrap_or(Ok(()))?,
+            Tls(TlsKey::Enabled(is_on)) => self.security.tls = is_on,
+            Tls(_) | Client(ClientKey::TlsServerName(_)) => {
+                let result = self.security.set(assignment.key, &assignment.text);
+                result.ok_or("this program does not support the key")??;
+            }
+
+            Client(ClientKey::MaxRestore(limit)) => self.max_restore = limit,
+            Client(ClientKey::MaxArchive(limit)) => self.max_archive = limit,
+            Client(ClientKey::MaxRemove(limit)) => self.max_remove = limit,
+            Client(ClientKey::HalSize(bytes)) => self.hal_size = bytes,
         }
         Ok(())
     }
 }
 
-pub(crate) struct ConfigFile {
-    pub path: String,
-    /// False if an option or the environment names the file.
-    pub is_default: bool,
+pub(crate) fn config_file(options: &Options, source: &dyn SettingsSource) -> ConfigFile {
+    ConfigFile::choose(options.config.as_deref().map(Path::new), &LoaderSources(source))
 }
 
-pub(crate) fn config_file(options: &Options, source: &dyn SettingsSource) -> Result<ConfigFile, Problem> {
-    Ok(match (&options.config, source.variable(CONF_ENV)) {
-        (Some(path), _) => ConfigFile { path: path.clone(), is_default: false },
-        (None, Some(path)) => ConfigFile { path: text(CONF_ENV, path)?, is_default: false },
-        (None, None) => ConfigFile { path: DEFAULT_PATH.to_owned(), is_default: true },
-    })
+/// Returns the values of the `user_service` lines, or none if the configuration file is not readable.
+pub(crate) fn user_services(options: &Options, source: &dyn SettingsSource) -> Vec<String> {
+    let mut services = Vec::new();
+    for event in load(&config_file(options, source), &LoaderSources(source)) {
+        let LoadEvent::Set(setting, _) = event else { continue };
+        match setting {
+            UserCommandSetting::User(UserKey::Service(line)) => services.push(line),
+        }
+    }
+    services
 }
 
 /// Returns the value of one of the daemon's keys, if the configuration file is readable and sets it.
@@ -217,27 +209,12 @@ pub(crate) fn daemon_value(options: &Options, source: &dyn SettingsSource, name:
 
 /// Returns the values of all lines with the key `name`, or none if the configuration file is not readable.
 pub(crate) fn values(options: &Options, source: &dyn SettingsSource, name: &str) -> Vec<String> {
-    let Ok(ConfigFile { path, .. }) = config_file(options, source) else { return Vec::new() };
-    let content = source.file(&path).unwrap_or_default();
-
-    let mut found = Vec::new();
-    for line in lines(&decode(&content)) {
-        if let LineKind::Pair { key, value } = line.kind
-            && keys::find(key).is_some_and(|key| key.name == name)
-        {
-            found.push(value.to_owned());
-        }
-    }
-    found
+    values_in_file(name, &config_file(options, source), &LoaderSources(source))
 }
 
 /// Splits the value of `host` into its entries.
 pub(crate) fn hosts(list: &str) -> Vec<&str> {
     list.split(',').map(str::trim).filter(|host| !host.is_empty()).collect()
-}
-
-fn text(name: &str, value: OsString) -> Result<String, Problem> {
-    value.into_string().map_err(|_| Problem::at(name, "the value is not valid UTF-8"))
 }
 
 #[cfg(test)]
@@ -343,7 +320,7 @@ mod tests {
         );
         world.files[0].1 = "host a\nmax_archive many\n";
         let error = resolve(&Options::default(), &world).unwrap_err();
-        assert!(error.starts_with("/etc/coordinatool.conf:2: `many` is not a limit"), "{error}");
+        assert!(error.starts_with("/etc/coordinatool.conf:2: max_archive: `many` is not a limit"), "{error}");
         world.files.clear();
         world.variables.push(("COORDINATOOL_VERBOSE", "loud"));
         let error = resolve(&Options::default(), &world).unwrap_err();

@@ -2,8 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::config::{NumberError, parse_number};
-use coordinatool_mover_link::Setting;
+use coordinatool_base::config::{NumberError, Setting, parse_number};
 
 use crate::locations::{ArchiveLocation, InvalidLocations, OldLocation, is_same_location, is_url};
 

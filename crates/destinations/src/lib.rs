@@ -15,6 +15,5 @@ mod locations;
 mod lustre_files;
 
 pub use config::{ConfigError, InvalidLine, MAX_ARCHIVE_ID, configured_archives, configured_old_locations};
-pub use coordinatool_mover_link::Setting;
 pub use locations::{ArchiveLocation, InvalidLocations, Locations, OldLocation, OpenError, is_same_location};
 pub use lustre_files::LustreFiles;

@@ -14,6 +14,7 @@ use std::thread::JoinHandle;
 use std::time::{Duration, Instant, SystemTime};
 
 use coordinatool_base::time::Wall;
+use coordinatool_config::defaults;
 use coordinatool_hsm_core::ops::{Ended, record};
 use coordinatool_hsm_core::views;
 use coordinatool_system::files::entries;
@@ -45,8 +46,11 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        // The default size holds about 100 million requests.
-        Self { directory: PathBuf::new(), size: 40 << 30, age: Duration::from_secs(400 * 86_400) }
+        Self {
+            directory: PathBuf::new(),
+            size: defaults::record_max_size(),
+            age: defaults::record_max_days(),
+        }
     }
 }
 

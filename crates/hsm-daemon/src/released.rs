@@ -4,6 +4,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_config::KeySet;
+use coordinatool_config::keys::{AccessKey, LocalSocketKey, TlsKey};
 use coordinatool_hsm_core::config::Limits;
 use coordinatool_hsm_core::{ConnId, Coordinator, OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::message::Message;
@@ -65,10 +67,14 @@ impl Policy {
 impl SecuritySettings {
     /// Parses a key. Returns `None` if it is not a security key.
     pub fn set(&mut self, key: &str, value: &str, place: &str) -> Option<Result<(), String>> {
-        match self.set_key(key, value, place) {
-            Err(ValueError::UnknownKey(_)) => None,
-            result => Some(result.map_err(|error| error.to_string())),
-        }
+        let result: Result<(), ValueError> = if let Some(parsed) = TlsKey::parse(key, value) {
+            parsed.map_err(Into::into).and_then(|key| self.set_tls_key(key, place))
+        } else if let Some(parsed) = AccessKey::parse(key, value) {
+            parsed.map_err(Into::into).and_then(|key| self.set_access_key(key, place))
+        } else {
+            LocalSocketKey::parse(key, value)?.map_err(Into::into).map(|key| self.local.set(key))
+        };
+        Some(result.map_err(|error| error.to_string()))
     }
 }
 

@@ -1,14 +1,15 @@
 //! Reads the mover's configuration from the same file and environment variables as the C library.
 
+use std::ffi::OsString;
 use std::io;
+use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_base::config::{
-    CONF_ENV, DEFAULT_HOST, DEFAULT_PATH, DEFAULT_PORT, KEYS, LineKind, Owner, Problem, Verbosity, decode,
-    keys, lines, parse_limit, parse_millis, parse_port, parse_seconds, parse_size, unknown_key,
-};
-use coordinatool_base::duration::age_warning;
+use coordinatool_base::config::{Problem, Setting, Verbosity};
 use coordinatool_base::error::Result;
+use coordinatool_config::keys::{ArchiveKey, ClientKey, CommonKey, MoverKey, TlsKey};
+use coordinatool_config::programs::MoverSetting;
+use coordinatool_config::{Assignment, ConfigFile, Sources, apply_until_error, defaults, load};
 use coordinatool_hsm_protocol::shim::{Level, ShimConfig};
 use coordinatool_tls::mover::{ClientSettings, Credentials, PskChoice, server_name};
 use lustreapi_sys::hal::ItemLength;
@@ -39,32 +40,24 @@ pub struct Config {
     pub trash_period: Duration,
 }
 
-/// A value of the configuration file that has not been validated.
-#[derive(Debug, Clone, PartialEq, Eq)]
-pub struct Setting {
-    /// The file and line, for error messages.
-    pub place: String,
-    pub value: String,
-}
-
 impl Default for Config {
     fn default() -> Self {
         Self {
-            host: DEFAULT_HOST.to_owned(),
-            port: DEFAULT_PORT.to_owned(),
+            host: defaults::host(),
+            port: defaults::port(),
             client_id: None,
-            max_archive: None,
-            max_restore: None,
-            max_remove: None,
-            hal_size: 1 << 20,
-            item_length: None,
-            begin_timeout: ShimConfig::default().begin_timeout,
+            max_archive: defaults::max_archive(),
+            max_restore: defaults::max_restore(),
+            max_remove: defaults::max_remove(),
+            hal_size: defaults::hal_size(),
+            item_length: defaults::hai_len(),
+            begin_timeout: defaults::begin_timeout_ms(),
             security: ClientSettings::default(),
-            verbosity: Verbosity::Normal,
+            verbosity: defaults::verbose(),
             destinations: Vec::new(),
             old_destinations: Vec::new(),
             archive_format: None,
-            trash_period: Duration::from_secs(7 * 24 * 3600),
+            trash_period: defaults::archive_trash_sec(),
         }
     }
 }
@@ -72,31 +65,29 @@ impl Default for Config {
 /// The smallest buffer that holds a list with one item. The C server rejects smaller values.
 const MIN_HAL_SIZE: u32 = 172;
 
+/// The real files, and the variables that a function looks up.
+struct MoverSources<'a>(&'a dyn Fn(&str) -> Option<String>);
+
+impl Sources for MoverSources<'_> {
+    fn env(&self, name: &str) -> Option<OsString> {
+        (self.0)(name).map(OsString::from)
+    }
+
+    fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        std::fs::read(path)
+    }
+}
+
 impl Config {
     /// Loads the configuration. `env` looks up environment variables, including the one that names the file.
     pub fn load(env: impl Fn(&str) -> Option<String>, log: Log) -> Result<Self, Problem> {
+        let sources = MoverSources(&env);
         let mut config = Self::default();
-
-        // Only the default file may be missing.
-        let custom_path = env(CONF_ENV);
-        let path = custom_path.as_deref().unwrap_or(DEFAULT_PATH);
-        match std::fs::read(path) {
-            Ok(text) => config.apply_file(path, &text, log)?,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && custom_path.is_none() => {}
-            Err(error) => {
-                return Err(Problem::at(path, format!("cannot read the configuration file: {error}")));
-            }
-        }
-
-        // Environment variables override the file. The file also has the daemon's keys, which a mover
-        // ignores.
-        for key in KEYS.iter().filter(|key| key.owner != Owner::Server) {
-            if let Some(variable) = key.env
-                && let Some(text) = env(variable)
-            {
-                config.set(key.name, &text).map_err(|error| Problem::at(variable, error.to_string()))?;
-            }
-        }
+        apply_until_error(
+            load(&ConfigFile::choose(None, &sources), &sources),
+            &mut |setting, assignment| config.set(setting, assignment),
+            &mut |warning| log(Level::Warn, &warning.to_string()),
+        )?;
 
         config.check_servers()?;
         Ok(config)
@@ -135,58 +126,37 @@ impl Config {
         self.security.server_name.clone()
     }
 
-    /// Logs and skips a line that it does not understand. Fails only for an invalid value of a mover's key.
-    fn apply_file(&mut self, path: &str, text: &[u8], log: Log) -> Result<(), Problem> {
-        for line in lines(&decode(text)) {
-            let warning = match line.kind {
-                LineKind::NotText => "skipping a line that is not UTF-8".to_owned(),
-                // The daemon reads the same file, and checks its own keys.
-                LineKind::Bare { key } | LineKind::Pair { key, .. } if is_server_key(key) => continue,
-                LineKind::Bare { key } => format!("skipping `{key}`: it needs a value"),
-                LineKind::Pair { key, value } => match keys::find(key) {
-                    None => unknown_key(key, Owner::Client),
-                    Some(known) => {
-                        self.set_from_file(known.name, value, format!("{path}:{}", line.number)).map_err(
-                            |error| Problem::at_line(path, line.number, format!("{key}: {error}")),
-                        )?;
-                        continue;
-                    }
-                },
-            };
+    fn set(&mut self, setting: MoverSetting, assignment: &Assignment) -> Result {
+        use MoverSetting::{Archive, Client, Common, Mover, Tls};
 
-            log(Level::Warn, &Problem::at_line(path, line.number, warning).to_string());
-        }
-        Ok(())
-    }
+        // `coordinatool-mover` validates the archives later, and needs the place for its errors.
+        let unvalidated = |value| Setting { place: assignment.place.clone(), value };
+        match setting {
+            Common(CommonKey::Host(host)) => self.host = host,
+            Common(CommonKey::Port(port)) => self.port = port,
+            Common(CommonKey::Verbose(level)) => self.verbosity = level,
 
-    /// Three keys are stored with their `place`, because `coordinatool-mover` validates them later.
-    fn set_from_file(&mut self, key: &str, text: &str, place: String) -> Result {
-        match key {
-            "destination" => self.destinations.push(Setting { place, value: text.to_owned() }),
-            "old_destination" => self.old_destinations.push(Setting { place, value: text.to_owned() }),
-            "archive_format" => self.archive_format = Some(Setting { place, value: text.to_owned() }),
-            _ => self.set(key, text)?,
-        }
-        Ok(())
-    }
-
-    fn set(&mut self, key: &str, text: &str) -> Result {
-        match key {
-            "host" => self.host = text.to_owned(),
-            "port" => self.port = parse_port(text)?,
-            "client_id" => self.client_id = Some(text.to_owned()).filter(|id| !id.is_empty()),
-            "max_archive" => self.max_archive = parse_limit(text)?,
-            "max_restore" => self.max_restore = parse_limit(text)?,
-            "max_remove" => self.max_remove = parse_limit(text)?,
-            "hal_size" => self.hal_size = parse_hal_size(text)?,
-            "hai_len" => self.item_length = parse_item_length(text)?,
-            "begin_timeout_ms" => {
-                self.begin_timeout = Duration::from_millis(parse_millis(text, 0, u32::MAX.into())?)
+            Tls(TlsKey::Enabled(is_on)) => self.security.tls = is_on,
+            Tls(_) | Client(ClientKey::TlsServerName(_)) => {
+                self.security.set(assignment.key, &assignment.text).ok_or(InvalidValue::NotATlsKey)??;
             }
-            "archive_trash_sec" => self.trash_period = parse_trash_period(text)?,
-            "verbose" => self.verbosity = text.parse()?,
-            // The remaining keys configure TLS, or are not for movers.
-            _ => self.security.set(key, text).unwrap_or(Ok(()))?,
+
+            Client(ClientKey::MaxArchive(limit)) => self.max_archive = limit,
+            Client(ClientKey::MaxRestore(limit)) => self.max_restore = limit,
+            Client(ClientKey::MaxRemove(limit)) => self.max_remove = limit,
+            Client(ClientKey::HalSize(..MIN_HAL_SIZE)) => {
+                return Err(InvalidValue::HalSize(assignment.text.clone()).into());
+            }
+            Client(ClientKey::HalSize(bytes)) => self.hal_size = bytes,
+
+            Mover(MoverKey::Id(id)) => self.client_id = id,
+            Mover(MoverKey::ItemLength(length)) => self.item_length = length,
+            Mover(MoverKey::BeginTimeout(timeout)) => self.begin_timeout = timeout,
+            Mover(MoverKey::TrashPeriod(period)) => self.trash_period = period,
+
+            Archive(ArchiveKey::Destination(line)) => self.destinations.push(unvalidated(line)),
+            Archive(ArchiveKey::OldDestination(line)) => self.old_destinations.push(unvalidated(line)),
+            Archive(ArchiveKey::Format(format)) => self.archive_format = Some(unvalidated(format)),
         }
         Ok(())
     }
@@ -224,42 +194,14 @@ impl Config {
 enum InvalidValue {
     #[error("`{0}` is too small for one request; the minimum is {MIN_HAL_SIZE} bytes")]
     HalSize(String),
-    #[error("invalid value `{0}`; expected `exact`, `padded` or `auto`")]
-    ItemLength(String),
-}
-
-/// Rejects `6m`: if it was meant as months, copies would be deleted for good after minutes.
-fn parse_trash_period(text: &str) -> Result<Duration> {
-    if let Some(ambiguity) = age_warning(text) {
-        return Err(ambiguity.into());
-    }
-    Ok(Duration::from_secs(parse_seconds(text, 0, u32::MAX.into())?))
-}
-
-fn is_server_key(key: &str) -> bool {
-    keys::find(key).is_some_and(|known| known.owner == Owner::Server)
-}
-
-fn parse_hal_size(text: &str) -> Result<u32> {
-    let size = parse_size(text)?;
-    if size < MIN_HAL_SIZE {
-        return Err(InvalidValue::HalSize(text.to_owned()).into());
-    }
-    Ok(size)
-}
-
-/// Returns `None` for `auto`.
-fn parse_item_length(text: &str) -> Result<Option<ItemLength>, InvalidValue> {
-    match text.to_ascii_lowercase().as_str() {
-        "exact" => Ok(Some(ItemLength::Exact)),
-        "padded" => Ok(Some(ItemLength::Padded)),
-        "auto" => Ok(None),
-        _ => Err(InvalidValue::ItemLength(text.to_owned())),
-    }
+    #[error("this program does not support the key")]
+    NotATlsKey,
 }
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_config::{CONF_ENV, KEYS, KeySet};
+
     use super::*;
 
     fn from(file: &str, env: &[(&str, &str)]) -> Result<Config, Problem> {
@@ -277,11 +219,21 @@ mod tests {
         config
     }
 
+    /// The crate `tls` does not depend on the table of keys, so the compiler cannot compare the two.
     #[test]
-    fn a_trash_period_that_may_mean_months_is_rejected() {
-        assert!(parse_trash_period("6M").is_err());
-        assert!(parse_trash_period("6m").is_err());
-        assert_eq!(parse_trash_period("6min").unwrap(), Duration::from_secs(360));
+    fn the_tls_settings_have_the_declared_keys_and_defaults() {
+        let mut security = ClientSettings::default();
+        assert_eq!((security.tls, &security.port), (defaults::tls(), &defaults::tls_port()));
+        for key in KEYS.iter().filter(|key| TlsKey::contains(key.name)) {
+            assert!(security.set(key.name, "").is_some(), "{}", key.name);
+        }
+    }
+
+    #[test]
+    fn tls_accepts_the_same_switches_as_in_the_daemon() {
+        for (value, is_on) in [("yes", true), ("1", true), ("No", false)] {
+            assert_eq!(from(&format!("psk_file /a\ntls {value}\n"), &[]).unwrap().security.tls, is_on);
+        }
     }
 
     #[test]

@@ -15,7 +15,7 @@ mod error;
 pub mod net;
 mod servers;
 
-pub use config::{Config, Setting};
+pub use config::Config;
 pub use connection::Connection;
 use coordinatool_hsm_protocol::shim::Level;
 pub use error::{ConnectionError, ListenerError, TlsConfigError};

@@ -1,6 +1,6 @@
 //! The configured coordinators: their addresses, and the credentials for connecting to them.
 
-use coordinatool_base::config::DEFAULT_PATH;
+use coordinatool_config::DEFAULT_PATH;
 use coordinatool_hsm_protocol::shim::Level;
 use coordinatool_tls::mover::{FileError, Keys, server_name};
 

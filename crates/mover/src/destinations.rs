@@ -5,11 +5,11 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use coordinatool_archive::posix::{self, Format, InvalidFormat};
-use coordinatool_base::config::{LineKind, decode, lines};
+use coordinatool_base::config::{LineKind, Setting, decode, lines};
+pub use coordinatool_destinations::configured_archives;
 use coordinatool_destinations::{
     ArchiveLocation, ConfigError, InvalidLocations, Locations, MAX_ARCHIVE_ID, configured_old_locations,
 };
-pub use coordinatool_destinations::{Setting, configured_archives};
 use coordinatool_mover_link::Config;
 use coordinatool_system::files::read_whole;
 use lustreapi_sys::abi::LL_HSM_MAX_ARCHIVES_PER_AGENT;

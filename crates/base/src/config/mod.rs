@@ -1,12 +1,10 @@
-//! The configuration file that the daemon, the client and the `LD_PRELOAD` library share: its line syntax,
-//! its keys, the program that reads each key, and the value formats.
+//! The syntax of lines and values in configuration files and options.
 //!
-//! This module is pure: callers read the file and the environment themselves. The order of precedence is the
-//! same as in the C version: command line, then environment, then file, then default.
+//! The keys of `coordinatool.conf` and their loader are in the crate `coordinatool-config`, so that a new key does
+//! not rebuild the users of this module.
 
 pub mod address;
 pub mod host;
-pub mod keys;
 pub mod nodeset;
 mod permission;
 pub mod reader;
@@ -14,7 +12,6 @@ pub mod suggest;
 pub mod value;
 
 pub use host::{DEFAULT_HOST, THIS_HOST, fallback_host};
-pub use keys::{KEYS, Key, Owner};
 pub use permission::Permission;
 pub use reader::{Line, LineKind, decode, lines};
 pub use value::{
@@ -22,13 +19,16 @@ pub use value::{
     parse_seconds, parse_size, parse_switch,
 };
 
-/// The path that is used when neither `-c` nor `COORDINATOOL_CONF` is given. A missing file at this path is
-/// not an error.
-pub const DEFAULT_PATH: &str = "/etc/coordinatool.conf";
-/// The environment variable that names the configuration file. A file named this way must exist.
-pub const CONF_ENV: &str = "COORDINATOOL_CONF";
 /// The default port of the mover protocol.
 pub const DEFAULT_PORT: &str = "5123";
+
+/// A value of a configuration file that has not been validated.
+#[derive(Debug, Clone, PartialEq, Eq)]
+pub struct Setting {
+    /// The file and line, for error messages.
+    pub place: String,
+    pub value: String,
+}
 
 /// A configuration error and its location.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
@@ -49,13 +49,5 @@ impl Problem {
     /// Creates a problem located at an option or an environment variable.
     pub fn at(place: impl Into<String>, message: impl Into<String>) -> Self {
         Self { place: place.into(), message: message.into() }
-    }
-}
-
-/// Returns the warning for an unknown key. It suggests the most similar key that `owner` reads.
-pub fn unknown_key(key: &str, owner: Owner) -> String {
-    match keys::nearest(key, owner) {
-        Some(near) => format!("skipping unknown key `{key}`: did you mean `{near}`?"),
-        None => format!("skipping unknown key `{key}`"),
     }
 }

@@ -23,7 +23,7 @@ pub struct Line<'a> {
 pub enum LineKind<'a> {
     /// A key and its value, which is not empty.
     Pair {
-        /// The key in its original case. Look it up with [`super::keys::find`].
+        /// The key in its original case.
         key: &'a str,
         /// The rest of the line.
         value: &'a str,

@@ -124,7 +124,7 @@ fn configured_hosts(
 
     // If this host mounts several file systems, the default configuration file does not say which of them it
     // is for.
-    let is_default_file = config_file(&options, &HostEnvironment).ok()?.is_default;
+    let is_default_file = config_file(&options, &HostEnvironment).is_default;
     let is_unambiguous = !is_default_file || client_mount_points().len() <= 1;
     if is_unambiguous && accepts_host_list(&list) { Some(remote) } else { None }
 }

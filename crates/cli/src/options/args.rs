@@ -7,7 +7,7 @@
 
 use std::ffi::OsString;
 
-use coordinatool_base::config::keys::nearest_of;
+use coordinatool_base::config::suggest::nearest;
 use coordinatool_base::config::{parse_number, parse_port, parse_seconds};
 use coordinatool_hsm_protocol::message::Lock;
 
@@ -118,7 +118,7 @@ pub enum UsageError {
 /// Returns a hint that names the subcommand most similar to `word`.
 fn suggestion(word: &str) -> String {
     let names = command_names();
-    match nearest_of(word, names.iter().map(String::as_str).chain(["help"])) {
+    match nearest(word, names.iter().map(String::as_str).chain(["help"])) {
         Some(near) => format!("; did you mean `{near}`?"),
         None => " (see `coordinatool-client help`)".to_owned(),
     }

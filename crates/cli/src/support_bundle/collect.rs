@@ -6,10 +6,10 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use coordinatool_base::config::{CONF_ENV, DEFAULT_PATH};
 use coordinatool_base::error::Result;
 use coordinatool_cli_common::services;
 use coordinatool_cli_common::text::one_line;
+use coordinatool_config::{CONF_ENV, DEFAULT_PATH};
 use coordinatool_policy_core::config as policy;
 use coordinatool_system::files::read_whole;
 use coordinatool_system::program::{self, Keep, RunError};

@@ -3,7 +3,7 @@
 //! The value of a key that is in none of these lists is hidden, unless it is a number or a switch. A key that
 //! is added later is therefore safe by default. Comments are dropped, because they can hold old passwords.
 
-use coordinatool_base::config::{LineKind, decode, keys, lines};
+use coordinatool_base::config::{LineKind, decode, lines};
 use coordinatool_cli_common::services::WEB_UI_KEYS;
 use coordinatool_ha_model::config::may_be_secret;
 use coordinatool_ha_model::file_system::draft::scalar;
@@ -101,7 +101,10 @@ pub(super) fn key_value_file(content: &[u8], secrets: &mut Secrets) -> String {
 
         // Hide an unknown key. It may be a password that was put on a line of its own by mistake.
         let name = key.to_ascii_lowercase();
-        if keys::find(&name).is_none() && !is_listed(HARMLESS_KEYS, &name) && !WEB_UI_KEYS.contains(&&*name) {
+        if coordinatool_config::find(&name).is_none()
+            && !is_listed(HARMLESS_KEYS, &name)
+            && !WEB_UI_KEYS.contains(&&*name)
+        {
             secrets.note_withheld("", key);
             secrets.note_withheld(key, value);
             text += &format!("# line {} has an unknown key\n", line.number);

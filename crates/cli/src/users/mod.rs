@@ -16,7 +16,7 @@ pub use self::service_line::ServiceLine;
 use crate::hsm::which_daemon::client_options;
 use crate::options::common::LocalDaemon;
 use crate::outcome::CommandError;
-use crate::settings::{HostEnvironment, values};
+use crate::settings::{HostEnvironment, user_services, values};
 
 const DEFAULT_AUTHORITY: &str = "/etc/coordinatool/tls/ca.crt";
 
@@ -44,7 +44,7 @@ impl Services {
         let authority = authority.unwrap_or_else(|| DEFAULT_AUTHORITY.into());
 
         let mut services = Vec::new();
-        for text in values(&options, &HostEnvironment, "user_service") {
+        for text in user_services(&options, &HostEnvironment) {
             let line = ServiceLine::parse(&text).ok_or_else(|| {
                 CommandError::Failed(format!(
                     "`user_service {text}` in coordinatool.conf is invalid; it needs a mount point, `hsm` or \

@@ -1,8 +1,8 @@
 //! The reasons why the value of a configuration key is rejected.
 
 use coordinatool_base::config::NumberError;
-use coordinatool_base::config::address::InvalidListenAddress;
 use coordinatool_base::size::SizeError;
+use coordinatool_config::InvalidValue;
 use coordinatool_hsm_store::redis::{NamespaceError, UrlError};
 use lustreapi_sys::abi::LUSTRE_MAXFSNAME;
 
@@ -15,9 +15,6 @@ const LIMIT_SYNTAX: &str = "max=N, bytes=SIZE (with K, M, G or T) or rate=N/s (o
 /// A `suggestion` is the result of `did_you_mean`, and may be empty.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 pub(crate) enum ValueError {
-    /// The key belongs to another group of keys, or to none.
-    #[error("`{0}` is not a key of the daemon")]
-    UnknownKey(String),
     /// The error message of a parser that all programs share. These parsers return text, and their public
     /// interface cannot change.
     #[error("{0}")]
@@ -37,20 +34,17 @@ pub(crate) enum ValueError {
     NotOneOf { value: String, choices: &'static str, suggestion: String },
     #[error("`{value}` is neither {first} nor {second}")]
     Neither { value: String, first: &'static str, second: &'static str },
-    #[error("`{value}` is less than the minimum of {minimum}")]
-    TooSmall { value: String, minimum: String },
     #[error("more than {maximum} {things}")]
     TooMany { maximum: usize, things: &'static str },
-    #[error("`{0}` is not an absolute path")]
-    RelativePath(String),
     #[error("`{0}` has an unclosed quote")]
     UnclosedQuote(String),
     #[error(transparent)]
     Number(#[from] NumberError),
     #[error(transparent)]
     Size(#[from] SizeError),
+    /// The text does not have the type that the table of keys declares.
     #[error(transparent)]
-    ListenAddress(#[from] InvalidListenAddress),
+    Declared(#[from] InvalidValue),
 
     #[error("`{value}` is not a store type; expected redis, embedded or none{suggestion}")]
     UnknownStore { value: String, suggestion: String },

@@ -5,57 +5,9 @@
 
 use std::collections::BTreeMap;
 
-/// Keys whose value is split into words with shell quoting rules.
-const SHELL_QUOTED_KEYS: [&str; 3] = ["failover_evict_command", "reconcile_command", "restore_ahead"];
-/// Keys for which repeated lines accumulate. Their parsers reject contradictions.
-const CUMULATIVE: [&str; 9] = [
-    "archive_id",
-    "destination",
-    "old_destination",
-    "user_service",
-    "role",
-    "limit_mover",
-    "limit_hint",
-    "limit_user",
-    "redis_sentinel",
-];
-/// Keys that may be repeated with a different first word in the value.
-const ONE_PER_FIRST_WORD: [&str; 4] =
-    ["archive_on_hosts", "archive_on_hosts_ch", "priority_weight", "share_weight"];
-/// Keys whose value is a single name, although their parsers accept spaces in it.
-const ONE_WORD_KEYS: [&str; 7] = [
-    "client_id",
-    "redis_host",
-    "redis_user",
-    "redis_master",
-    "redis_sentinel_user",
-    "reporting_hint",
-    "tls_server_name",
-];
-/// Keys whose value is never parsed as octal, because it is text or always decimal.
-const NEVER_OCTAL: [&str; 21] = [
-    "host",
-    "port",
-    "tls_port",
-    "metrics_listen",
-    "api_listen",
-    "user_listen",
-    "record_max_size",
-    "restore_ahead_bytes",
-    "fsname",
-    "client_id",
-    "api_group",
-    "api_read_group",
-    "local_group",
-    "redis_user",
-    "redis_namespace",
-    "redis_master",
-    "redis_sentinel",
-    "redis_sentinel_user",
-    "reporting_dir",
-    "reporting_hint",
-    "bulk_hint",
-];
+use coordinatool_config::Property;
+use coordinatool_config::keys::properties;
+
 const QUOTES: [char; 6] = ['"', '\'', '\u{201c}', '\u{201d}', '\u{2018}', '\u{2019}'];
 
 /// The line number and value of each setting seen so far in the file.
@@ -65,12 +17,15 @@ pub(super) struct EarlierLines(BTreeMap<(&'static str, String), (usize, String)>
 impl EarlierLines {
     /// Records a line. Returns a warning if it overrides a different value from an earlier line.
     pub(super) fn record(&mut self, line: usize, key: &'static str, value: &str) -> Option<String> {
-        if CUMULATIVE.contains(&key) {
+        if properties(key).contains(&Property::Cumulative) {
             return None;
         }
 
-        let first_word =
-            if ONE_PER_FIRST_WORD.contains(&key) { value.split_whitespace().next() } else { None };
+        let first_word = if properties(key).contains(&Property::OnePerFirstWord) {
+            value.split_whitespace().next()
+        } else {
+            None
+        };
         let setting = (key, first_word.unwrap_or_default().to_owned());
         let (earlier_line, earlier) = self.0.insert(setting, (line, value.to_owned()))?;
         if earlier == value {
@@ -95,7 +50,7 @@ pub(super) fn value_warning(key: &str, value: &str) -> Option<String> {
         return Some("the `\\` is part of the value: a line cannot be continued".to_owned());
     }
     // Quotes do have a meaning in a shell command, and `redis_host ""` turns redis off.
-    if SHELL_QUOTED_KEYS.contains(&key) || (key, value) == ("redis_host", "\"\"") {
+    if properties(key).contains(&Property::ShellQuoted) || (key, value) == ("redis_host", "\"\"") {
         return None;
     }
 
@@ -115,7 +70,7 @@ pub(super) fn value_warning(key: &str, value: &str) -> Option<String> {
     if value.contains('$') || value.starts_with('~') {
         return Some(format!("`{value}` is used literally: variables and `~` are not expanded"));
     }
-    if ONE_WORD_KEYS.contains(&key) && words.len() > 1 {
+    if properties(key).contains(&Property::OneWord) && words.len() > 1 {
         return Some(format!("`{value}` is used as one name, including the spaces"));
     }
 
@@ -149,7 +104,9 @@ fn octal_warning(key: &str, words: &[&str]) -> Option<String> {
             let mut plain_numbers = words.iter().filter(|word| !is_duration_with_unit(key, &[word]));
             return plain_numbers.find_map(|word| octal_word_warning(word));
         }
-        _ if NEVER_OCTAL.contains(&key) || is_duration_with_unit(key, words) => return None,
+        _ if properties(key).contains(&Property::NeverOctal) || is_duration_with_unit(key, words) => {
+            return None;
+        }
         _ => words,
     };
     numbers.iter().flat_map(|word| word.split(',')).find_map(octal_word_warning)
@@ -176,22 +133,11 @@ fn octal_word_warning(word: &str) -> Option<String> {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_base::config::keys;
-
     use super::*;
 
     #[test]
     fn a_unit_on_one_time_does_not_hide_that_the_other_is_octal() {
         assert!(octal_warning("batch_archives_slices_sec", &["0300", "1h"]).is_some());
         assert!(octal_warning("batch_archives_slices_sec", &["010s", "3600"]).is_none());
-    }
-
-    #[test]
-    fn all_keys_named_here_exist() {
-        for key in
-            [&SHELL_QUOTED_KEYS[..], &CUMULATIVE, &ONE_PER_FIRST_WORD, &ONE_WORD_KEYS, &NEVER_OCTAL].concat()
-        {
-            assert!(keys::find(key).is_some(), "{key}");
-        }
     }
 }

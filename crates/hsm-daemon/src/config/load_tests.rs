@@ -6,11 +6,14 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::Duration;
 
-use crate::config::{Loaded, Lustre, Note, Redis, Settings, Sources, StoreKind, instance, load};
+use crate::config::{Loaded, Loader, Lustre, Note, Redis, Settings, Sources, StoreKind, instance, load};
 use crate::options::{Command, parse};
 use crate::reconcile;
 use coordinatool_base::config::Verbosity;
-use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping};
+use coordinatool_config::programs::DaemonSetting;
+use coordinatool_config::{Assignment, KeySet, Origin, read_option};
+use coordinatool_hsm_core::HsmConfig;
+use coordinatool_hsm_core::config::{BatchConfig, HostChoice, HostMapping, Locating, Priorities};
 
 #[derive(Default)]
 struct Fake {
@@ -75,6 +78,49 @@ fn defaults_are_those_of_c() {
     assert_eq!(s.hsm.reporting_interval, Duration::from_secs(60));
     assert_eq!((s.hsm.archive_ids.len(), s.hsm.batch, s.hsm.reporting_hint), (0, None, None));
     assert_eq!((s.store, s.redis), (StoreKind::Auto, Redis::Unset));
+}
+
+/// The table declares some defaults as text, which the settings repeat in their own types.
+#[test]
+fn the_declared_defaults_are_those_of_the_settings() {
+    // Some keys have an effect only if their feature is on.
+    let features = [
+        ("priorities", "on"),
+        ("locator", "command /x"),
+        ("record_dir", "/r"),
+        ("batch_archives_slices_sec", "1"),
+    ];
+    for enabled in [&[][..], &features] {
+        let finish = |mut loader: Loader| {
+            for (key, text) in enabled {
+                loader.apply(read_option(key, key, text));
+            }
+            loader.finish().loaded.settings
+        };
+
+        let mut explicit = Loader::default();
+        for (key, default) in DaemonSetting::defaults() {
+            // The settings remember the place of some keys, which is empty for a default.
+            let assignment =
+                Assignment { key, text: String::new(), origin: Origin::CommandLine, place: String::new() };
+            explicit.set(default, &assignment).unwrap();
+        }
+
+        assert_eq!(finish(explicit), finish(Loader::default()));
+    }
+}
+
+/// Otherwise the simulator would test other settings than those that sites run.
+#[test]
+fn the_defaults_of_the_core_are_the_declared_ones() {
+    let declared = Settings::default();
+    assert_eq!(declared.hsm, HsmConfig { settle: declared.hsm.settle, ..HsmConfig::default() });
+    assert_eq!(declared.failover.timeout, coordinatool_hsm_core::failover::DEFAULT_TIMEOUT);
+    assert_eq!(declared.restore_ahead.pace, Default::default());
+    assert_eq!(declared.redis_server.namespace, coordinatool_hsm_store::redis::C_NAMESPACE);
+
+    let hsm = settings(&["/mnt"], &[], "priorities on\nlocator command /x\n").hsm;
+    assert_eq!((hsm.priorities, hsm.locating), (Some(Priorities::default()), Some(Locating::default())));
 }
 
 #[test]

@@ -11,18 +11,20 @@ pub(crate) mod movers;
 mod redis;
 mod scheduling;
 mod settings;
-pub(crate) mod values;
+mod values;
 pub(crate) mod work_limits;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::fmt;
 use std::io;
-use std::path::{Path, PathBuf};
+use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_base::config;
-use coordinatool_base::config::{Line, LineKind, Owner, Problem, keys};
+use coordinatool_base::config::Problem;
+pub use coordinatool_config::Sources;
+use coordinatool_config::programs::DaemonSetting;
+use coordinatool_config::{Assignment, ConfigFile, DEFAULT_PATH, LoadEvent, Origin, defaults, read_option};
 use coordinatool_hsm_core::config::BatchConfig;
 use coordinatool_system::files::read_up_to;
 
@@ -55,14 +57,6 @@ pub struct Loaded {
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
 #[error("{}", .0.iter().map(Problem::to_string).collect::<Vec<_>>().join("\n"))]
 pub struct Problems(pub Vec<Problem>);
-
-/// Access to environment variables and files, which tests can replace.
-pub trait Sources {
-    /// Returns the value of an environment variable.
-    fn env(&self, name: &str) -> Option<OsString>;
-    /// Reads a file.
-    fn file(&self, path: &Path) -> io::Result<Vec<u8>>;
-}
 
 /// The location that an error message names if the error concerns several command line options.
 const COMMAND_LINE: &str = "command line";
@@ -112,8 +106,10 @@ pub(super) struct Examined {
 /// Loads the whole configuration, continuing after errors.
 pub(super) fn examine(options: &Options, sources: &dyn Sources) -> Examined {
     let mut loader = Loader::default();
-    loader.read_file(options, sources);
-    loader.read_environment(sources);
+    let file = ConfigFile::choose(options.config.as_deref(), sources);
+    for event in coordinatool_config::load(&file, sources) {
+        loader.apply(event);
+    }
     loader.read_options(options);
     loader.finish()
 }
@@ -125,7 +121,7 @@ struct Loader {
     /// it.
     slice: Option<(u64, u64)>,
     /// `batch_archives_slots_per_client`.
-    slots: Option<u64>,
+    slots: Option<u32>,
     archive_ids: Vec<u32>,
     redis: RedisKeys,
     scheduling: Scheduling,
@@ -134,6 +130,7 @@ struct Loader {
     /// `lustre none` was set explicitly.
     lustre_none: bool,
     key_origins: BTreeMap<&'static str, String>,
+    earlier_lines: lints::EarlierLines,
     notes: Vec<Note>,
     /// The warnings about single lines, variables and options. They are also in `notes`.
     line_warnings: Vec<Problem>,
@@ -151,88 +148,53 @@ impl Loader {
         self.problems.push(Problem::at(place, format!("{key}: {message}")));
     }
 
-    fn warn_at(&mut self, place: &str, message: String) {
-        let warning = Problem::at(place, message);
+    fn warn(&mut self, warning: Problem) {
         self.notes.push(Note::Warn(warning.to_string()));
         self.line_warnings.push(warning);
     }
 
-    fn read_file(&mut self, options: &Options, sources: &dyn Sources) {
-        // Only the default file may be missing.
-        let named = options.config.clone().or_else(|| sources.env(config::CONF_ENV).map(PathBuf::from));
-        let is_required = named.is_some();
-        let path = named.unwrap_or_else(|| PathBuf::from(config::DEFAULT_PATH));
-        let file_name = path.display().to_string();
-        let text = match sources.file(&path) {
-            Ok(text) => text,
-            Err(error) if error.kind() == io::ErrorKind::NotFound && !is_required => {
-                self.notes.push(Note::Info(format!("configuration file {file_name} not found, skipping it")));
-                return;
+    fn apply(&mut self, event: LoadEvent<DaemonSetting>) {
+        match event {
+            LoadEvent::Set(setting, assignment) => {
+                self.key_origins.insert(assignment.key, assignment.place.clone());
+                if let Err(error) = self.set(setting, &assignment) {
+                    return self.problems.push(assignment.problem(&error));
+                }
+                self.note_value(&assignment);
+                self.lint(&assignment);
             }
-            Err(error) => {
-                return self.add_error(&file_name, format!("cannot read the configuration file: {error}"));
+            // Movers read the same file. Their keys are not applied here, but they get the same warnings.
+            LoadEvent::OtherProgram(assignment) => self.lint(&assignment),
+            LoadEvent::NoFile => {
+                self.notes
+                    .push(Note::Info(format!("configuration file {DEFAULT_PATH} not found, skipping it")));
             }
-        };
-
-        let mut earlier = lints::EarlierLines::default();
-        for line in config::lines(&config::decode(&text)) {
-            let place = format!("{file_name}:{}", line.number);
-            self.read_line(&line, &place, &mut earlier);
+            LoadEvent::Warning(warning) => self.warn(warning),
+            LoadEvent::Error(error) => self.problems.push(error),
         }
     }
 
-    /// Applies one line of the configuration file. `place` is its `FILE:LINE`. An unknown key or a missing
-    /// value is only a warning, and the line is skipped. An invalid value is an error.
-    fn read_line(&mut self, line: &Line<'_>, place: &str, earlier: &mut lints::EarlierLines) {
-        let (name, value) = match line.kind {
-            LineKind::Pair { key, value } => (key, value),
-            LineKind::Bare { key } => (key, ""),
-            LineKind::NotText => {
-                return self.add_error(place, "this line is not valid UTF-8; save the file as UTF-8");
-            }
-        };
-        let Some(key) = keys::find(name) else {
-            return self.warn_at(place, config::unknown_key(name, Owner::Server));
-        };
-        if value.is_empty() && !key.may_be_empty {
-            return self.warn_at(place, format!("skipping `{name}`, which has no value"));
+    fn note_value(&mut self, assignment: &Assignment) {
+        // The notes are shown only for a valid configuration.
+        if !self.problems.is_empty() {
+            return;
         }
-
-        // Movers read the same file. Their keys are not applied here, but they get the same warnings.
-        if key.owner != Owner::Client {
-            if let Err(error) = self.set(key.name, value, place) {
-                return self.add_error(place, format!("{}: {error}", key.name));
+        let Assignment { key, text, origin, place } = assignment;
+        match origin {
+            Origin::Line(_) => self.notes.push(Note::Info(format!("{place}: {key} set to '{text}'"))),
+            Origin::Environment => {
+                self.notes.push(Note::Info(format!("environment: {place} set to '{text}'")))
             }
-            // The notes are shown only for a valid configuration.
-            if self.problems.is_empty() {
-                self.notes.push(Note::Info(format!("{place}: {} set to '{value}'", key.name)));
-            }
+            Origin::CommandLine => {}
         }
+    }
 
-        let warnings = [lints::value_warning(key.name, value), earlier.record(line.number, key.name, value)];
+    /// Warns about a line of the file that is easily misread.
+    fn lint(&mut self, assignment: &Assignment) {
+        let Assignment { key, text, origin: Origin::Line(line), .. } = assignment else { return };
+        let warnings = [lints::value_warning(key, text), self.earlier_lines.record(*line, key, text)];
         for warning in warnings.into_iter().flatten() {
-            self.warn_at(place, format!("{}: {warning}", key.name));
-        }
-    }
-
-    fn read_environment(&mut self, sources: &dyn Sources) {
-        for key in keys::KEYS.iter().filter(|key| key.owner != Owner::Client) {
-            let Some(name) = key.env else { continue };
-            let Some(value) = sources.env(name) else { continue };
-            let Some(value) = value.to_str() else {
-                self.add_error(name, "the value is not valid UTF-8");
-                continue;
-            };
-            match self.set(key.name, value, name) {
-                Ok(()) => self.notes.push(Note::Info(format!("environment: {name} set to '{value}'"))),
-                Err(error) => self.add_error(name, error.to_string()),
-            }
-        }
-    }
-
-    fn set_from_option(&mut self, key: &'static str, option: &str, value: &str) {
-        if let Err(error) = self.set(key, value, option) {
-            self.add_error(option, error.to_string());
+            self.warn(assignment.problem(&warning));
         }
     }
 
@@ -252,7 +214,7 @@ impl Loader {
         ];
         for (key, option, value) in texts {
             if let Some(value) = value {
-                self.set_from_option(key, option, value);
+                self.apply(read_option(key, option, value));
             }
         }
 
@@ -265,7 +227,7 @@ impl Loader {
             self.archive_ids.clear();
         }
         for value in &options.archive {
-            self.set_from_option("archive_id", "--archive", value);
+            self.apply(read_option("archive_id", "--archive", value));
         }
 
         // `--verbose` and `--quiet` move the log level relative to the configured one.
@@ -358,12 +320,12 @@ impl Loader {
         self.notes.extend(warnings.into_iter().map(Note::Warn));
 
         hsm.archive_ids = std::mem::take(&mut self.archive_ids);
-        let slots = self.slots.unwrap_or(1);
+        let slots = self.slots.unwrap_or_else(defaults::batch_archives_slots_per_client);
         hsm.batch = match self.slice {
             Some((idle, max)) if idle > 0 && slots > 0 => Some(BatchConfig {
                 idle: Duration::from_secs(idle),
                 max: if max == 0 { None } else { Some(Duration::from_secs(max)) },
-                slots: u32::try_from(slots).unwrap_or(u32::MAX),
+                slots,
             }),
             _ => None,
         };

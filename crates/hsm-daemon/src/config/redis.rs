@@ -2,10 +2,9 @@
 
 use std::path::PathBuf;
 
-use coordinatool_base::config::{parse_number, parse_switch};
+use coordinatool_config::keys::RedisKey;
 use coordinatool_hsm_store::redis::{Address, TlsFiles, Url, validate_namespace};
 
-use super::values::{absolute, text};
 use super::{Redis, Settings, ValueError};
 
 const DEFAULT_SENTINEL_PORT: u16 = 26379;
@@ -85,26 +84,27 @@ pub(super) struct RedisKeys {
 }
 
 impl RedisKeys {
-    pub(super) fn set(&mut self, key: &str, value: &str, settings: &mut Settings) -> Result<(), ValueError> {
+    pub(super) fn set(&mut self, key: RedisKey, settings: &mut Settings) -> Result<(), ValueError> {
         let server = &mut settings.redis_server;
         match key {
-            "redis_host" => return self.set_host(value, settings),
-            "redis_port" => self.port = Some(parse_number(value, 0, 65535)? as u16),
-            "redis_user" => server.user = Some(text(value)?),
-            "redis_password_file" => server.password_file = Some(absolute(value)?),
-            "redis_namespace" => {
-                validate_namespace(value)?;
-                server.namespace = value.to_owned();
+            RedisKey::Host(value) => self.set_host(&value, settings)?,
+            RedisKey::Port(port) => self.port = Some(port),
+            RedisKey::User(user) => server.user = Some(user),
+            RedisKey::PasswordFile(path) => server.password_file = Some(path),
+            RedisKey::Namespace(namespace) => {
+                validate_namespace(&namespace)?;
+                server.namespace = namespace;
             }
-            "redis_sentinel" => self.add_sentinels(value)?,
-            "redis_master" => self.master = Some(text(value)?),
-            "redis_sentinel_user" => self.sentinel_user = Some(text(value)?),
-            "redis_sentinel_password_file" => self.sentinel_password_file = Some(absolute(value)?),
-            "redis_tls" => self.tls = Some(parse_switch(value)?),
-            "redis_tls_ca" => self.ca = Some(absolute(value)?),
-            "redis_tls_cert" => self.certificate = Some(absolute(value)?),
-            "redis_tls_key" => self.key = Some(absolute(value)?),
-            other => return Err(ValueError::UnknownKey(other.to_owned())),
+
+            RedisKey::Sentinel(list) => self.add_sentinels(&list)?,
+            RedisKey::Master(name) => self.master = Some(name),
+            RedisKey::SentinelUser(user) => self.sentinel_user = Some(user),
+            RedisKey::SentinelPasswordFile(path) => self.sentinel_password_file = Some(path),
+
+            RedisKey::Tls(is_on) => self.tls = Some(is_on),
+            RedisKey::TlsCa(path) => self.ca = Some(path),
+            RedisKey::TlsCert(path) => self.certificate = Some(path),
+            RedisKey::TlsKey(path) => self.key = Some(path),
         }
         Ok(())
     }

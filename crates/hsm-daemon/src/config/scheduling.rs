@@ -2,21 +2,21 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_base::config::parse_number;
 use coordinatool_base::config::suggest::did_you_mean;
-use coordinatool_base::config::{parse_number, parse_switch};
+use coordinatool_config::defaults;
+use coordinatool_config::keys::{PriorityKey, SchedulingKey};
 use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::{Priorities, Priority, ShareBy};
 
 use super::ValueError;
-use super::values::{INT_MAX, hint_prefix, millis};
+use super::values::hint_prefix;
 
-/// Largest accepted time in milliseconds. It is the same number as the C coordinatool's limit for seconds.
-const MAX_MS: u64 = i64::MAX as u64 / 1_000_000_000;
 /// Largest accepted `share_weight`.
 const MAX_WEIGHT: u64 = 1000;
 
 /// The scheduling keys parsed so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(super) struct Scheduling {
     on: bool,
     priorities: Priorities,
@@ -27,33 +27,51 @@ pub(super) struct Scheduling {
     full: Option<u8>,
 }
 
+impl Default for Scheduling {
+    fn default() -> Self {
+        Self {
+            on: defaults::priorities(),
+            priorities: Priorities {
+                restore: defaults::ageing_restore_ms(),
+                bulk: defaults::ageing_bulk_ms(),
+                blocked_without_data: defaults::blocked_without_data(),
+                bulk_restores: defaults::bulk_restores(),
+                ..Priorities::default()
+            },
+            needs_priorities: None,
+            fair_share: None,
+            weights: BTreeMap::new(),
+            full: None,
+        }
+    }
+}
+
 impl Scheduling {
-    /// Parses a scheduling key.
-    pub(super) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
+    pub(super) fn set(&mut self, key: SchedulingKey) -> Result<(), ValueError> {
         match key {
-            "priorities" => self.on = parse_switch(value)?,
-            "fair_share" => self.fair_share = fair_share(value)?,
-            "share_weight" => self.share_weight(value)?,
-            "archives_first_when_full" => self.full = Some(percent(value)?),
-            _ => {
-                self.set_priority_key(key, value)?;
-                self.needs_priorities = Some(key);
-            }
+            SchedulingKey::Priorities(is_on) => self.on = is_on,
+            SchedulingKey::FairShare(value) => self.fair_share = fair_share(&value)?,
+            SchedulingKey::ShareWeight(value) => self.share_weight(&value)?,
+            SchedulingKey::ArchivesFirstWhenFull(percent) => self.full = Some(percent),
         }
         Ok(())
     }
 
-    /// Parses a key that has no effect without `priorities on`.
-    fn set_priority_key(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
+    /// `name` is the key's name, for the warning if priorities are off.
+    pub(super) fn set_priority_key(
+        &mut self,
+        key: PriorityKey,
+        name: &'static str,
+    ) -> Result<(), ValueError> {
         match key {
-            "ageing_restore_ms" => self.priorities.restore = millis(value, 0, MAX_MS)?,
-            "ageing_bulk_ms" => self.priorities.bulk = millis(value, 0, MAX_MS)?,
-            "blocked_without_data" => self.priorities.blocked_without_data = parse_switch(value)?,
-            "bulk_restores" => self.priorities.bulk_restores = parse_number(value, 0, INT_MAX)? as u32,
-            "bulk_hint" => self.bulk_hint(value)?,
-            "priority_weight" => self.priority_weight(value)?,
-            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+            PriorityKey::AgeingRestore(time) => self.priorities.restore = time,
+            PriorityKey::AgeingBulk(time) => self.priorities.bulk = time,
+            PriorityKey::BlockedWithoutData(is_on) => self.priorities.blocked_without_data = is_on,
+            PriorityKey::BulkRestores(count) => self.priorities.bulk_restores = count,
+            PriorityKey::BulkHint(hint) => self.bulk_hint(&hint)?,
+            PriorityKey::Weight(value) => self.priority_weight(&value)?,
         }
+        self.needs_priorities = Some(name);
         Ok(())
     }
 
@@ -130,12 +148,6 @@ fn pair(value: &str) -> Option<(&str, &str)> {
     }
 }
 
-fn percent(value: &str) -> Result<u8, ValueError> {
-    let percent = parse_number(value.trim_end_matches('%'), 1, 100)
-        .map_err(|error| ValueError::in_part("percent", error))?;
-    Ok(percent as u8)
-}
-
 fn fair_share(value: &str) -> Result<Option<ShareBy>, ValueError> {
     let (word, hint) = match value.split_once(':') {
         Some((word, hint)) => (word.trim(), Some(hint.trim())),
@@ -167,13 +179,22 @@ fn share_by_hint(name: &str) -> Result<ShareBy, ValueError> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_config::KeySet;
+
     use super::*;
+
+    fn set(scheduling: &mut Scheduling, name: &'static str, value: &str) -> Result<(), ValueError> {
+        match SchedulingKey::parse(name, value) {
+            Some(key) => scheduling.set(key?),
+            None => scheduling.set_priority_key(PriorityKey::parse(name, value).unwrap()?, name),
+        }
+    }
 
     fn take(lines: &[(&'static str, &str)]) -> (HsmConfig, Vec<String>, Vec<String>) {
         let mut scheduling = Scheduling::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| scheduling.set(key, value).err().map(|error| error.to_string()))
+            .filter_map(|&(key, value)| set(&mut scheduling, key, value).err().map(|error| error.to_string()))
             .collect();
         let mut hsm = HsmConfig::default();
         let warnings = scheduling.finish(&mut hsm);
@@ -185,7 +206,7 @@ mod tests {
         let (hsm, warnings, _) = take(&[]);
         assert_eq!(hsm, HsmConfig::default());
         assert_eq!(warnings, [""; 0]);
-        assert!(matches!(Scheduling::default().set("port", "1"), Err(ValueError::UnknownKey(_))));
+        assert!(SchedulingKey::parse("port", "1").is_none());
     }
 
     #[test]

@@ -3,13 +3,14 @@
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinatool_base::config;
 use coordinatool_base::config::Verbosity;
+use coordinatool_config::keys::CoordinatorKey;
+use coordinatool_config::{KeySet, defaults};
 use coordinatool_hsm_core::HsmConfig;
-use coordinatool_hsm_store::redis;
 use coordinatool_http::local_socket;
 
 use super::RedisAccess;
+use super::key::set_coordinator_key;
 use crate::locator::settings::LocatorSettings;
 use crate::security::settings::SecuritySettings;
 use crate::{failover, reconcile, record, restore_ahead};
@@ -110,10 +111,10 @@ impl Default for RedisServer {
     fn default() -> Self {
         Self {
             host: "localhost".to_owned(),
-            port: 6379,
+            port: defaults::redis_port(),
             user: None,
             password_file: None,
-            namespace: redis::C_NAMESPACE.to_owned(),
+            namespace: defaults::redis_namespace(),
         }
     }
 }
@@ -138,26 +139,28 @@ pub struct Limits {
 impl Default for Limits {
     fn default() -> Self {
         Self {
-            message_bytes: 128 << 20,
-            depth: 128,
-            client_buffer: 64 << 20,
-            inputs: 1 << 30,
-            connections: 0,
-            handshake: Duration::from_secs(60),
+            message_bytes: defaults::max_message_size() as usize,
+            depth: defaults::max_message_depth(),
+            client_buffer: defaults::max_client_buffer() as usize,
+            inputs: defaults::max_input_buffers() as usize,
+            connections: defaults::max_connections(),
+            handshake: defaults::handshake_timeout_ms(),
         }
     }
 }
 
 impl Default for Settings {
     fn default() -> Self {
-        // `settle` is the time that movers get to reconnect and claim their running requests after a restart.
-        // The core's default is zero.
-        let hsm = HsmConfig { settle: Duration::from_secs(12), ..HsmConfig::default() };
+        // The core does not depend on the table of keys. Its own defaults are for its tests and the simulator.
+        let mut hsm = HsmConfig::default();
+        for (_, default) in CoordinatorKey::defaults() {
+            set_coordinator_key(&mut hsm, default);
+        }
 
         Self {
-            host: config::DEFAULT_HOST.to_owned(),
-            port: config::DEFAULT_PORT.to_owned(),
-            verbose: Verbosity::Normal,
+            host: defaults::host(),
+            port: defaults::port(),
+            verbose: defaults::verbose(),
             lustre: Lustre::None,
             fsname: None,
             store: StoreKind::Auto,
@@ -175,7 +178,7 @@ impl Default for Settings {
             api: local_socket::Place::Usual,
             api_group: None,
             api_read_group: None,
-            metrics_listen: None,
+            metrics_listen: defaults::metrics_listen(),
             locator: None,
             hsm,
         }

@@ -1,10 +1,11 @@
-//! Parsers for configuration values.
+//! Parsers for the values whose types belong to the daemon. The table of keys passes them on as text.
 
 use std::path::PathBuf;
-use std::time::Duration;
 
+use coordinatool_base::config::parse_number;
 use coordinatool_base::config::suggest::did_you_mean;
-use coordinatool_base::config::{parse_millis, parse_number, parse_seconds};
+use coordinatool_config::InvalidValue;
+use coordinatool_config::keys::INT_MAX;
 use coordinatool_hsm_core::config::{HostChoice, HostMapping};
 use coordinatool_http::local_socket;
 
@@ -12,31 +13,14 @@ use super::{StoreKind, ValueError};
 use crate::config::movers;
 use crate::reconcile;
 
-/// `INT_MAX` in C.
-pub(super) const INT_MAX: u64 = i32::MAX as u64;
-
 /// Normalizes a list of hosts to comma-separated form. As for clients, spaces also separate hosts.
 pub(super) fn hosts(value: &str) -> Result<String, ValueError> {
-    let names = value.split([',', ' ', '\t']).filter(|name| !name.is_empty());
-    text(&names.collect::<Vec<_>>().join(","))
+    let names: Vec<_> = value.split([',', ' ', '\t']).filter(|name| !name.is_empty()).collect();
+    if names.is_empty() { Err(ValueError::Empty) } else { Ok(names.join(",")) }
 }
 
-pub(super) fn text(value: &str) -> Result<String, ValueError> {
-    if value.is_empty() { Err(ValueError::Empty) } else { Ok(value.to_owned()) }
-}
-
-pub(crate) fn absolute(value: &str) -> Result<PathBuf, ValueError> {
-    if value.starts_with('/') { Ok(value.into()) } else { Err(ValueError::RelativePath(value.to_owned())) }
-}
-
-/// Parses a number of seconds or a duration with a unit, up to `INT_MAX` (68 years).
-pub(super) fn seconds(value: &str) -> Result<Duration, ValueError> {
-    Ok(Duration::from_secs(parse_seconds(value, 0, INT_MAX)?))
-}
-
-/// Parses a number of milliseconds or a duration with a unit. `min` and `max` are in milliseconds.
-pub(crate) fn millis(value: &str, min: u64, max: u64) -> Result<Duration, ValueError> {
-    Ok(Duration::from_millis(parse_millis(value, min, max)?))
+pub(super) fn absolute(value: &str) -> Result<PathBuf, InvalidValue> {
+    if value.starts_with('/') { Ok(value.into()) } else { Err(InvalidValue::RelativePath(value.to_owned())) }
 }
 
 /// Returns the prefix `NAME=` that identifies a hint in a request's data. A trailing `=` in `name` is
@@ -47,14 +31,6 @@ pub(super) fn hint_prefix(name: &str) -> Option<String> {
         return None;
     }
     Some(format!("{name}="))
-}
-
-pub(super) fn at_least(value: u32, min: u32) -> Result<usize, ValueError> {
-    if value < min {
-        Err(ValueError::TooSmall { value: value.to_string(), minimum: min.to_string() })
-    } else {
-        Ok(value as usize)
-    }
 }
 
 pub(super) fn adopt(value: &str) -> Result<reconcile::AdoptionScope, ValueError> {

@@ -10,7 +10,8 @@ pub(crate) mod identity;
 
 use std::time::Duration;
 
-use coordinatool_hsm_core::failover::{Active, DEFAULT_TIMEOUT, SwitchoverError};
+use coordinatool_config::defaults;
+use coordinatool_hsm_core::failover::{Active, SwitchoverError};
 use coordinatool_hsm_core::ops::{DaemonRole, Failover};
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -27,7 +28,11 @@ pub struct Settings {
 
 impl Default for Settings {
     fn default() -> Self {
-        Self { enabled: false, timeout: DEFAULT_TIMEOUT, evict_command: Vec::new() }
+        Self {
+            enabled: defaults::failover(),
+            timeout: defaults::failover_timeout_ms(),
+            evict_command: Vec::new(),
+        }
     }
 }
 

@@ -3,14 +3,12 @@
 use std::time::Duration;
 
 use coordinatool_base::config::suggest::did_you_mean;
-use coordinatool_base::config::{parse_number, parse_switch};
+use coordinatool_config::defaults;
+use coordinatool_config::keys::LocatorKey;
 use coordinatool_hsm_core::HsmConfig;
-use coordinatool_hsm_core::config::{HostRule, Locating};
+use coordinatool_hsm_core::config::{HostRule, Locating, TapeRules};
 
 use crate::config::ValueError;
-use crate::config::values::millis;
-
-const DAY_MS: u64 = 86_400_000;
 
 /// How the locator is queried.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -46,50 +44,74 @@ pub struct LocatorSettings {
 }
 
 /// The locator keys parsed so far.
-#[derive(Debug, Default)]
+#[derive(Debug)]
 pub(crate) struct LocatorKeys {
     kind: Option<LocatorKind>,
     locating: Locating,
     host_rule: Option<HostRule>,
     retries_after_failure: Option<bool>,
-    timeout: Option<Duration>,
+    timeout: Duration,
     threads: Option<usize>,
-    batch: Option<usize>,
-    cache: Option<Duration>,
+    batch: usize,
+    cache: Duration,
     xattr: Option<String>,
     /// The last key seen that has no effect without `locator`.
     last_key_needing_locator: Option<&'static str>,
 }
 
-impl LocatorKeys {
-    /// Parses a locator key.
-    ///
-    /// `finish` warns if any of the other keys is set without `locator`.
-    pub(crate) fn set(&mut self, key: &'static str, value: &str) -> Result<(), ValueError> {
-        if key == "locator" {
-            self.kind = locator_kind(value)?;
-            return Ok(());
+impl Default for LocatorKeys {
+    fn default() -> Self {
+        let tapes = TapeRules {
+            wait: defaults::tape_wait_ms(),
+            wait_most: defaults::tape_wait_most(),
+            max: defaults::tape_max_ms(),
+            per_mover: defaults::tapes_per_mover(),
+        };
+        Self {
+            kind: None,
+            locating: Locating {
+                tapes,
+                wait: defaults::locator_wait_ms(),
+                removes: defaults::locate_removes(),
+                ..Locating::default()
+            },
+            host_rule: None,
+            retries_after_failure: None,
+            timeout: defaults::locator_timeout_ms(),
+            threads: None,
+            batch: defaults::locator_batch(),
+            cache: defaults::locator_cache_ms(),
+            xattr: None,
+            last_key_needing_locator: None,
         }
+    }
+}
 
+impl LocatorKeys {
+    /// `name` is the key's name. `finish` warns if any of the other keys is set without `locator`.
+    pub(crate) fn set(&mut self, key: LocatorKey, name: &'static str) -> Result<(), ValueError> {
         let tapes = &mut self.locating.tapes;
         match key {
-            "locator_timeout_ms" => self.timeout = Some(millis(value, 1, DAY_MS)?),
-            "locator_wait_ms" => self.locating.wait = millis(value, 0, DAY_MS)?,
-            "locator_cache_ms" => self.cache = Some(millis(value, 0, DAY_MS)?),
-            "locator_threads" => self.threads = Some(parse_number(value, 1, 64)? as usize),
-            "locator_batch" => self.batch = Some(parse_number(value, 1, 1000)? as usize),
-            "locator_xattr" => self.xattr = Some(xattr(value)?),
-            "locator_host" => self.host_rule = Some(host_rule(value)?),
-            "locator_failure" => self.retries_after_failure = Some(retries_after_failure(value)?),
-            "locate_removes" => self.locating.removes = parse_switch(value)?,
+            LocatorKey::Kind(value) => {
+                self.kind = locator_kind(&value)?;
+                return Ok(());
+            }
+            LocatorKey::Timeout(time) => self.timeout = time,
+            LocatorKey::Wait(time) => self.locating.wait = time,
+            LocatorKey::Cache(time) => self.cache = time,
+            LocatorKey::Threads(count) => self.threads = Some(count),
+            LocatorKey::Batch(count) => self.batch = count,
+            LocatorKey::Xattr(value) => self.xattr = Some(xattr(&value)?),
+            LocatorKey::Host(rule) => self.host_rule = Some(host_rule(&rule)?),
+            LocatorKey::Failure(rule) => self.retries_after_failure = Some(retries_after_failure(&rule)?),
+            LocatorKey::LocateRemoves(is_on) => self.locating.removes = is_on,
 
-            "tape_wait_ms" => tapes.wait = millis(value, 0, DAY_MS)?,
-            "tape_wait_most" => tapes.wait_most = parse_number(value, 1, 1 << 30)? as u32,
-            "tape_max_ms" => tapes.max = millis(value, 0, DAY_MS)?,
-            "tapes_per_mover" => tapes.per_mover = parse_number(value, 0, 1 << 20)? as u32,
-            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+            LocatorKey::TapeWait(time) => tapes.wait = time,
+            LocatorKey::TapeWaitMost(count) => tapes.wait_most = count,
+            LocatorKey::TapeMax(time) => tapes.max = time,
+            LocatorKey::TapesPerMover(count) => tapes.per_mover = count,
         }
-        self.last_key_needing_locator = Some(key);
+        self.last_key_needing_locator = Some(name);
         Ok(())
     }
 
@@ -115,10 +137,10 @@ impl LocatorKeys {
         });
 
         let settings = LocatorSettings {
-            timeout: self.timeout.unwrap_or(Duration::from_secs(30)),
+            timeout: self.timeout,
             threads: self.threads.unwrap_or(if is_phobos { 1 } else { 4 }),
-            batch: self.batch.unwrap_or(100),
-            cache: self.cache.unwrap_or(Duration::from_secs(60)),
+            batch: self.batch,
+            cache: self.cache,
             xattr: self.xattr.or(if is_phobos { Some("trusted.hsm_fuid".to_owned()) } else { None }),
             means: kind,
         };
@@ -176,7 +198,13 @@ fn xattr(value: &str) -> Result<String, ValueError> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_config::KeySet;
+
     use super::*;
+
+    fn set(keys: &mut LocatorKeys, name: &'static str, value: &str) -> Result<(), ValueError> {
+        keys.set(LocatorKey::parse(name, value).unwrap()?, name)
+    }
 
     fn take(
         lines: &[(&'static str, &str)],
@@ -184,7 +212,7 @@ mod tests {
         let mut keys = LocatorKeys::default();
         let errors = lines
             .iter()
-            .filter_map(|&(key, value)| keys.set(key, value).err().map(|error| error.to_string()))
+            .filter_map(|&(key, value)| set(&mut keys, key, value).err().map(|error| error.to_string()))
             .collect();
         let mut hsm = HsmConfig::default();
         let (settings, warnings) = keys.finish(&mut hsm);
@@ -200,7 +228,7 @@ mod tests {
         }
         let (_, _, warnings, _) = take(&[("tape_wait_ms", "5")]);
         assert!(warnings[0].contains("unless `locator` is set"), "{warnings:?}");
-        assert!(matches!(LocatorKeys::default().set("port", "1"), Err(ValueError::UnknownKey(_))));
+        assert!(LocatorKey::parse("port", "1").is_none());
     }
 
     #[test]

@@ -21,6 +21,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_config::defaults;
 use coordinatool_hsm_core::adoption::{AdoptableRequests, Departures};
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconciled};
@@ -68,8 +69,8 @@ impl Default for Settings {
     fn default() -> Self {
         Self {
             command: Vec::new(),
-            interval: Duration::from_secs(3600),
-            timeout: Duration::from_secs(300),
+            interval: defaults::reconcile_interval_sec(),
+            timeout: defaults::reconcile_timeout_sec(),
             adopt: AdoptionScope::Own,
         }
     }

@@ -2,8 +2,8 @@
 
 use std::path::PathBuf;
 
-use coordinatool_base::config::parse_number;
-use coordinatool_base::size;
+use coordinatool_config::defaults;
+use coordinatool_config::keys::RestoreAheadKey;
 use coordinatool_hsm_core::restore_ahead::Pace;
 
 use crate::config::ValueError;
@@ -25,7 +25,7 @@ pub enum Grouping {
 }
 
 /// Settings of restore-ahead.
-#[derive(Debug, Clone, PartialEq, Eq, Default)]
+#[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Settings {
     /// `None` disables restore-ahead.
     pub grouping: Option<Grouping>,
@@ -33,17 +33,26 @@ pub struct Settings {
     pub pace: Pace,
 }
 
+impl Default for Settings {
+    fn default() -> Self {
+        let pace = Pace {
+            after: defaults::restore_ahead_after(),
+            requests: defaults::restore_ahead_requests(),
+            bytes: defaults::restore_ahead_bytes(),
+            full: defaults::restore_ahead_full(),
+        };
+        Self { grouping: None, pace }
+    }
+}
+
 impl Settings {
-    /// Parses a restore-ahead key.
-    pub(crate) fn set(&mut self, key: &str, value: &str) -> Result<(), ValueError> {
-        let pace = &mut self.pace;
+    pub(crate) fn set(&mut self, key: RestoreAheadKey) -> Result<(), ValueError> {
         match key {
-            "restore_ahead" => self.grouping = grouping(value)?,
-            "restore_ahead_after" => pace.after = parse_number(value, 1, 1000)? as usize,
-            "restore_ahead_requests" => pace.requests = parse_number(value, 1, 1000)? as usize,
-            "restore_ahead_bytes" => pace.bytes = size::parse(value)?,
-            "restore_ahead_full" => pace.full = parse_number(value.trim_end_matches('%'), 1, 100)? as u8,
-            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+            RestoreAheadKey::Grouping(value) => self.grouping = grouping(&value)?,
+            RestoreAheadKey::After(count) => self.pace.after = count,
+            RestoreAheadKey::Requests(count) => self.pace.requests = count,
+            RestoreAheadKey::Bytes(bytes) => self.pace.bytes = bytes,
+            RestoreAheadKey::Full(percent) => self.pace.full = percent,
         }
         Ok(())
     }

@@ -260,7 +260,7 @@ fn listen_hosts(settings: &Settings) -> Result<String, ListenError> {
              reach. To serve movers on other hosts, set `host` to a name or address of this host. Do so in \
              {}, both here and on the movers",
             settings.host,
-            config::DEFAULT_PATH
+            coordinatool_config::DEFAULT_PATH
         );
     }
     Ok(hosts)

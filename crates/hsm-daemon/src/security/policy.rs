@@ -5,6 +5,7 @@ use std::fmt;
 
 use coordinatool_base::config::Permission;
 use coordinatool_base::host_name::short_name;
+use coordinatool_config::defaults;
 use coordinatool_hsm_protocol::message::{Message, Reply};
 use coordinatool_http::access::Access;
 use coordinatool_tls::pki::{Peer, Role};
@@ -61,9 +62,9 @@ impl Default for Policy {
         Self {
             plain: Access::Admin,
             roles: BTreeMap::new(),
-            bind_ids: true,
+            bind_ids: defaults::bind_ids(),
             keys: BTreeMap::new(),
-            web: Permission::Read,
+            web: defaults::web(),
         }
     }
 }

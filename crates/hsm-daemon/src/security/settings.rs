@@ -2,16 +2,17 @@
 
 use std::path::{Path, PathBuf};
 
-use coordinatool_base::config::address::parse_listen_address;
-use coordinatool_base::config::{Problem, parse_port, parse_switch};
+use coordinatool_base::config::{Problem, parse_port};
 use coordinatool_base::sockets::DIRECTORY;
+use coordinatool_config::defaults;
+use coordinatool_config::keys::{AccessKey, LocalSocketKey, TlsKey};
 use coordinatool_http::access::Access;
-use coordinatool_tls::mover::{DEFAULT_TLS_PORT, PREFIX};
+use coordinatool_tls::mover::PREFIX;
 use coordinatool_tls::pki::Paths;
 
 use super::credentials::Sources;
 use super::policy::Policy;
-use crate::config::{ValueError, movers, values};
+use crate::config::{ValueError, movers};
 use crate::reconcile::observers::{Address, parse_addresses};
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -54,6 +55,13 @@ pub struct LocalSocket {
 }
 
 impl LocalSocket {
+    pub(crate) fn set(&mut self, key: LocalSocketKey) {
+        match key {
+            LocalSocketKey::Path(None) => self.off = true,
+            LocalSocketKey::Path(path) => (self.off, self.path) = (false, path),
+        }
+    }
+
     /// Returns the socket path for a file system, or `None` if the socket is disabled.
     pub fn place(&self, fsname: &str) -> Option<PathBuf> {
         if self.off {
@@ -66,16 +74,16 @@ impl LocalSocket {
 impl Default for SecuritySettings {
     fn default() -> Self {
         Self {
-            tls: false,
-            tls_port: DEFAULT_TLS_PORT.to_owned(),
+            tls: defaults::tls(),
+            tls_port: defaults::tls_port(),
             ca: None,
             certificate: None,
             key: None,
             psk: [None, None, None],
-            plain: true,
+            plain: defaults::plain(),
             local: LocalSocket::default(),
-            api_listen: None,
-            user_listen: None,
+            api_listen: defaults::api_listen(),
+            user_listen: defaults::user_listen(),
             policy: Policy::default(),
             observers: Vec::new(),
             tls_origin: String::new(),
@@ -92,37 +100,34 @@ const READ_ONLY_PSK: usize = 2;
 const PSK_ACCESS: [Access; 3] = [Access::Mover, Access::Admin, Access::ReadOnly];
 
 impl SecuritySettings {
-    /// Parses a configuration key for TLS, roles or the local socket. `place` is where the key was set, and
-    /// is kept for the messages of `problems`.
-    pub(crate) fn set_key(&mut self, key: &str, value: &str, place: &str) -> Result<(), ValueError> {
+    /// `place` is where the key was set, and is kept for the messages of `problems`.
+    pub(crate) fn set_tls_key(&mut self, key: TlsKey, place: &str) -> Result<(), ValueError> {
         match key {
-            "tls" => {
-                self.tls = parse_switch(value)?;
-                self.tls_origin = place.to_owned();
-            }
-            "plain" => {
-                self.plain = parse_switch(value)?;
-                self.plain_origin = place.to_owned();
-            }
-            "tls_port" => self.tls_port = parse_port(value)?,
-            "api_listen" => self.api_listen = parse_listen_address(value)?,
-            "user_listen" => self.user_listen = parse_listen_address(value)?,
-            "observers" => self.observers = parse_addresses(value)?,
-            "local_socket" => self.set_local_socket(value)?,
-            "local_group" => self.local.group = if value.is_empty() { None } else { Some(value.to_owned()) },
+            TlsKey::Enabled(is_on) => (self.tls, self.tls_origin) = (is_on, place.to_owned()),
+            TlsKey::Port(port) => self.tls_port = parse_port(&port)?,
+            TlsKey::Ca(path) => self.ca = path,
+            TlsKey::Certificate(path) => self.certificate = path,
+            TlsKey::PrivateKey(path) => self.key = path,
+            TlsKey::MoverPsk(path) => self.psk[MOVER_PSK] = path,
+            TlsKey::AdminPsk(path) => self.psk[ADMIN_PSK] = path,
+            TlsKey::ReadOnlyPsk(path) => self.psk[READ_ONLY_PSK] = path,
+        }
+        Ok(())
+    }
 
-            "tls_ca" => self.ca = optional_path(value)?,
-            "tls_cert" => self.certificate = optional_path(value)?,
-            "tls_key" => self.key = optional_path(value)?,
-            "psk_file" => self.psk[MOVER_PSK] = optional_path(value)?,
-            "psk_admin_file" => self.psk[ADMIN_PSK] = optional_path(value)?,
-            "psk_read_only_file" => self.psk[READ_ONLY_PSK] = optional_path(value)?,
+    /// Like [`Self::set_tls_key`], for the other ports and the roles.
+    pub(crate) fn set_access_key(&mut self, key: AccessKey, place: &str) -> Result<(), ValueError> {
+        match key {
+            AccessKey::Plain(is_on) => (self.plain, self.plain_origin) = (is_on, place.to_owned()),
+            AccessKey::ApiListen(address) => self.api_listen = address,
+            AccessKey::UserListen(address) => self.user_listen = address,
+            AccessKey::Observers(list) => self.observers = parse_addresses(&list)?,
+            AccessKey::LocalGroup(group) => self.local.group = group,
 
-            "bind_ids" => self.policy.bind_ids = parse_switch(value)?,
-            "plain_role" => self.policy.plain = value.parse()?,
-            "web" => self.policy.web = value.parse()?,
-            "role" => self.add_role(value)?,
-            _ => return Err(ValueError::UnknownKey(key.to_owned())),
+            AccessKey::BindIds(is_on) => self.policy.bind_ids = is_on,
+            AccessKey::PlainRole(role) => self.policy.plain = role.parse()?,
+            AccessKey::Web(permission) => self.policy.web = permission,
+            AccessKey::Role(value) => self.add_role(&value)?,
         }
         Ok(())
     }
@@ -146,18 +151,6 @@ impl SecuritySettings {
                 return Err(ValueError::ConflictingRole(name));
             }
         }
-        Ok(())
-    }
-
-    fn set_local_socket(&mut self, value: &str) -> Result<(), ValueError> {
-        self.local.off = value.eq_ignore_ascii_case("off");
-        if self.local.off {
-            return Ok(());
-        }
-        if !value.starts_with('/') {
-            return Err(ValueError::neither(value, "an absolute path", "`off`"));
-        }
-        self.local.path = Some(PathBuf::from(value));
         Ok(())
     }
 
@@ -227,12 +220,6 @@ impl SecuritySettings {
             key: self.key.clone()?,
         })
     }
-}
-
-/// Parses an absolute path. An empty value means none, so that an environment variable can unset a path from
-/// the file.
-fn optional_path(value: &str) -> Result<Option<PathBuf>, ValueError> {
-    if value.is_empty() { Ok(None) } else { values::absolute(value).map(Some) }
 }
 
 #[cfg(test)]

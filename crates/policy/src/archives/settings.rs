@@ -1,13 +1,17 @@
 //! Reads the mover's `destination` lines from coordinatool.conf.
 
 use std::collections::BTreeSet;
-use std::io::ErrorKind;
-use std::path::{Path, PathBuf};
+use std::ffi::OsString;
+use std::io;
+use std::path::Path;
 
 use coordinatool_archive::posix;
-use coordinatool_base::config::{CONF_ENV, DEFAULT_PATH, LineKind, decode, keys, lines};
+use coordinatool_base::config::Setting;
 use coordinatool_base::error::{Context, Result};
-use coordinatool_destinations::{Locations, Setting, configured_archives, configured_old_locations};
+use coordinatool_config::keys::ArchiveKey;
+use coordinatool_config::programs::PolicyEngineSetting;
+use coordinatool_config::{Assignment, ConfigFile, Sources, apply_until_error, load};
+use coordinatool_destinations::{Locations, configured_archives, configured_old_locations};
 use coordinatool_system::files::read_whole;
 
 const MAX_CONFIG_BYTES: u64 = 16 << 20;
@@ -18,52 +22,50 @@ pub(super) struct Settings {
     pub first_invalid_line: Option<String>,
 }
 
-impl Settings {
-    pub(super) fn load() -> Result<Self> {
-        let custom_path = std::env::var_os(CONF_ENV).map(PathBuf::from);
-        let path = custom_path.as_deref().unwrap_or(Path::new(DEFAULT_PATH));
-        let is_optional = custom_path.is_none() && !path.is_symlink();
-        match read_whole(path, MAX_CONFIG_BYTES) {
-            Ok(text) => Self::parse(path, &text),
-            Err(error) if error.kind() == ErrorKind::NotFound && is_optional => Self::parse(path, b""),
-            Err(error) => {
-                Err(error).with_context(|| format!("cannot read the destinations in {}", path.display()))
-            }
-        }
+/// The real environment and files.
+struct EngineSources;
+
+impl Sources for EngineSources {
+    fn env(&self, name: &str) -> Option<OsString> {
+        std::env::var_os(name)
     }
 
-    /// Reads only `destination`, `old_destination` and `archive_format`. An unknown key or a line that is not
-    /// text is no error, but the first one is kept in `first_invalid_line`. `path` is only for messages.
-    fn parse(path: &Path, text: &[u8]) -> Result<Self> {
+    fn file(&self, path: &Path) -> io::Result<Vec<u8>> {
+        match read_whole(path, MAX_CONFIG_BYTES) {
+            // A link shows that the site has a configuration, so this must not count as a missing default file.
+            Err(error) if error.kind() == io::ErrorKind::NotFound && path.is_symlink() => {
+                Err(io::Error::other(error))
+            }
+            result => result,
+        }
+    }
+}
+
+impl Settings {
+    pub(super) fn load() -> Result<Self> {
+        Self::read(&ConfigFile::choose(None, &EngineSources), &EngineSources)
+    }
+
+    /// An unknown key or a line that is not text is no error, but the first one is kept in
+    /// `first_invalid_line`.
+    fn read(file: &ConfigFile, sources: &dyn Sources) -> Result<Self> {
         let mut destinations = Vec::new();
         let mut old_destinations = Vec::new();
         let mut posix = posix::Options::default();
-        let mut first_invalid_line = None;
-
-        // `key` is `None` for an unknown key.
-        for line in lines(&decode(text)) {
-            let file_and_line = format!("{}:{}", path.display(), line.number);
-            let (key, value) = match line.kind {
-                LineKind::Pair { key, value } => (keys::find(key), value),
-                LineKind::Bare { key } => (keys::find(key), ""),
-                LineKind::NotText => (None, ""),
-            };
-
-            match key.map(|key| key.name) {
-                Some("destination") => {
-                    destinations.push(Setting { place: file_and_line, value: value.to_owned() })
-                }
-                Some("old_destination") => {
-                    old_destinations.push(Setting { place: file_and_line, value: value.to_owned() })
-                }
-                Some("archive_format") => {
-                    posix.format = Some(value.parse().context(file_and_line)?);
-                }
-                // The HSM daemon and the movers validate the other keys.
-                Some(_) => {}
-                None => first_invalid_line = first_invalid_line.or(Some(file_and_line)),
+        let mut set = |PolicyEngineSetting::Archive(key), assignment: &Assignment| {
+            let place = assignment.place.clone();
+            match key {
+                ArchiveKey::Destination(value) => destinations.push(Setting { place, value }),
+                ArchiveKey::OldDestination(value) => old_destinations.push(Setting { place, value }),
+                ArchiveKey::Format(format) => posix.format = Some(format.parse()?),
             }
-        }
+            Ok(())
+        };
+
+        let mut skipped_lines = Vec::new();
+        apply_until_error(load(file, sources), &mut set, &mut |warning| skipped_lines.push(warning.place))
+            .context("cannot read the destinations")?;
+        let first_invalid_line = skipped_lines.into_iter().next();
 
         // Unlike a mover, the engine can run without destinations, beside another copytool.
         let archives = if destinations.is_empty() {
@@ -82,10 +84,23 @@ impl Settings {
 mod tests {
     use super::*;
 
+    struct OneFile<'a>(&'a str);
+
+    impl Sources for OneFile<'_> {
+        fn env(&self, _: &str) -> Option<OsString> {
+            None
+        }
+
+        fn file(&self, _: &Path) -> io::Result<Vec<u8>> {
+            Ok(self.0.into())
+        }
+    }
+
     #[test]
     fn a_faulty_line_is_never_taken_for_the_absence_of_destinations() {
         let parse = |text: &str| {
-            let settings = Settings::parse(Path::new("conf"), text.as_bytes()).ok()?;
+            let file = ConfigFile { path: "conf".into(), is_default: false };
+            let settings = Settings::read(&file, &OneFile(text)).ok()?;
             Some((settings.locations.archives.len(), settings.first_invalid_line))
         };
         assert_eq!(parse("host mds1\n"), Some((0, None)));

@@ -1,6 +1,6 @@
 //! Writes the configuration files of coordinatool's own programs.
 
-use coordinatool_base::config::DEFAULT_PATH;
+use coordinatool_config::DEFAULT_PATH;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
 use coordinatool_yaml::{Key, Node};
 

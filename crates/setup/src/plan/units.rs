@@ -2,7 +2,7 @@
 //!
 //! coordinatool's programs read changed certificates by themselves, so most units do not depend on them.
 
-use coordinatool_base::config::{KEYS, Owner};
+use coordinatool_config::{KEYS, Owner};
 use coordinatool_yaml::{Key, Node};
 
 use super::certificates::Purpose;

@@ -2,7 +2,7 @@
 
 use std::path::Path;
 
-use coordinatool_base::config::KEYS as HSM_KEYS;
+use coordinatool_config::KEYS as HSM_KEYS;
 use coordinatool_ha_model::config::{Problem, may_be_secret};
 use coordinatool_yaml::{Key, Node};
 
