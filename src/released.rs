@@ -720,13 +720,13 @@ pub mod shim {
 pub mod sim {
     pub mod cli { pub use coordinatool_sim::cli::{check_ha_seed, check_jobs_seed, check_seed, main}; }
     pub mod ha {
-        pub use coordinatool_sim::ha::{Report, run};
-        pub mod jobs { pub use coordinatool_sim::ha::jobs::{Report, run}; }
+        pub use coordinatool_sim_ha::{Report, run};
+        pub mod jobs { pub use coordinatool_sim_ha::jobs::{Report, run}; }
     }
-    pub mod hsm { pub use coordinatool_sim::hsm::{Options, Report, run}; }
-    pub mod network { pub use coordinatool_sim::network::{Arrival, End, LinkId, Network}; }
-    pub mod rng { pub use coordinatool_sim::rng::Rng; }
-    pub mod seeds { pub use coordinatool_sim::seeds::Seeds; }
+    pub mod hsm { pub use coordinatool_sim_hsm::hsm::{Options, Report, run}; }
+    pub mod network { pub use coordinatool_sim_common::network::{Arrival, End, LinkId, Network}; }
+    pub mod rng { pub use coordinatool_sim_common::rng::Rng; }
+    pub mod seeds { pub use coordinatool_sim_common::seeds::Seeds; }
 }
 
 #[cfg(any(feature = "hsm-daemon", feature = "sim"))]

@@ -1,6 +1,6 @@
 //! `cargo xtask sim`: runs the simulators.
 //!
-//! Without `--full`, it runs the tests in `crates/sim/tests/seeds`. With `--full`, each simulator runs two ranges of
+//! Without `--full`, it runs the tests of the crates `sim-*`. With `--full`, each simulator runs two ranges of
 //! seeds in an optimized build:
 //!
 //! - The fixed seeds show that the behavior has not changed, that each fault has an effect and that each check is
@@ -21,7 +21,7 @@ struct FullRun {
     simulator: &'static str,
     /// The simulator has the option `--lustre`.
     models_hsm: bool,
-    /// The fixed seeds are 1 to this number. It must be at least `long_run_seeds` in `crates/sim/src/simulator.rs`.
+    /// The fixed seeds are 1 to this number. It must be at least `long_run_seeds`.
     fixed_seeds: u64,
     fingerprint: &'static str,
     new_seeds: u64,
@@ -98,7 +98,7 @@ pub fn run(mut args: Args) -> Result {
 fn run_tests(names: &[String]) -> Result {
     // The name of each test starts with the name of its simulator.
     let filters = names.iter().map(|name| format!("::{name}_"));
-    cargo("test --package coordinatool-sim --test seeds --").args(filters).run()
+    cargo("test --package coordinatool-sim-* --lib --").args(filters).run()
 }
 
 fn run_full(names: &[String]) -> Result {

@@ -4,17 +4,20 @@ use std::io::Write;
 use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
+use coordinatool_sim_archive::ARCHIVE;
+use coordinatool_sim_common::lustre_version::LustreVersion;
+use coordinatool_sim_common::seeds::Seeds;
+use coordinatool_sim_common::simulator::{Counters, Repeat, Simulator, Summary};
+use coordinatool_sim_ha::jobs::{self, JOBS};
+use coordinatool_sim_ha::{self as ha, HA};
+use coordinatool_sim_hsm::failover::FAILOVER;
+use coordinatool_sim_hsm::hsm::{self, HSM};
+use coordinatool_sim_policy::policy::POLICY;
+use coordinatool_sim_policy::purge::PURGE;
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
 use tracing_subscriber::util::SubscriberInitExt;
-
-use super::lustre_version::LustreVersion;
-use super::seeds::Seeds;
-use super::simulator::{
-    ARCHIVE, Counters, FAILOVER, HA, HSM, JOBS, POLICY, PURGE, Repeat, Simulator, Summary,
-};
-use super::{failover, ha, hsm, policy};
 
 /// Simulate whole systems on virtual time and check their invariants
 #[derive(Debug, Parser)]
@@ -185,14 +188,6 @@ fn find_errors<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs, summary: 
     errors
 }
 
-/// Runs one seed of the failover simulator, and repeats it unless `once` is set.
-///
-/// # Errors
-/// Returns the violated invariant, or an error if the two runs differ.
-pub fn check_failover_seed(seed: u64, trace: bool, once: bool) -> Result<failover::Report, String> {
-    check(&FAILOVER, seed, trace, once)
-}
-
 /// Runs one seed of the HA simulator, and repeats it unless `once` is set.
 ///
 /// # Errors
@@ -205,16 +200,8 @@ pub fn check_ha_seed(seed: u64, trace: bool, once: bool) -> Result<ha::Report, S
 ///
 /// # Errors
 /// Returns the violated invariant, or an error if the two runs differ.
-pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<ha::jobs::Report, String> {
+pub fn check_jobs_seed(seed: u64, trace: bool, once: bool) -> Result<jobs::Report, String> {
     check(&JOBS, seed, trace, once)
-}
-
-/// Runs one seed of the policy simulator, and repeats it unless `once` is set.
-///
-/// # Errors
-/// Returns the violated invariant, or an error if the two runs differ.
-pub fn check_policy_seed(seed: u64, trace: bool, once: bool) -> Result<policy::Report, String> {
-    check(&POLICY, seed, trace, once)
 }
 
 /// Runs one seed of the HSM simulator, and repeats it unless `once` is set.

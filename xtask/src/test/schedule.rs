@@ -38,7 +38,6 @@ const LOADS: &[(&str, Load)] = &[
     ("lustre_sim::mdt_", Load::Computing),
     ("page::false_alarms::", Load::Computing),
     ("properties::", Load::Computing),
-    ("seeds::", Load::Computing),
     ("ha::managers::etcd_faults::a_standby_detaches", Load::Heavy),
     ("page::accessibility::", Load::Heavy),
     ("page::actions::", Load::Heavy),

@@ -1,0 +1,57 @@
+//! The archive simulator: movers, users and administrators on one Lustre file system with one or two
+//! destinations.
+//!
+//! It runs the shipped archive, references, trash and rebind. Lustre, the destinations and the mover's
+//! workers are models, and each model names the files that it follows.
+
+mod administrator;
+mod bucket;
+mod calls;
+mod checker;
+mod checks;
+mod cold;
+mod destination;
+mod directory;
+mod faults;
+mod lustre;
+mod mover;
+mod other_tools;
+mod report;
+mod scenario;
+mod storage;
+mod users;
+mod world;
+
+pub(crate) use checks::Check;
+use coordinatool_sim_common::lustre_version::LustreVersion;
+use coordinatool_sim_common::simulator::Simulator;
+pub use report::Report;
+
+pub const ARCHIVE: Simulator<Report> = Simulator {
+    name: "archive",
+    long_run_seeds: 2000,
+    lustre: Some(LustreVersion::V2_15),
+    run,
+    take_coverage: Check::take_coverage,
+};
+
+/// Runs one seed, and finally restores all files. `trace` prints every event.
+///
+/// # Errors
+/// Returns the invariant that was violated.
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+    world::Site::new(seed, lustre, trace).run()
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn archive_restores_only_the_right_bytes_and_keeps_each_needed_copy() {
+        let total = ARCHIVE.short_run(300);
+        let counts =
+            [total.restores_from_trash, total.repairs, total.rebinds, total.deleted, total.late_calls];
+        assert!(!counts.contains(&0), "the faults had no effect");
+    }
+}

@@ -1,0 +1,282 @@
+//! Connects the MDT model to the users and the daemons, and models the adoption of requests from its listing.
+
+use std::collections::BTreeMap;
+
+use coordinatool_hsm_core::{Effect, Event, OperatorCommandId};
+use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
+use coordinatool_lustre::feed::Feed;
+use coordinatool_sim_common::rng::Rng;
+use lustre_sim::mdt::{
+    self, Action, Answer, Call, ClientId, Cred, Errno, FileSystem, FsConfig, FsEvent, NewFile, Outcome,
+    Params, RecordStatus, StateSet, Time, UserRequest,
+};
+use lustreapi_sys::Fid;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
+use lustreapi_sys::hal::ActionList;
+use lustreapi_sys::kuc::{self, Frame};
+
+use super::daemon::name_of;
+use super::scenario::{FSNAME, MILLI, SECOND, Scenario};
+use super::term::{Phase, TermTask};
+use super::world::{START_WALL, Step, Task, World};
+use crate::hsm::{answer_of, end_of, mdt_call};
+use crate::stale_pipe::StalePipe;
+
+/// The id of the users' Lustre client. The client of each daemon uses the daemon's node number as its id.
+const USERS: ClientId = ClientId(100);
+pub const MOVERS: ClientId = ClientId(101);
+
+pub struct Lustre {
+    pub fs: FileSystem,
+    effects: Vec<mdt::Effect>,
+    files: Vec<UserFile>,
+    /// The pipes that killed daemons have left, by node.
+    pub stale_pipes: BTreeMap<usize, StalePipe>,
+    rng: Rng,
+}
+
+struct UserFile {
+    fid: Fid,
+    /// The user's last request, and the number of earlier entries in the ledger.
+    request: Option<(Action, usize)>,
+}
+
+fn time(now: u64) -> Time {
+    Time { mono: now, wall: START_WALL + (now / SECOND) as i64 }
+}
+
+fn client_of(node: usize) -> ClientId {
+    ClientId(node as u32)
+}
+
+impl Lustre {
+    pub fn new(seed: u64, scenario: &Scenario) -> Self {
+        let params = Params { max_requests: 100, loop_period: 1, ..Params::default() };
+        let behaviour = scenario.lustre.behaviour();
+        let mut fs = FileSystem::new(FsConfig { mdts: 1, params, behaviour, ..FsConfig::default() }, time(0));
+        let mut effects = Vec::new();
+        let daemons = (0..scenario.daemons).map(|node| (client_of(node), name_of(node)));
+        for (client, uuid) in daemons.chain([(USERS, "users".to_owned()), (MOVERS, "movers".to_owned())]) {
+            fs.handle(time(0), FsEvent::Mount { client, uuid }, &mut effects);
+        }
+        Self {
+            fs,
+            effects,
+            files: Vec::new(),
+            stale_pipes: BTreeMap::new(),
+            rng: Rng::stream(seed, "failover pipes"),
+        }
+    }
+}
+
+impl World {
+    /// Creates a file, which may already have an archived copy.
+    pub fn create_file(&mut self, is_archived: bool) {
+        let Ok(Answer::Fid(fid)) = self.call(USERS, Call::Create { mdt: 0, file: NewFile::default() }) else {
+            unreachable!("the MDT creates a file for root");
+        };
+        if is_archived {
+            let set = StateSet { set: u64::from(HS_EXISTS | HS_ARCHIVED), clear: 0, archive_id: Some(1) };
+            assert!(self.call(USERS, Call::StateSet { fid, set }).is_ok(), "root may set a file's state");
+        }
+        self.lustre.files.push(UserFile { fid, request: None });
+    }
+
+    /// Makes a call that the MDT answers at once.
+    pub fn call(&mut self, client: ClientId, call: Call) -> Result<Answer, Errno> {
+        let Lustre { fs, effects, .. } = &mut self.lustre;
+        let result = fs.call(time(self.now), client, &Cred::root(), call, effects);
+        self.deliver_lists();
+        result.unwrap_or_else(|| unreachable!("the simulator makes no blocking calls"))
+    }
+
+    pub fn tick_mdt(&mut self) {
+        self.lustre.fs.handle(time(self.now), FsEvent::Tick, &mut self.lustre.effects);
+        self.deliver_lists();
+    }
+
+    /// Writes the MDT's action lists to the daemons' pipes. A list is lost if its term ends before reading
+    /// it.
+    fn deliver_lists(&mut self) {
+        while let Some(effect) = self.lustre.effects.pop() {
+            let mdt::Effect::Deliver { delivery, client, frame } = effect else { continue };
+            let node = &self.nodes[client.0 as usize];
+            let stale_pipe = self.lustre.stale_pipes.get(&(client.0 as usize)).copied();
+            if stale_pipe.is_none()
+                && let Some(term) = node.term()
+                && let Ok(Some((Frame::ActionList(list), _))) = kuc::next_frame(&frame)
+                && let Ok(list) = ActionList::parse(list)
+            {
+                let items = list.items.iter().filter_map(|item| ActionItem::from_list(&list, item)).collect();
+                let task = Task::Term(term.id, TermTask::Feed(Box::new(Event::Lustre { items })));
+                self.at(node.lustre_cut_until.max(self.now) + MILLI, task);
+            }
+            let outcome = match stale_pipe {
+                Some(StalePipe::Closed) => Outcome::Failed(Errno::PIPE),
+                Some(StalePipe::Discarding) | None => Outcome::Accepted,
+            };
+            let event = FsEvent::Delivered { delivery, outcome };
+            self.lustre.fs.handle(time(self.now), event, &mut self.lustre.effects);
+        }
+    }
+
+    pub fn register(&mut self, node: usize) {
+        self.end_stale_registration(node);
+        let result = self.call(client_of(node), Call::Register { receiver: 1, archives: Vec::new() });
+        assert!(result.is_ok(), "the MDT accepts a registration: {result:?}");
+    }
+
+    pub fn unregister(&mut self, node: usize) {
+        // This call cannot fail.
+        let _ = self.call(client_of(node), Call::Unregister { receiver: 1 });
+    }
+
+    /// Ends the registration of a dead process, or leaves it in place as the released versions of Lustre do.
+    pub fn close_pipe(&mut self, node: usize) {
+        if self.lustre.fs.behaviour().close_deregisters {
+            return self.unregister(node);
+        }
+
+        // With several MDTs, only the first that finds the pipe closed gets an error, and the lists of the
+        // others are discarded. This simulator has one MDT, so it chooses one of the two cases at random.
+        let pipe = if self.lustre.rng.one_in(2) { StalePipe::Closed } else { StalePipe::Discarding };
+        self.lustre.stale_pipes.entry(node).or_insert(pipe);
+    }
+
+    /// Ends the registration that a killed process has left on a node's mount, as `daemon/failover.rs` does.
+    pub fn end_stale_registration(&mut self, node: usize) {
+        if self.lustre.stale_pipes.remove(&node).is_some() {
+            self.unregister(node);
+        }
+    }
+
+    /// Carries out an effect of a coordinator other than a message. Calls block while the MDT is unreachable.
+    pub fn call_for_term(&mut self, node: usize, effect: Effect) -> Step {
+        let Some(id) = self.nodes[node].term().map(|term| term.id) else { return Ok(()) };
+        let reachable_at = self.nodes[node].lustre_cut_until;
+        if reachable_at > self.now {
+            self.at(reachable_at, Task::Term(id, TermTask::Call(Box::new(effect))));
+            return Ok(());
+        }
+        let event = match effect {
+            Effect::AskLustre(call) => {
+                let file = self.lustre.files.iter().find(|file| file.fid == call.fid());
+                let is_wanted = file.is_some_and(|file| matches!(file.request, Some((Action::Remove, _))));
+                self.checker.check_not_resubmitted(&call, is_wanted)?;
+
+                Event::LustreAnswered(answer_of(&call, self.call(client_of(node), mdt_call(&call))))
+            }
+            Effect::EndAtLustre { item, errno } => {
+                let result = self.call(client_of(node), Call::CopyEnd(end_of(&item, item.fid, errno, 0)));
+                Event::LustreEnded {
+                    key: item.key(),
+                    errno: result.map_or_else(|errno| errno.0.into(), |_| 0),
+                }
+            }
+            Effect::Operator { .. } => return Ok(()),
+            other => return Err(format!("unexpected effect from daemon{node}: {other:?}").into()),
+        };
+        let delay = self.rng.below(2 * MILLI);
+        self.after(delay, Task::Term(id, TermTask::Feed(Box::new(event))));
+        Ok(())
+    }
+
+    /// Reconciles with `active_requests` if it has a request that the term lacks.
+    ///
+    /// As in `hsm-daemon/src/reconcile/adoption.rs`, a term first adopts only the archives and restores of
+    /// its predecessors. After `settle_ms` it adopts all requests.
+    pub fn reconcile(&mut self, node: usize) -> Step {
+        let state = &self.nodes[node];
+        if self.now < state.lustre_cut_until {
+            return Ok(());
+        }
+        let Some(term) = state.term() else { return Ok(()) };
+        let Phase::Serving { since } = term.phase else { return Ok(()) };
+
+        // Skip the listing unless there is something to adopt.
+        let is_known = |record: &mdt::Record| {
+            term.queue.requests.contains_key(&RequestKey { cookie: record.cookie, fid: record.fid })
+        };
+        if self.lustre.fs.mdts().iter().flat_map(mdt::Mdt::running).all(|running| is_known(&running.record)) {
+            return Ok(());
+        }
+
+        let text =
+            self.lustre.fs.get_param("mdt.*.hsm.active_requests").map_err(|errno| errno.to_string())?;
+        let mut feed = Feed::new(FSNAME);
+        let adopt = Adopt::Agent(name_of(node).into());
+        let mut steps = vec![Reconcile::Begin(Listing { source: String::new(), all_mdts: true, adopt })];
+        steps.extend(feed.push(text.as_bytes()));
+        steps.extend(feed.finish().0);
+
+        // The coordinator adopts only requests whose agent is empty, so clear the agent of each request that
+        // may be adopted now.
+        let is_settled = self.now >= since + self.scenario.settle;
+        for step in &mut steps {
+            let Reconcile::Part(records) = step else { continue };
+            for record in records {
+                let is_early = record.item.action != action::Action::Remove
+                    && term.elected.predecessors.iter().any(|daemon| daemon.name == *record.agent);
+                record.agent = if is_settled || is_early { "" } else { "(withheld)" }.into();
+            }
+        }
+
+        let ask = OperatorCommandId(self.now);
+        steps.into_iter().try_for_each(|step| self.feed(node, Event::Reconcile { ask, step }))
+    }
+
+    /// Submits a user's next request once the previous one has succeeded.
+    pub fn user(&mut self, number: usize) -> Step {
+        if self.faults_are_over() {
+            return Ok(());
+        }
+        let delay = self.rng.below(3 * SECOND);
+        self.after(delay, Task::User(number));
+
+        let file = &self.lustre.files[number];
+        let fid = file.fid;
+        let is_busy = self.lustre.fs.ledger().any(|entry| entry.fid == fid && !entry.status.is_final());
+        if is_busy || !self.is_satisfied(file) {
+            return Ok(());
+        }
+
+        let action = if !self.lustre.fs.file(fid).is_some_and(|file| file.has(HS_ARCHIVED)) {
+            Action::Archive
+        } else if self.rng.one_in(3) && self.call(USERS, Call::Release { fid }).is_ok() {
+            Action::Restore
+        } else {
+            Action::Remove
+        };
+
+        self.note(format_args!("user: {action:?} {fid}"));
+        self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
+        let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };
+        let result = self.call(USERS, Call::Request(request));
+        result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}").into())
+    }
+
+    /// Returns whether the user's last request, or a resubmission of it, has succeeded.
+    fn is_satisfied(&self, file: &UserFile) -> bool {
+        file.request.is_none_or(|(action, earlier)| {
+            let mut entries = self.lustre.fs.ledger().skip(earlier);
+            entries.any(|entry| {
+                (entry.fid, entry.action, entry.status) == (file.fid, action, RecordStatus::Succeed)
+            })
+        })
+    }
+
+    pub fn users_are_satisfied(&self) -> bool {
+        self.lustre.fs.ledger().all(|entry| entry.status.is_final())
+            && self.lustre.files.iter().all(|file| self.is_satisfied(file))
+    }
+
+    pub fn count_requests(&mut self) {
+        for entry in self.lustre.fs.ledger() {
+            self.report.requests += 1;
+            self.report.removes += u64::from(entry.action == Action::Remove);
+        }
+        let terms = self.nodes.iter().filter_map(|node| node.term());
+        self.report.adopted += terms.map(|term| term.core.counters().adopted).sum::<u64>();
+    }
+}

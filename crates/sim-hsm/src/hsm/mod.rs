@@ -1,0 +1,95 @@
+//! The HSM simulator: the daemon, movers, MDTs, store, network and users under injected faults.
+
+mod archives;
+mod checker;
+mod checks;
+mod cold_copies;
+mod copytool;
+mod daemon;
+mod data_safety;
+mod durable;
+mod exclusive;
+mod faults;
+mod file_order;
+mod holders;
+mod mdts;
+mod missing_copies;
+mod mover;
+mod operator;
+mod orders;
+mod orphans;
+mod quirks;
+mod redis;
+mod redis_outages;
+mod report;
+mod scenario;
+mod scheduling;
+#[cfg(test)]
+mod scripted;
+mod service;
+mod tasks;
+mod timeouts;
+mod users;
+mod world;
+
+pub(crate) use checks::Check;
+use coordinatool_sim_common::lustre_version::LustreVersion;
+use coordinatool_sim_common::simulator::Simulator;
+pub(crate) use copytool::{end_of, start_of};
+pub use report::Report;
+pub(crate) use service::{answer_of, mdt_call};
+
+pub const HSM: Simulator<Report> = Simulator {
+    name: "hsm",
+    // Many seeds are needed, because some checks apply only to the few that have no faults and no operator
+    // commands.
+    long_run_seeds: 2000,
+    lustre: Some(LustreVersion::V2_15),
+    run: run_on,
+    take_coverage: Check::take_coverage,
+};
+
+#[derive(Debug, Clone, Copy, Default)]
+pub struct Options {
+    /// Print every event.
+    pub trace: bool,
+}
+
+/// Like [`run_on`], with the default Lustre version.
+///
+/// # Errors
+/// Returns the invariant that was violated.
+pub fn run(seed: u64, options: Options) -> Result<Report, String> {
+    run_on(seed, LustreVersion::default(), options.trace)
+}
+
+/// Runs one seed until all requests have completed.
+///
+/// # Errors
+/// Returns the invariant that was violated.
+pub fn run_on(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+    world::World::new(seed, scenario::Scenario::generate(seed, lustre), trace)
+        .run()
+        .map_err(|violation| violation.to_string())
+}
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_sim_common::simulator::Repeat;
+
+    use super::*;
+
+    #[test]
+    fn hsm_requests_complete_and_none_runs_twice() {
+        let total = HSM.short_run(30);
+        assert!(total.requests > 0 && total.succeeded > 0, "the simulator did nothing");
+    }
+
+    #[test]
+    fn hsm_seeds_with_cold_copies_pass() {
+        for seed in (0..).filter(|&seed| cold_copies::has_cold_copies(seed)).take(10) {
+            let result = HSM.run_seed(seed, Repeat::Never, false);
+            assert!(result.is_ok(), "{result:?}\nto reproduce: {}", HSM.trace_command(seed));
+        }
+    }
+}

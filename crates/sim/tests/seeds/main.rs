@@ -1,5 +1,0 @@
-//! Runs a few seeds of each simulator. `cargo xtask sim --full` runs many more.
-
-mod archive;
-mod hsm;
-mod short_runs;
