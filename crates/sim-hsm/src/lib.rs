@@ -5,4 +5,5 @@
 
 pub mod failover;
 pub mod hsm;
+mod listing;
 mod stale_pipe;

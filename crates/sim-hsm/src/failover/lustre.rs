@@ -1,11 +1,10 @@
-//! Connects the MDT model to the users and the daemons, and models the adoption of requests from its listing.
+//! Connects the MDT model to the users and the daemons, and reconciles the daemons with its listing.
 
 use std::collections::BTreeMap;
 
+use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords, StoreOf};
 use coordinatool_hsm_core::{Effect, Event, OperatorCommandId};
-use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
-use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
-use coordinatool_lustre::feed::Feed;
+use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_sim_common::rng::Rng;
 use lustre_sim::mdt::{
     self, Action, Answer, Call, ClientId, Cred, Errno, FileSystem, FsConfig, FsEvent, NewFile, Outcome,
@@ -21,6 +20,7 @@ use super::scenario::{FSNAME, MILLI, SECOND, Scenario};
 use super::term::{Phase, TermTask};
 use super::world::{START_WALL, Step, Task, World};
 use crate::hsm::{answer_of, end_of, mdt_call};
+use crate::listing::reconcile_steps;
 use crate::stale_pipe::StalePipe;
 
 /// The id of the users' Lustre client. The client of each daemon uses the daemon's node number as its id.
@@ -183,9 +183,6 @@ impl World {
     }
 
     /// Reconciles with `active_requests` if it has a request that the term lacks.
-    ///
-    /// As in `hsm-daemon/src/reconcile/adoption.rs`, a term first adopts only the archives and restores of
-    /// its predecessors. After `settle_ms` it adopts all requests.
     pub fn reconcile(&mut self, node: usize) -> Step {
         let state = &self.nodes[node];
         if self.now < state.lustre_cut_until {
@@ -202,24 +199,28 @@ impl World {
             return Ok(());
         }
 
-        let text =
-            self.lustre.fs.get_param("mdt.*.hsm.active_requests").map_err(|errno| errno.to_string())?;
-        let mut feed = Feed::new(FSNAME);
-        let adopt = Adopt::Agent(name_of(node).into());
-        let mut steps = vec![Reconcile::Begin(Listing { source: String::new(), all_mdts: true, adopt })];
-        steps.extend(feed.push(text.as_bytes()));
-        steps.extend(feed.finish().0);
+        let read =
+            |list| self.lustre.fs.get_param(&format!("mdt.*.hsm.{list}")).map_err(|errno| errno.to_string());
+        let text = read("agents")? + &read("active_requests")?;
 
-        // The coordinator adopts only requests whose agent is empty, so clear the agent of each request that
-        // may be adopted now.
-        let is_settled = self.now >= since + self.scenario.settle;
-        for step in &mut steps {
-            let Reconcile::Part(records) = step else { continue };
-            for record in records {
-                let is_early = record.item.action != action::Action::Remove
-                    && term.elected.predecessors.iter().any(|daemon| daemon.name == *record.agent);
-                record.agent = if is_settled || is_early { "" } else { "(withheld)" }.into();
-            }
+        // The daemons of a failover group share one store. Unlike `hsm-daemon/src/reconcile/predecessors.rs`,
+        // this model has only the predecessors that the election reports, and keeps them for the whole term.
+        let now = state.clock(self.now).mono;
+        let predecessors =
+            term.elected.predecessors.iter().filter_map(|daemon| daemon.lustre_client.as_deref());
+        let mut rule = AdoptionRule {
+            scope: AdoptableRequests::Own,
+            own_uuid: Some(name_of(node).into()),
+            archive_ids: Vec::new(),
+            predecessors: predecessors.map(|uuid| (uuid.into(), StoreOf::ThisDaemon)).collect(),
+            departed: term.departures.departed(now),
+            is_claim_period_over: self.now >= since + self.scenario.settle,
+            has_active_requests: true,
+            seen: SeenRecords::default(),
+        };
+        let (steps, copytools) = reconcile_steps(FSNAME, "", &text, &mut rule);
+        if let Some(term) = self.nodes[node].term_mut() {
+            term.departures.update(&rule, &copytools, now);
         }
 
         let ask = OperatorCommandId(self.now);

@@ -9,6 +9,7 @@ use std::time::Duration;
 
 use coordinatool_base::commit::Gate;
 use coordinatool_base::time::Mono;
+use coordinatool_hsm_core::adoption::Departures;
 use coordinatool_hsm_core::commit::Peers;
 use coordinatool_hsm_core::failover::{self, Epoch, Finish};
 use coordinatool_hsm_core::{ConnId, Coordinator, Effect, Effects, Event};
@@ -83,6 +84,7 @@ pub struct Term {
     /// Identifies the last transaction that redis confirmed.
     pub stamp: Option<Stamp>,
     pub is_writing: bool,
+    pub departures: Departures,
     /// For the checker: the movers that this term must list in its store.
     pub working_movers: WorkingMovers,
 }
@@ -148,6 +150,7 @@ impl World {
             unsent: Vec::new(),
             stamp: None,
             is_writing: false,
+            departures: Departures::default(),
             working_movers: WorkingMovers::default(),
         });
         self.hash(epoch.0);

@@ -3,12 +3,12 @@
 //!
 //! This module has its own random number streams.
 
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
+use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords};
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
-use coordinatool_hsm_protocol::reconcile::{Adopt, Listing, Reconcile};
-use coordinatool_lustre::feed::Feed;
 use coordinatool_sim_common::rng::Rng;
 use lustre_sim::mdt::{Action, Errno, File, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
@@ -18,7 +18,8 @@ use super::checker::describe_entry;
 use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
-use super::world::World;
+use super::world::{DAEMON_UUID, World};
+use crate::listing::reconcile_steps;
 
 /// The generated timeout and reconciliation options of a run.
 #[derive(Debug, Clone, Default)]
@@ -90,11 +91,19 @@ impl World {
             self.after(SECOND, Task::Compare);
             return Ok(());
         };
-        let source = parameter.to_owned();
-        let mut feed = Feed::new("testfs0");
-        let mut steps = vec![Reconcile::Begin(Listing { source, all_mdts: true, adopt: Adopt::All })];
-        steps.extend(feed.push(text.as_bytes()));
-        steps.extend(feed.finish().0);
+
+        // There is no other copytool, and every run of the daemon uses the same mount.
+        let mut rule = AdoptionRule {
+            scope: AdoptableRequests::Own,
+            own_uuid: Some(DAEMON_UUID.into()),
+            archive_ids: Vec::new(),
+            predecessors: BTreeMap::new(),
+            departed: BTreeSet::new(),
+            is_claim_period_over: true,
+            has_active_requests: false,
+            seen: SeenRecords::default(),
+        };
+        let (steps, _) = reconcile_steps("testfs0", parameter, &text, &mut rule);
         daemon.reconcile(clock, steps)?;
         self.report.compared += 1;
         self.note(format_args!("operator: reconciles with {parameter}"));

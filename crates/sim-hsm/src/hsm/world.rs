@@ -39,6 +39,7 @@ const LATE_EPOCH: i64 = 2_200_000_000;
 pub(super) const USERS: ClientId = ClientId(1);
 /// The client mount of the daemon.
 pub(super) const DAEMON: ClientId = ClientId(2);
+pub(super) const DAEMON_UUID: &str = "daemon";
 
 pub(super) struct World {
     pub now: u64,
@@ -238,7 +239,7 @@ impl World {
         world.set_clock_before_midnight();
 
         // Start the daemon, the movers and the users.
-        for (client, uuid) in [(USERS, "users"), (DAEMON, "daemon")] {
+        for (client, uuid) in [(USERS, "users"), (DAEMON, DAEMON_UUID)] {
             world.mdt_event(FsEvent::Mount { client, uuid: uuid.to_owned() });
         }
         world.after(0, Task::DaemonStart);
