@@ -235,17 +235,16 @@ pub mod ha {
         }
     }
     pub mod command {
-        pub use coordinatool_ha_model::command::{
-            Accepted, Command, Denied, DeniedKind, Goal, PowerCommand, Progress, Request,
-        };
+        pub use coordinatool_ha_model::command::{Command, Denied, DeniedKind, Goal, PowerCommand, Request};
+        pub use coordinatool_ha_api::command::{Accepted, Progress};
     }
     pub mod config {
         pub use coordinatool_ha_model::config::{
             Config, DEFAULT_PORT, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, File, Group,
-            Host, HostFiles, Installed, Loaded, Notify, NotifyWay, Parameter, Problem, Resource, Rules,
-            Secret, Settings, Test, Topic, check_host, check_installed, check_mode, check_unique, is_secret,
-            load_with,
+            Host, HostFiles, Installed, Loaded, Problem, Resource, Rules, Settings, Test, check_host,
+            check_installed, check_mode, check_unique, is_secret, load_with,
         };
+        pub use coordinatool_alert::receiver::{Notify, NotifyWay, Parameter, Secret, Topic};
         pub mod difference {
         }
         pub mod halo_state { pub use coordinatool_ha_model::config::halo_state::{Imported, import}; }
@@ -259,9 +258,10 @@ pub mod ha {
         }
         pub mod model {
             pub use coordinatool_ha_model::config::model::{
-                Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Notify,
-                NotifyWay, Parameter, Resource, Rules, Secret, Settings, Test, Topic,
+                Config, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Resource,
+                Rules, Settings, Test,
             };
+            pub use coordinatool_alert::receiver::{Notify, NotifyWay, Parameter, Secret, Topic};
         }
     }
     pub mod election {
@@ -293,15 +293,19 @@ pub mod ha {
         };
     }
     pub mod file_system {
-        pub use coordinatool_ha_model::file_system::{FileSystem, Role, Target, migration};
+        pub use coordinatool_ha_model::file_system::{FileSystem, Target};
+        pub use coordinatool_ha_api::file_system::{Role, migration};
         pub mod clients { pub use coordinatool_ha_model::file_system::clients::nids; }
         pub mod device {
-            pub use coordinatool_ha_model::file_system::device::{
-                Device, DeviceName, HostSurvey, MountedTarget, Signature, Survey, Surveys,
+            pub use coordinatool_ha_model::file_system::device::DeviceName;
+            pub use coordinatool_ha_api::file_system::device::{
+                Device, HostSurvey, MountedTarget, Signature, Survey, Surveys,
             };
         }
         pub mod draft {
-            pub use coordinatool_ha_model::file_system::draft::{Draft, Registered, scalar, why_not_free as why_not};
+            pub use coordinatool_ha_model::file_system::draft::{Registered, scalar};
+            pub use coordinatool_ha_api::file_system::Draft;
+            pub use coordinatool_ha_api::file_system::device::why_not_free as why_not;
             pub mod append {
             }
             pub mod from_devices {
@@ -316,8 +320,9 @@ pub mod ha {
         }
         pub mod llog {
             pub use coordinatool_ha_model::file_system::llog::{
-                Assignment, Method, PARAMS, assignments, list, names, print, targets,
+                Assignment, PARAMS, assignments, list, names, print, targets,
             };
+            pub use coordinatool_ha_api::file_system::parameters::Method;
         }
         pub mod names {
             pub use coordinatool_base::wwid::plain_wwid;
@@ -335,7 +340,7 @@ pub mod ha {
                 };
             }
             pub mod status {
-                pub use coordinatool_ha_model::file_system::parameters::status::{
+                pub use coordinatool_ha_api::file_system::parameters::{
                     Description, Difference, DifferenceKind, LiveValue, Method, ParameterStatus,
                     ParametersStatus, Permanent, Side,
                 };
@@ -343,13 +348,13 @@ pub mod ha {
         }
         pub mod site { pub use coordinatool_ha_model::file_system::site::{Mount, Site}; }
         pub mod status {
-            pub use coordinatool_ha_model::file_system::status::{
+            pub use coordinatool_ha_api::file_system::status::{
                 FileSystemStatus, Listing, TargetState, TargetStatus,
             };
         }
     }
     pub mod ids {
-        pub use coordinatool_ha_model::ids::{
+        pub use coordinatool_ha_api::ids::{
             AgentRun, BootId, CallId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, LinkId, ManagerId,
             ManagerRun, OperationId as OrderId, ReplyToken, ResourceId,
         };
@@ -357,13 +362,12 @@ pub mod ha {
     pub mod jobs {
         pub mod job { pub use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal, Jobs, Place, STEPS}; }
         pub mod order {
-            pub use coordinatool_ha_model::jobs::order::{
-                JobOrder, ParameterChange, ParameterOrder, Retirement, Setting, Steering,
-            };
+            pub use coordinatool_ha_model::jobs::order::{JobOrder, ParameterOrder, Retirement, Steering};
+            pub use coordinatool_ha_api::file_system::parameters::{ParameterChange, Setting};
         }
         pub mod plan { pub use coordinatool_ha_model::jobs::plan::{Planned, create_limit, is_new, plan}; }
         pub mod status {
-            pub use coordinatool_ha_model::jobs::status::{
+            pub use coordinatool_ha_api::jobs::status::{
                 Control, JobState, JobStatus, JobsStatus, Step, StepEnd,
             };
         }
@@ -374,14 +378,17 @@ pub mod ha {
             };
         }
     }
-    pub mod notices { pub use coordinatool_ha_model::notices::{NotifiedEvent as Happening, Message, Notices}; }
+    pub mod notices {
+        pub use coordinatool_ha_model::notices::{Message, Notices};
+        pub use coordinatool_alert::notices::NotifiedEvent as Happening;
+    }
     pub mod ocf {
-        pub use coordinatool_ha_model::ocf::{Monitored, Outcome, Recovery};
+        pub use coordinatool_ha_api::ocf::{Monitored, Outcome, Recovery};
         pub mod environment {
             pub use coordinatool_ha_model::ocf::environment::{argument, exit_reason, script, variables};
         }
         pub mod metadata { pub use coordinatool_ha_model::ocf::metadata::{MAX_METADATA, Metadata}; }
-        pub mod outcome { pub use coordinatool_ha_model::ocf::outcome::{Monitored, Outcome, Recovery}; }
+        pub mod outcome { pub use coordinatool_ha_api::ocf::{Monitored, Outcome, Recovery}; }
     }
     pub mod process {
         pub use coordinatool_ha_model::process::{
@@ -390,29 +397,34 @@ pub mod ha {
     }
     pub mod protocol {
         pub use coordinatool_ha_model::protocol::{
-            Action, Finished, FromAgent, Hello, Isolation, OLDEST_VERSION, Operation, AgentOperation as Order, RUNS_TASKS,
-            Refusal, Rejected, ResourceSpec, SAYS_GOODBYE, Seal, ToAgent, Unfinished, VERSION, Welcome,
+            Action, Finished, FromAgent, Hello, OLDEST_VERSION, Operation, AgentOperation as Order,
+            RUNS_TASKS, Refusal, Rejected, ResourceSpec, SAYS_GOODBYE, Seal, ToAgent, Unfinished, VERSION,
+            Welcome,
         };
+        pub use coordinatool_ha_api::status::Isolation;
         pub mod frame {
             pub use coordinatool_ha_model::protocol::frame::{Decoder, FrameError, MAX_FRAME, encode};
         }
     }
     pub mod records { pub use coordinatool_ha_model::records::{Read, line, read}; }
     pub mod state {
-        pub use coordinatool_ha_model::state::{Event, JobRecord, Lineage, Position, Record, State};
+        pub use coordinatool_ha_model::state::{JobRecord, Lineage, Position, Record, State};
+        pub use coordinatool_ha_api::events::Event;
         pub mod log { pub use coordinatool_ha_model::state::log::{FORMAT, Recovered, file, lines, recover}; }
         pub mod record {
             pub use coordinatool_ha_model::state::record::{
-                ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, EVENTS, Event, FAILURES, FenceAttempt,
-                GroupFlags, HostFlags, Record, State, Watchdog,
+                ATTEMPTS, COMMANDS, CandidateHost, CommandRecord, FAILURES, FenceAttempt, GroupFlags,
+                HostFlags, Record, State, Watchdog,
             };
+            pub use coordinatool_ha_api::events::{EVENTS, Event};
         }
     }
     pub mod status {
-        pub use coordinatool_ha_model::status::{
+        pub use coordinatool_ha_api::status::{
             Alert, CommandStatus, Failure, GroupStatus, HostState, HostStatus, InitStatus, ManagerStatus,
-            Phase, PowerStatus, ResourceStatus, Seen, SeenState, Severity, Status,
+            Phase, PowerStatus, ResourceStatus, Seen, SeenState, Status,
         };
+        pub use coordinatool_alert::Severity;
     }
     pub mod storage {
         pub use coordinatool_ha_model::storage::{device, is_remote, is_target, mountpoint, pool};

@@ -11,11 +11,12 @@ use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 use std::sync::{Arc, Mutex, MutexGuard, PoisonError};
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, ResourceId};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_model::protocol::frame::{Decoder, encode};
 use coordinatool_ha_model::protocol::{
-    Action, Finished, FromAgent, Hello, Isolation, ToAgent, Unfinished, VERSION, Welcome,
+    Action, Finished, FromAgent, Hello, ToAgent, Unfinished, VERSION, Welcome,
 };
 use coordinatool_tls::pki::Endpoint;
 use tokio::io::{AsyncRead, AsyncReadExt, AsyncWrite, AsyncWriteExt};

@@ -3,12 +3,14 @@
 use std::time::Instant;
 
 use coordinatool_base::time::{Now, Wall};
+use coordinatool_policy_api::survey::history::DailyUsage;
+use coordinatool_policy_api::survey::profiles::OwnerKind;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::config::{self, NoAccounts};
 use coordinatool_policy_core::ports::{Clock, Index, Transaction};
 use coordinatool_policy_core::survey::Survey;
-use coordinatool_policy_core::survey::history::DailyUsage;
-use coordinatool_policy_core::survey::report::{OwnerKind, Report};
+use coordinatool_policy_core::survey::history::load_day;
+use coordinatool_policy_core::survey::report::Report;
 
 use crate::engine::Engine;
 use crate::measure::measure;
@@ -47,7 +49,7 @@ pub fn survey_and_load(engine: &Engine, rows: u64) {
 
     let bytes = copy_users_to_each_day(index);
     let started = Instant::now();
-    let days = DailyUsage::kept_days(NOW).map(|day| DailyUsage::load(index, OwnerKind::User, day).unwrap());
+    let days = DailyUsage::kept_days(NOW).map(|day| load_day(index, OwnerKind::User, day).unwrap());
     let owner_days: usize = days.map(|day| day.unwrap().owners.len()).sum();
     let seconds = started.elapsed().as_secs_f64();
     println!("  loading a year of history: {seconds:.3} s for {bytes} bytes and {owner_days} rows");

@@ -2,12 +2,13 @@
 
 use std::sync::atomic::{AtomicI64, Ordering};
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, Details, Entry, FileType, Hsm};
-use coordinatool_policy_core::layout::{Layout, Mirror, Ost, OstIndex};
+use coordinatool_policy_core::layout::{Layout, Mirror, Ost};
 use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
-use coordinatool_policy_core::time::Timestamp;
 use harness::Random;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 

@@ -9,11 +9,11 @@ use std::os::unix::ffi::OsStrExt;
 use std::path::{Path, PathBuf};
 use std::sync::Mutex;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType};
 use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Result};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::walk;
 use rustix::fs::{AtFlags, statat};
 

@@ -4,10 +4,10 @@ use std::sync::Mutex;
 use std::thread;
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::config::{self, NoAccounts};
 use coordinatool_policy_core::decision::Decider;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Change, Index, Queue, Transaction};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::candidate_queue::CandidateQueue;

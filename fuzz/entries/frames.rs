@@ -3,13 +3,14 @@
 use std::fmt::Debug;
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_api::ids::{AgentRun, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_core::agent::{Agent, Effect as AgentEffect, Event as AgentEvent, Identity};
 use coordinatool_ha_core::engine::{Effect, Effects, Engine, Event, LostState, Start};
 use coordinatool_ha_model::config::load;
-use coordinatool_ha_model::ids::{AgentRun, LinkId, ManagerId, ManagerRun};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::protocol::frame::{Decoder, encode};
-use coordinatool_ha_model::protocol::{FromAgent, Isolation};
 use coordinatool_ha_model::state::State;
 use serde::Serialize;
 use serde::de::DeserializeOwned;

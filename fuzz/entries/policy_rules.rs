@@ -2,10 +2,10 @@
 
 use std::path::Path;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::condition::{Condition, Context, FileView, NoAccounts, Truth};
 use coordinatool_policy_core::file::{Attributes, Details};
 use coordinatool_policy_core::hints::{Hints, MAX_DATA_BYTES};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{config, robinhood};
 
 /// Splits the input into a line of text and a file's path.

@@ -1,9 +1,9 @@
 //! Reads alerts and wait reasons by their kinds, so that a test does not depend on their wording.
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-pub use coordinatool_ha_model::reasons::{DrainProgress, FenceBlocker, FenceWait, WaitReason};
-pub use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+pub use coordinatool_ha_api::reasons::{DrainProgress, FenceBlocker, FenceWait, WaitReason};
+pub use coordinatool_ha_api::status::AlertKind;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use harness::ha::{Cluster, Status};
 
 /// Reads the alerts of the harness's status. The harness does not depend on the crate that has [`AlertKind`].
@@ -13,7 +13,7 @@ pub trait Alerts {
 
 impl Alerts for Status {
     fn has_alert(&self, object: &str, kind: AlertKind) -> bool {
-        self.alerts.iter().any(|alert| alert.object == object && alert.kind == kind.as_str())
+        self.alerts.iter().any(|alert| alert.object == object && alert.kind == kind.name())
     }
 }
 

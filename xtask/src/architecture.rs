@@ -15,14 +15,17 @@ const HA_PREFIX: &str = "coordinatool-ha-";
 const HSM_PREFIX: &str = "coordinatool-hsm-";
 
 /// Crates without I/O, clocks or threads. The simulators depend on that to be deterministic.
-const PURE_CRATES: [&str; 9] = [
+const PURE_CRATES: [&str; 12] = [
+    "coordinatool-alert",
     "coordinatool-base",
     "coordinatool-config",
+    "coordinatool-ha-api",
     "coordinatool-ha-core",
     "coordinatool-ha-model",
     "coordinatool-hsm-api",
     "coordinatool-hsm-core",
     "coordinatool-hsm-protocol",
+    "coordinatool-policy-api",
     "coordinatool-policy-core",
     "coordinatool-yaml",
 ];

@@ -5,7 +5,6 @@
 
 #![warn(unreachable_pub)]
 
-pub mod alert;
 pub mod api_error;
 pub mod commit;
 pub mod config;

@@ -4,7 +4,7 @@
 
 use std::process::ExitCode;
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::text::one_line;
 

@@ -5,7 +5,7 @@ use std::path::Path;
 use std::time::Duration;
 
 use coordinatool_base::error::{Context, Result};
-use coordinatool_ha_model::ids::BootId;
+use coordinatool_ha_api::ids::BootId;
 use coordinatool_system::program;
 
 /// Reads the kernel's boot id from `path`, normally `/proc/sys/kernel/random/boot_id`.

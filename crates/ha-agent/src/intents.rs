@@ -12,8 +12,8 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::mpsc;
 
+use coordinatool_ha_api::ids::{BootId, Epoch, OperationId};
 use coordinatool_ha_core::agent::{Event, IntentRecord};
-use coordinatool_ha_model::ids::{BootId, Epoch, OperationId};
 use coordinatool_ha_model::records;
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
@@ -231,9 +231,9 @@ fn lines(records: &[IntentRecord]) -> io::Result<Vec<u8>> {
 mod tests {
     use std::fs;
 
+    use coordinatool_ha_api::ids::{ManagerId, ManagerRun};
+    use coordinatool_ha_api::ocf::Outcome;
     use coordinatool_ha_core::agent::Intent;
-    use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
-    use coordinatool_ha_model::ocf::Outcome;
     use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
 
     use super::*;

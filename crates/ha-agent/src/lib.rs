@@ -47,8 +47,8 @@ use std::time::Duration;
 
 use clap::Parser;
 use coordinatool_base::error::{Context, Result};
+use coordinatool_ha_api::ids::{AgentRun, BootId, OperationId};
 use coordinatool_ha_core::agent::{Agent, Event, Identity, IntentRecord};
-use coordinatool_ha_model::ids::{AgentRun, BootId, OperationId};
 use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::service::Failure;
 use coordinatool_system::{logging, service, supervisor};

@@ -8,10 +8,10 @@ use std::rc::Rc;
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
+use coordinatool_ha_api::ids::LinkId;
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_io::framed;
 use coordinatool_ha_io::framed::Stream;
-use coordinatool_ha_model::ids::LinkId;
 use coordinatool_ha_model::protocol::ToAgent;
 use coordinatool_system::accept::{AddressLimit, Incoming};
 use coordinatool_tls::pki::Endpoint;

@@ -5,8 +5,8 @@ use std::os::unix::fs::DirBuilderExt;
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_core::agent::IntentRecord;
-use coordinatool_ha_model::ids::OperationId;
 
 /// A directory with one pid file per state-changing operation.
 #[derive(Debug, Clone)]
@@ -135,7 +135,7 @@ fn state_and_start(stat: &str) -> Option<(&str, &str)> {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+    use coordinatool_ha_api::ids::{Epoch, ManagerRun};
 
     use super::*;
 

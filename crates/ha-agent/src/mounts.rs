@@ -1,6 +1,6 @@
 //! The mounts in `/proc/self/mountinfo`, and the Lustre targets among them.
 
-use coordinatool_ha_model::file_system::device::MountedTarget;
+use coordinatool_ha_api::file_system::device::MountedTarget;
 use coordinatool_system::mount_table::MountEntry;
 
 /// A mounted file system.

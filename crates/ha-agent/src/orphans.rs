@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::OperationId;
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_core::agent::Event;
-use coordinatool_ha_model::ids::OperationId;
-use coordinatool_ha_model::ocf::Outcome;
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender};
 
 use super::isolation::Isolation;

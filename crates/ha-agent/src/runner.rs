@@ -9,11 +9,12 @@ use std::process::{ExitStatus, Stdio};
 use std::rc::Rc;
 use std::time::{Duration, Instant};
 
+use coordinatool_ha_api::ids::{HostId, OperationId};
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{HostId, OperationId};
 use coordinatool_ha_model::multi_mount::Disk;
-use coordinatool_ha_model::ocf::{Outcome, environment as ocf};
+use coordinatool_ha_model::ocf::environment as ocf;
 use coordinatool_ha_model::protocol::{Action, Operation, ResourceSpec};
 use coordinatool_ha_model::{jobs, process};
 use coordinatool_system::program::{Keep, Output};

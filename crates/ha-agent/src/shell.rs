@@ -5,8 +5,8 @@ use std::collections::HashMap;
 use std::rc::Rc;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{LinkId, OperationId};
 use coordinatool_ha_core::agent::{Agent, Effect, Effects, Event, IntentRecord};
-use coordinatool_ha_model::ids::{LinkId, OperationId};
 use coordinatool_ha_model::protocol::{FromAgent, Operation, frame};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::logging::NOTICE;

@@ -1,7 +1,7 @@
 //! Old names that released versions have made public. They are here because Rust allows inherent methods only
 //! in the crate that defines the type.
 
-use coordinatool_ha_model::ids::Epoch;
+use coordinatool_ha_api::ids::Epoch;
 
 use crate::agent::Agent;
 

@@ -12,9 +12,9 @@ use std::path::PathBuf;
 use std::time::{Duration, Instant};
 
 use coordinatool_base::error;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Metadata, Unfencing};
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::process_tree::{self, ProcessError, Program};
 use coordinatool_system::program::{Output, Run};

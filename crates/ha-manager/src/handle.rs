@@ -4,16 +4,16 @@ use std::collections::BTreeMap;
 use std::sync::{Arc, OnceLock};
 use std::time::Duration;
 
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{DetailedEvent, Event};
+use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_api::status::{CommandStatus, Status};
 use coordinatool_ha_core::election::Member;
 use coordinatool_ha_core::engine::Engine;
-use coordinatool_ha_model::command::{Accepted, Command, Denied, DeniedKind, DeniedOperation};
+use coordinatool_ha_model::command::{Command, Denied, DeniedKind, DeniedOperation};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::DetailedEvent;
-use coordinatool_ha_model::ids::{CommandId, HostId};
 use coordinatool_ha_model::jobs::task::{ListingQuery, Query};
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::{CommandStatus, Status};
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 

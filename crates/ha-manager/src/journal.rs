@@ -8,10 +8,10 @@ use std::path::Path;
 use std::sync::mpsc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::ManagerRun;
 use coordinatool_ha_core::election::etcd;
 use coordinatool_ha_core::election::readiness::Readiness;
 use coordinatool_ha_core::engine::LostState;
-use coordinatool_ha_model::ids::ManagerRun;
 use coordinatool_ha_model::state::{EventDetails, Record, State, log};
 use coordinatool_system::files::{lock_directory, read_up_to};
 use coordinatool_system::records_file::RecordsFile;
@@ -223,9 +223,8 @@ fn save_damaged_copy(path: &Path, bytes: &[u8]) -> io::Result<()> {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::events::EventDetail;
-    use coordinatool_ha_model::ids::{Epoch, ManagerId};
-    use coordinatool_ha_model::state::Event;
+    use coordinatool_ha_api::events::{Event, EventDetail};
+    use coordinatool_ha_api::ids::{Epoch, ManagerId};
 
     use super::*;
 

@@ -7,10 +7,10 @@ use std::net::SocketAddr;
 use std::rc::Rc;
 use std::time::{Duration, SystemTime};
 
+use coordinatool_ha_api::ids::{HostId, LinkId};
 use coordinatool_ha_core::engine::{ConnectError, Event};
 use coordinatool_ha_io::framed;
 use coordinatool_ha_io::framed::Stream;
-use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_tls::pki;
 use coordinatool_tls::pki::{Endpoint, Expiry};

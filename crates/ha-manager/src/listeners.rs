@@ -5,8 +5,8 @@ use std::net::{SocketAddr, TcpListener};
 use std::os::unix::net::UnixListener;
 use std::path::Path;
 
+use coordinatool_ha_api::ids::ManagerRun;
 use coordinatool_ha_core::election::Member;
-use coordinatool_ha_model::ids::ManagerRun;
 use coordinatool_http::local_socket;
 use coordinatool_system::service::Failure;
 use coordinatool_tls::pki::Paths;

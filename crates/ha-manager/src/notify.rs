@@ -2,8 +2,8 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::state::Event;
+use coordinatool_ha_api::events::{Event, EventKind};
+use coordinatool_ha_model::notices::ClusterWatch;
 use coordinatool_notify::{Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
@@ -13,6 +13,12 @@ use super::handle::{EventFilter, Manager, Stopping};
 const MIN_POLL_INTERVAL: Duration = Duration::from_secs(1);
 /// The maximum time between two polls. Alerts can appear and clear without a commit.
 const MAX_POLL_INTERVAL: Duration = Duration::from_secs(5);
+
+/// A receiver, with the failovers and the planned work that have been followed for it.
+struct ClusterReceiver {
+    receiver: Receiver,
+    watch: ClusterWatch,
+}
 
 /// Sends notifications for as long as the manager runs.
 pub(crate) async fn run(manager: Manager) {
@@ -45,12 +51,10 @@ async fn notify_until_stopped(manager: Manager) -> Result<std::convert::Infallib
 
         let snapshot = manager.detailed_status().await?;
         let explicit_topics = manager.versions()?.explicit_topics();
-        for receiver in &mut receivers {
+        for ClusterReceiver { receiver, watch } in &mut receivers {
             let topics = explicit_topics.of(receiver.configuration());
             receiver
-                .poll(clock.now(), |notices, now| {
-                    notices.poll_cluster(now, &snapshot.status, &events, &topics)
-                })
+                .poll(clock.now(), |queue, now| watch.poll(queue, now, &snapshot.status, &events, &topics))
                 .await;
         }
 
@@ -71,23 +75,24 @@ fn events_after(count: u64) -> EventFilter {
 /// progress. The replay ends with the event that brought the event counter to `events_seen`.
 async fn configured_receivers(
     manager: &Manager,
-    mut old: Vec<Receiver>,
+    mut old: Vec<ClusterReceiver>,
     events_seen: u64,
     clock: Clock,
-) -> Result<Vec<Receiver>, Stopping> {
+) -> Result<Vec<ClusterReceiver>, Stopping> {
     let config = manager.config().await?;
     let mut receivers = Vec::new();
     for configuration in &config.notify {
-        if let Some(index) = old.iter().position(|receiver| receiver.configuration() == configuration) {
+        if let Some(index) = old.iter().position(|old| old.receiver.configuration() == configuration) {
             receivers.push(old.swap_remove(index));
             continue;
         }
 
         let history = history_until(manager, events_seen).await?;
         let snapshot = manager.detailed_status().await?;
-        let mut receiver = Receiver::new(configuration.clone(), Origin::ha_manager());
-        receiver.replay_history(clock.now(), &snapshot.status, &history);
-        receivers.push(receiver);
+        let mut watch = ClusterWatch::default();
+        watch.replay_history(clock.now(), &snapshot.status, &history);
+        let receiver = Receiver::new(configuration.clone(), Origin::ha_manager());
+        receivers.push(ClusterReceiver { receiver, watch });
     }
     Ok(receivers)
 }

@@ -8,13 +8,13 @@ use std::time::Duration;
 
 use clap::Parser;
 use coordinatool_base::error;
+use coordinatool_ha_api::ids::{ManagerId, ManagerRun};
 use coordinatool_ha_core::election;
 use coordinatool_ha_core::election::{LocalCopy, Member, Standby};
 use coordinatool_ha_core::engine::{LostState, Start};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::{Config, Etcd, Settings};
-use coordinatool_ha_model::ids::{ManagerId, ManagerRun};
 use coordinatool_ha_model::state::{EventDetails, Record, State, log};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;

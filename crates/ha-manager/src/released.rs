@@ -3,7 +3,8 @@
 
 use std::sync::Arc;
 
-use coordinatool_ha_model::command::{Accepted, Denied};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_model::command::Denied;
 
 pub use crate::fence_agent::exec_ipmitool_if_called_as_wrapper as stand_in_for_ipmitool;
 use crate::handle::{Manager, OperatorCommand, Snapshot, Stopping};

@@ -3,10 +3,10 @@
 use std::path::Path;
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::CommandId;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::Loaded;
-use coordinatool_ha_model::ids::CommandId;
 use coordinatool_http::envelope::Problem;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

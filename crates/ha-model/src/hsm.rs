@@ -72,8 +72,3 @@ pub enum HsmErrorKind {
     /// The daemon is too old for the request, or is not configured for it.
     Unsupported,
 }
-
-/// Formats a number of running HSM requests for a message.
-pub fn running_requests(count: u64) -> String {
-    if count == 1 { "1 running request".to_owned() } else { format!("{count} running requests") }
-}

@@ -9,9 +9,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{GroupId, ResourceId};
 use serde::{Deserialize, Serialize};
 
-use super::ids::{GroupId, ResourceId};
 use super::protocol::ResourceSpec;
 
 /// The resource kind of processes.

@@ -1,13 +1,14 @@
 //! Old method names that earlier releases have published. They are in this crate because Rust requires an
 //! inherent method to be in the crate of its type. Each method only forwards to its replacement.
 
+use coordinatool_ha_api::file_system::device::Survey;
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::ids::HostId;
+
 use crate::config::Resource;
-use crate::file_system::device::Survey;
 use crate::file_system::parameters::Parameters;
 use crate::file_system::parameters::logs::Logs;
 use crate::file_system::site::{Mount, Site};
-use crate::file_system::status::FileSystemStatus;
-use crate::ids::HostId;
 
 impl<'a> Site<'a> {
     pub fn answers(self) -> impl Iterator<Item = (&'a HostId, &'a Survey)> {

@@ -5,6 +5,12 @@ use std::collections::BTreeMap;
 
 use super::protocol::ResourceSpec;
 
+coordinatool_ha_api::name_id! {
+    /// The name of the storage that a resource uses, such as `pool tank` or `device /dev/sdb`. This is the
+    /// name on the resource's hosts, and it does not depend on the resource's kind.
+    StorageName
+}
+
 /// Parameters that name a device in any resource agent: `lustre/Lustre` and `site/...` (`target`), LLNL's
 /// `lustre` (`dataset`), `heartbeat/Filesystem` (`device`).
 const DEVICE_PARAMETERS: [&str; 3] = ["target", "dataset", "device"];

@@ -1,6 +1,6 @@
 //! API types for draining: holds, which suspend dispatch independently of the operator's lock.
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 use serde_json::{Value, json};

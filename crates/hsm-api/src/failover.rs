@@ -1,6 +1,6 @@
 //! API types for HSM failover, and the alerts about it.
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_hsm_protocol::failover::Epoch;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -1,7 +1,7 @@
 //! The alert format of earlier releases, and the types that contain it. These types ignore the fields that
 //! [`crate::ApiAlert`] adds.
 
-use coordinatool_base::alert as common;
+use coordinatool_alert as common;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -1,6 +1,7 @@
 //! Derives alerts from the state of the coordinator and its store.
 
-use coordinatool_base::alert::Severity::{self, Critical, Warning};
+use coordinatool_alert::Severity;
+use coordinatool_alert::Severity::{Critical, Warning};
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_api::SuggestedAction::{self, ListFailedRequests, ListMovers};
 use coordinatool_hsm_api::views::{PausedArchive, Reason};

@@ -5,7 +5,7 @@ use std::os::unix::process::ExitStatusExt;
 use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_ha_model::config::{NotifyWay, Parameter};
+use coordinatool_alert::receiver::{NotifyWay, Parameter};
 use coordinatool_system::process_tree::{self, ProcessError, Program};
 use coordinatool_system::secret_file::{SecretFileError, read_secret};
 use tokio::task::JoinError;

@@ -1,6 +1,6 @@
 //! A single notification that is no alert.
 
-use coordinatool_ha_model::config::NotifyWay;
+use coordinatool_alert::receiver::NotifyWay;
 
 use crate::delivery::{DeliveryError, deliver_rendered};
 use crate::text;

@@ -12,14 +12,9 @@ mod text;
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinatool_alert::notices::{NoticeMessage, NoticeQueue, NotifiedAlert, OpenAlert};
+use coordinatool_alert::receiver::Notify;
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::alert::DetailedAlert;
-use coordinatool_ha_model::config::Notify;
-pub use coordinatool_ha_model::config::{NotifyWay, Parameter};
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::notices::{Message, Notices};
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::Alert;
 use tokio::task::JoinHandle;
 
 pub use crate::delivery::DeliveryError;
@@ -53,11 +48,11 @@ pub struct AlertExtras {
     pub labels: BTreeMap<&'static str, String>,
 }
 
-type ExtrasByAlert = BTreeMap<Alert, AlertExtras>;
+type ExtrasByAlert = BTreeMap<NotifiedAlert, AlertExtras>;
 
 /// One receiver, with at most one delivery in progress.
 pub struct Receiver {
-    notices: Notices,
+    notices: NoticeQueue,
     origin: Origin,
     delivery: Option<Delivery>,
     last_error: Option<String>,
@@ -75,7 +70,7 @@ struct Delivery {
 impl Receiver {
     pub fn new(configuration: Arc<Notify>, origin: Origin) -> Self {
         Self {
-            notices: Notices::new(configuration),
+            notices: NoticeQueue::new(configuration),
             origin,
             delivery: None,
             last_error: None,
@@ -84,7 +79,7 @@ impl Receiver {
     }
 
     pub fn configuration(&self) -> &Arc<Notify> {
-        self.notices.wants()
+        self.notices.receiver()
     }
 
     /// Returns the error of the last delivery, if it failed.
@@ -92,14 +87,13 @@ impl Receiver {
         self.last_error.as_deref()
     }
 
-    /// See [`Notices::replay_history`].
-    pub fn replay_history(&mut self, now: Now, status: &DetailedStatus, history: &[Event]) {
-        self.notices.replay_history(now, status, history);
-    }
-
     /// Records the result of a finished delivery, and starts to deliver the message that `next_message`
     /// returns.
-    pub async fn poll(&mut self, now: Now, next_message: impl FnOnce(&mut Notices, Now) -> Option<Message>) {
+    pub async fn poll(
+        &mut self,
+        now: Now,
+        next_message: impl FnOnce(&mut NoticeQueue, Now) -> Option<NoticeMessage>,
+    ) {
         self.collect_delivery_result(now).await;
         if let Some(message) = next_message(&mut self.notices, now) {
             self.start_delivery(message, ExtrasByAlert::new());
@@ -107,18 +101,20 @@ impl Receiver {
     }
 
     /// Like [`Self::poll`], for a sender that has only alerts. `alerts` are all that are open now.
-    pub async fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[(&DetailedAlert, &AlertExtras)]) {
+    pub async fn poll_alerts(&mut self, now: Now, sender: &str, alerts: &[(&OpenAlert, &AlertExtras)]) {
         self.collect_delivery_result(now).await;
 
         let open: Vec<_> = alerts.iter().map(|&(alert, _)| alert.clone()).collect();
-        if let Some(message) = self.notices.poll_alerts(now, sender, &open) {
-            let extras =
-                open.into_iter().map(Alert::from).zip(alerts.iter().map(|&(_, extras)| extras.clone()));
+        if let Some(message) = self.notices.poll(now, sender, &open) {
+            let extras = open
+                .into_iter()
+                .map(|alert| alert.content)
+                .zip(alerts.iter().map(|&(_, extras)| extras.clone()));
             self.start_delivery(message, extras.collect());
         }
     }
 
-    fn start_delivery(&mut self, message: Message, extras_of_open_alerts: ExtrasByAlert) {
+    fn start_delivery(&mut self, message: NoticeMessage, extras_of_open_alerts: ExtrasByAlert) {
         let mut extras = self.delivered_extras.clone();
         extras.extend(extras_of_open_alerts);
 
@@ -153,7 +149,7 @@ impl Receiver {
 
 /// Everything that one mail or webhook is made from.
 struct Notification {
-    message: Message,
+    message: NoticeMessage,
     origin: Origin,
     extras: ExtrasByAlert,
 }

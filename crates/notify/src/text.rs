@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use base64::Engine;
 use base64::engine::general_purpose::STANDARD;
-use coordinatool_ha_model::config::Topic;
-use coordinatool_ha_model::notices::{Message, NotifiedEvent};
-use coordinatool_ha_model::status::{Alert, AlertKind, Severity};
+use coordinatool_alert::Severity;
+use coordinatool_alert::notices::{NoticeMessage, NotifiedAlert, NotifiedEvent};
+use coordinatool_alert::receiver::Topic;
 use jiff::Timestamp;
 use jiff::tz::TimeZone;
 use serde_json::{Value, json};
@@ -29,7 +29,7 @@ fn severity_name(severity: Severity) -> &'static str {
 }
 
 /// Returns a one-line summary: the most urgent item, and the number of other items.
-fn subject(message: &Message) -> String {
+fn subject(message: &NoticeMessage) -> String {
     let count = message.alerts.len() + message.happened.len() + message.more;
     let (summary, others) = match (message.alerts.first(), message.happened.first(), message.over.first()) {
         (Some(alert), ..) => {
@@ -88,7 +88,7 @@ fn link_line(extras: Option<&AlertExtras>) -> Option<String> {
     if link.is_empty() { None } else { Some(format!("    details: {link}")) }
 }
 
-fn alert_line(alert: &Alert) -> String {
+fn alert_line(alert: &NotifiedAlert) -> String {
     format!("{} {}: {}", severity_name(alert.severity), alert.object, alert.text)
 }
 
@@ -171,7 +171,7 @@ pub(crate) fn webhook(notification: &Notification) -> String {
 struct WebhookAlert<'a> {
     name: &'a str,
     /// [`AlertKind::Unknown`] for an event, and for an alert that is not the HA manager's.
-    kind: AlertKind,
+    kind: Option<&'a str>,
     severity: Severity,
     object: &'a str,
     text: &'a str,
@@ -182,7 +182,7 @@ struct WebhookAlert<'a> {
 }
 
 impl<'a> WebhookAlert<'a> {
-    fn of_alert(alert: &'a Alert, notification: &'a Notification) -> Self {
+    fn of_alert(alert: &'a NotifiedAlert, notification: &'a Notification) -> Self {
         Self {
             name: notification.origin.alert_name,
             kind: alert.kind,
@@ -198,7 +198,7 @@ impl<'a> WebhookAlert<'a> {
     fn of_event(event: &'a NotifiedEvent) -> Self {
         Self {
             name: if event.topic == Topic::Fencing { "Fencing" } else { "Failover" },
-            kind: AlertKind::Unknown,
+            kind: None,
             severity: Severity::Warning,
             object: &event.object,
             text: &event.text,
@@ -222,8 +222,8 @@ impl<'a> WebhookAlert<'a> {
 
         let mut labels =
             json!({"alertname": name, "severity": severity, "object": object, "cluster": cluster});
-        if self.kind != AlertKind::Unknown {
-            labels["kind"] = self.kind.as_str().into();
+        if let Some(kind) = self.kind {
+            labels["kind"] = kind.into();
         }
         for (name, value) in self.extras.iter().flat_map(|extras| &extras.labels) {
             labels[name] = value.as_str().into();
@@ -279,14 +279,14 @@ mod tests {
         Notification { message: message(text), origin: Origin::ha_manager(), extras: Default::default() }
     }
 
-    fn message(text: &str) -> Message {
-        let alert = |object: &str| Alert {
+    fn message(text: &str) -> NoticeMessage {
+        let alert = |object: &str| NotifiedAlert {
             severity: Severity::Critical,
             object: object.to_owned(),
             text: text.to_owned(),
             command: Some("ctool ha reset oss1".to_owned()),
             since: 1_000_000_000,
-            kind: AlertKind::FenceDeviceDistrusted,
+            kind: Some("fence_device_distrusted"),
         };
         let event = NotifiedEvent {
             topic: Topic::Fencing,
@@ -294,7 +294,7 @@ mod tests {
             text: "powered off: it is".into(),
             at: 0,
         };
-        Message {
+        NoticeMessage {
             cluster: "lab".to_owned(),
             alerts: vec![alert("oss1")],
             over: vec![alert("oss2")],
@@ -331,7 +331,7 @@ mod tests {
         let first = &value["alerts"][0];
         assert_eq!(first["startsAt"], "1970-01-01T00:00:01Z");
         assert_eq!(first["labels"]["object"], "oss1");
-        assert_eq!(first["labels"]["kind"], AlertKind::FenceDeviceDistrusted.as_str());
+        assert_eq!(first["labels"]["kind"], "fence_device_distrusted");
         let states: Vec<&Value> =
             value["alerts"].as_array().expect("alerts").iter().map(|alert| &alert["status"]).collect();
         assert_eq!(states, ["firing", "firing", "resolved"]);

@@ -6,10 +6,10 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::HS_RELEASED;
 
 use crate::file::Attributes;
-use crate::time::Timestamp;
 
 /// If the MDT's lazy block count is at most this many bytes below the file's size, the file is assumed to
 /// have no holes. This saves a query to the OSTs for each small file.

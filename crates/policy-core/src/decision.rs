@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use lustreapi_sys::abi::{HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 use serde::Serialize;
 
 use crate::condition::{FileView, Truth};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use crate::file::{Attributes, Details, Entry, FileType, HsmState};
+use crate::file::{Attributes, Details, Entry, FileType};
 use crate::paths::{self, Paths};
 use crate::policy::{Action, MdtSetting, Policy, Rule};
 use crate::ports::{Index, Result};
-use crate::time::{Timestamp, Uptime};
 use crate::{placement, undelete};
 
 /// How much longer an archive rule waits for a file that is still to be mirrored or migrated. Both actions

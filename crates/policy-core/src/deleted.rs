@@ -1,9 +1,10 @@
 //! The records of deleted files. A scan can rebuild the rows of living files, but not these.
 
+use coordinatool_policy_api::time::{Timestamp, Uptime};
+
 use crate::Fid;
 use crate::file::Attributes;
 use crate::ports::Position;
-use crate::time::{Timestamp, Uptime};
 
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Deleted {

@@ -4,7 +4,9 @@
 
 use std::hash::{DefaultHasher, Hash, Hasher};
 
-use crate::layout::{Mirror, Ost, OstIndex};
+use coordinatool_policy_api::file::OstIndex;
+
+use crate::layout::{Mirror, Ost};
 
 /// Returns the healthy OSTs that may take the data of `mirror`, with the best ones first. The list is empty
 /// if one of the mirror's pools has none.

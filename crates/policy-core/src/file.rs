@@ -1,14 +1,15 @@
 //! The attributes of files and directories.
 
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::index::ScanNumber;
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_RELEASED};
-use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use crate::Fid;
 use crate::allocation::Allocation;
 use crate::keywords::Keywords;
 use crate::layout::Layout;
-use crate::time::Timestamp;
 
 pub const ROOT_UID: u32 = 0;
 
@@ -54,36 +55,16 @@ pub struct Hsm {
     pub archive: ArchiveId,
 }
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum HsmState {
-    /// No archive request has succeeded.
-    New,
-    /// The file has changed since it was archived.
-    Dirty,
-    /// The data is both in Lustre and in the archive.
-    Archived,
-    Released,
-    /// The copy is marked as lost. This state also applies if the file is released.
-    Lost,
-}
-
 pub(crate) const STATES: Keywords<HsmState> = Keywords {
     noun: "HSM state",
     words: &[
-        ("new", HsmState::New),
-        ("dirty", HsmState::Dirty),
-        ("archived", HsmState::Archived),
-        ("released", HsmState::Released),
-        ("lost", HsmState::Lost),
+        (HsmState::New.name(), HsmState::New),
+        (HsmState::Dirty.name(), HsmState::Dirty),
+        (HsmState::Archived.name(), HsmState::Archived),
+        (HsmState::Released.name(), HsmState::Released),
+        (HsmState::Lost.name(), HsmState::Lost),
     ],
 };
-
-impl HsmState {
-    pub fn name(self) -> &'static str {
-        STATES.word(self)
-    }
-}
 
 impl Hsm {
     pub fn has(self, flag: u32) -> bool {
@@ -215,10 +196,6 @@ pub struct Entry {
     pub attributes: Attributes,
 }
 
-/// The number of a scan. The first scan of an index has the number 1.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct ScanNumber(pub u32);
-
 /// An entry as the index stores it.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]
 pub struct Row {
@@ -244,23 +221,4 @@ pub struct Details {
     pub xattrs: Vec<Xattr>,
     /// The space that the OSTs report for the file, if they were queried.
     pub allocated_bytes: Option<u64>,
-}
-
-/// A number of files and their total size.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Amount {
-    pub files: u64,
-    pub bytes: u64,
-}
-
-impl Amount {
-    pub fn add_file(&mut self, size: u64) {
-        self.files += 1;
-        self.bytes = self.bytes.saturating_add(size);
-    }
-
-    pub fn add(&mut self, other: Self) {
-        self.files = self.files.saturating_add(other.files);
-        self.bytes = self.bytes.saturating_add(other.bytes);
-    }
 }

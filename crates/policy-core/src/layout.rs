@@ -1,10 +1,6 @@
 //! The placement of a file's data, and the state of the OSTs.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-pub struct OstIndex(pub u32);
+use coordinatool_policy_api::file::OstIndex;
 
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq)]
 pub struct MirrorId(pub u16);

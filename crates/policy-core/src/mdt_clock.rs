@@ -2,8 +2,9 @@
 //! engine ran.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_policy_api::time::Timestamp;
 
-use crate::time::{MAX_CLOCK_STEP, Timestamp};
+use crate::time::MAX_CLOCK_STEP;
 
 /// What a reader knows about the clock of its MDT.
 #[derive(Debug, Default)]

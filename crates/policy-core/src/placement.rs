@@ -86,8 +86,9 @@ pub fn can_drop(layout: &Layout, id: MirrorId, osts: &[Ost]) -> bool {
 mod tests {
     use std::time::Duration;
 
+    use coordinatool_policy_api::file::OstIndex;
+
     use super::*;
-    use crate::layout::OstIndex;
     use crate::policy::Watermark;
 
     /// Builds a layout from words such as `flash` and `disk,stale`. The Nth mirror has the id N and is on OST

@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::file::OstIndex;
+
 use crate::condition::Condition;
 use crate::file::ArchiveId;
 use crate::hints::Hints;
-use crate::layout::OstIndex;
 use crate::purge::Purge;
 
 #[derive(Debug, Clone, PartialEq)]

@@ -8,15 +8,17 @@ use std::num::NonZeroU64;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::index::{Gap, MdtIndex};
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 
 use crate::Step;
-use crate::documents::{self, Cursor, Gap, IndexerState, MdtIndex};
+use crate::documents;
+use crate::documents::{Cursor, IndexerState};
 use crate::mdt_clock::MdtClock;
 use crate::ports::{
     Changelog, Clearing, Clock, FormerName, Index, Position, Queue, Record, Result, Transaction,
 };
 use crate::purge::batch;
-use crate::time::{Timestamp, Uptime};
 
 /// Clearing also resets the idle time after which an MDT deregisters a user (`mdd_changelog_clear_cb`).
 pub(crate) const CLEAR_INTERVAL: Duration = Duration::from_secs(10);

@@ -8,16 +8,18 @@
 //!
 //! Version 3 of the index appends the allocated bytes to a row if they are known. The journal has no rows.
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{
     ArchiveId, Attributes, CopyReference, FileType, Link, Row, SavedXattrs, Xattr,
 };
-use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
+use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use coordinatool_policy_core::ports::{Change, Deferral, FormerName, LostName, NameLoss, Position};
-use coordinatool_policy_core::time::{RecordTime, Timestamp};
+use coordinatool_policy_core::time::RecordTime;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, thiserror::Error)]
 #[error("a stored value is damaged")]

@@ -3,10 +3,10 @@
 //! Adding this table did not change the version of the index, because an older engine can ignore it. Each
 //! value starts with the version of its own format.
 
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::Transaction;
 use coordinatool_policy_core::purge::{Notice, Publication};
-use coordinatool_policy_core::time::{Timestamp, Uptime};
 
 use crate::backend::Value::Bytes;
 use crate::backend::{Columns, Connection, Dialects, Error, Result};

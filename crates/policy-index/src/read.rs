@@ -6,11 +6,11 @@
 
 use std::ops::Range;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{Batch, BatchId, Deferral, FormerName, QueueSize};
-use coordinatool_policy_core::time::Timestamp;
 
 use crate::backend::Value::{self, Bytes, Integer, Text};
 use crate::backend::{Columns, Connection, Dialects, Result};

@@ -4,9 +4,9 @@ use std::ffi::CStr;
 use std::io;
 
 use coordinatool_lustre::{attributes, transfer};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Hsm};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_system::clock::Clock;
 use rustix::fs::{AtFlags, SeekFrom, Stat, Timespec, Timestamps, fstat, seek, statat};
 use rustix::io::Errno;

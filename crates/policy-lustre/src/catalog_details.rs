@@ -4,10 +4,10 @@ use std::ffi::CStr;
 use std::io;
 
 use coordinatool_lustre::attributes;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::ports::{CatalogDetails, Result};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_system::parallel;
 use rustix::fs::{self, AtFlags};
 use rustix::io::Errno;

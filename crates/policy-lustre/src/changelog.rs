@@ -5,7 +5,7 @@ use std::io::{self, Read, Seek, SeekFrom, Write};
 use std::num::NonZeroU64;
 use std::time::{Duration, Instant};
 
-use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::ports::{Changelog, Clearing, Error, Record, Result};
 use rustix::io::Errno;
 

@@ -9,7 +9,7 @@ use std::sync::Arc;
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::permissions::{Access, User};
 use coordinatool_lustre::{attributes, entry, targets};
-use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_policy_core::{Fid, paths};
 use rustix::fs::{Mode, OFlags, openat};

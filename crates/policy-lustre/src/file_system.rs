@@ -6,9 +6,10 @@ use std::os::fd::{BorrowedFd, OwnedFd};
 
 use coordinatool_lustre::permissions::Access;
 use coordinatool_lustre::{attributes, targets};
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Details, Entry, FileType, Link};
-use coordinatool_policy_core::layout::{Ost, OstIndex};
+use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::ports::{Directory, FileSystem, Lookup, Place, Result};
 use coordinatool_system::parallel;
 use rustix::fs::{Mode, OFlags, openat};

@@ -4,8 +4,8 @@ use std::ffi::CStr;
 use std::io;
 use std::os::fd::{BorrowedFd, OwnedFd};
 
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::file::{Details, Entry, FileType};
-use coordinatool_policy_core::layout::OstIndex;
 use coordinatool_policy_core::ports::{DamagedFiles, Result};
 use coordinatool_policy_core::recover::lost_ost::uses_any;
 use coordinatool_policy_core::{Fid, paths};

@@ -3,7 +3,7 @@
 use std::io;
 use std::os::fd::{AsFd, OwnedFd};
 
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::time::Timestamp;
 use rustix::fs::{AtFlags, linkat, symlinkat, unlinkat};
 use rustix::io::Errno;
 

@@ -7,8 +7,8 @@ use std::os::fd::AsFd;
 use std::os::unix::ffi::OsStrExt;
 
 use coordinatool_lustre::{GUARD_DIRECTORY, attributes, entry};
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{FileType, Link};
 use coordinatool_policy_core::ports::{Directory, Location, Lookup};
 use coordinatool_policy_core::purge::batch;

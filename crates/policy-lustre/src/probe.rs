@@ -7,10 +7,10 @@ use std::os::fd::{AsFd, OwnedFd};
 use std::time::{Duration, Instant};
 
 use coordinatool_lustre::attributes;
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::probe::{ChangelogFault, MissingRecords};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Changelog, Error, Result};
-use coordinatool_policy_core::probe::{ChangelogFault, MissingRecords};
 use rustix::fs::{AtFlags, Mode, fchmod, linkat, renameat, symlinkat, unlinkat};
 use rustix::io::Errno;
 

@@ -8,13 +8,13 @@ use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_lustre::{attributes, removal};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::ports::{
     Creation, Credentials, DirectoryPath, Error, Examined, InodeUsage, Lookup, Needs, Parent, Place,
     PurgeFiles, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch::{DataOnMdt, Name};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, paths};
 use coordinatool_system::parallel;
 use parking_lot::Mutex;

@@ -16,8 +16,8 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::removal::{self, set_append_only};
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{Linking, Place, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{self, QuarantineBatch};

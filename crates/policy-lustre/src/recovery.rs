@@ -7,8 +7,8 @@ use std::os::fd::{AsFd, OwnedFd};
 
 use coordinatool_lustre::import::{import_with_layout, import_without_recording_size};
 use coordinatool_lustre::{attributes, released_layout, striping};
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType, ROOT_UID};
 use coordinatool_policy_core::ports::{
     Creation, DefaultLayouts, DirectoryInfo, Result, Target, TargetDirectory,

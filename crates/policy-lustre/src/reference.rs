@@ -6,9 +6,9 @@ use std::io;
 
 use coordinatool_archive::reference::{References, Replacement, XATTR_NAMESPACE, current_among};
 use coordinatool_archive::{Checksum, Generation, Version};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::CopyReference;
-use coordinatool_policy_core::time::Timestamp;
 
 use crate::client::DirectoryEntry;
 

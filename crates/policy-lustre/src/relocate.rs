@@ -257,8 +257,9 @@ fn times_to_restore(before: &Attributes, after: &Attributes) -> Option<Timestamp
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_policy_core::layout::{MirrorId, OstIndex};
-    use coordinatool_policy_core::time::Timestamp;
+    use coordinatool_policy_api::file::OstIndex;
+    use coordinatool_policy_api::time::Timestamp;
+    use coordinatool_policy_core::layout::MirrorId;
 
     use super::*;
     use crate::formats::layout;

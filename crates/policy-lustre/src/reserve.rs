@@ -10,7 +10,7 @@ use std::io;
 use std::os::fd::OwnedFd;
 
 use coordinatool_lustre::guard::open_trusted_directory;
-use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::ports::Result;
 use coordinatool_system::random;
 use rustix::fs::{AtFlags, Mode, fsync, mkdirat, symlinkat, unlinkat};

@@ -6,10 +6,12 @@ use std::path::Path;
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_base::time::Now;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::config::{
     self, Accounts, ChangelogUser, Config, MAX_FILE_BYTES, Parsed, Problem,
 };
-use coordinatool_policy_core::documents::{self, IndexerState, MdtIndex};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::IndexerState;
 use coordinatool_policy_core::ports;
 use coordinatool_policy_index::Database;
 use coordinatool_policy_lustre::Lustre;

@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{Epoch, LinkId, ManagerId, ManagerRun};
+use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_core::agent::{Agent, Effect, Event, Identity, IntentRecord};
-use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun};
-use coordinatool_ha_model::protocol::{FromAgent, Isolation, ToAgent, frame};
+use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
 
 use super::Check;
 use super::clock::{MILLI, SECOND};

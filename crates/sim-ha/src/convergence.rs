@@ -2,7 +2,7 @@
 
 use std::fmt::Write as _;
 
-use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_api::status::Phase;
 
 use super::Check;
 use super::device_names::disk_of;
@@ -57,10 +57,7 @@ impl World {
         };
         let status = process.engine.status(manager.clock.now(self.now));
         if !manager.manage {
-            if status
-                .hosts
-                .iter()
-                .any(|host| host.state != coordinatool_ha_model::status::HostState::Connected)
+            if status.hosts.iter().any(|host| host.state != coordinatool_ha_api::status::HostState::Connected)
             {
                 found.push("not all hosts are connected".to_owned());
             }

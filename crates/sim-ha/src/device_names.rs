@@ -3,8 +3,8 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::{Config, Group, Resource};
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_sim_common::rng::Rng;
 

@@ -2,11 +2,12 @@
 
 use std::sync::Arc;
 
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::ids::{CallId, HostId};
 use coordinatool_ha_core::engine::Event;
 use coordinatool_ha_model::command::Command;
-use coordinatool_ha_model::config::{FenceDevice, Parameter};
+use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
-use coordinatool_ha_model::ids::{CallId, HostId};
 
 use super::Check;
 use super::clock::{MILLI, SECOND};

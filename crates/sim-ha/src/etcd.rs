@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::ManagerRun;
 use coordinatool_ha_core::election::etcd::{
     Change, Condition, Error, Request, Response, Transaction, request_timeout,
 };
-use coordinatool_ha_model::ids::ManagerRun;
 
 use super::clock::{MILLI, SECOND};
 use super::journals::File;

@@ -1,7 +1,7 @@
 //! Fault injection for hosts, managers and the network.
 
+use coordinatool_ha_api::ids::{Epoch, ManagerId};
 use coordinatool_ha_core::agent::Event;
-use coordinatool_ha_model::ids::{Epoch, ManagerId};
 use coordinatool_ha_model::state::{State, log};
 
 use super::clock::{MILLI, SECOND};

@@ -3,8 +3,8 @@
 //! Bytes sent over a blocked path stay in the sender's socket and arrive when the path recovers, even if the
 //! sender has died by then. An agent can therefore receive an operation from a dead manager.
 
+use coordinatool_ha_api::ids::LinkId;
 use coordinatool_ha_core::engine::ConnectError;
-use coordinatool_ha_model::ids::LinkId;
 use coordinatool_ha_model::protocol::frame::Decoder;
 use coordinatool_sim_common::network::End;
 use coordinatool_sim_common::streams::Piece;

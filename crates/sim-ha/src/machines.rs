@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::ids::{AgentRun, HostId, OperationId};
+use coordinatool_ha_api::ids::{AgentRun, HostId, OperationId};
 
 use super::agents::AgentProcess;
 use super::clock::{Clock, MILLI, SECOND};

@@ -4,13 +4,13 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{CallId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_core::election::{Leader, Standby, etcd};
 use coordinatool_ha_core::engine::{
     CommitGate, ConnectError, Effect, Effects, Engine, Event, LostState, Released, Start,
 };
 use coordinatool_ha_model::command::{Denied, DeniedKind};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::ids::{CallId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
 use coordinatool_ha_model::state::{State, log};
 

@@ -6,8 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_model::config::{Config, Resource};
-use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::TASK;
 use coordinatool_ha_model::multi_mount::ldiskfs::{self, MmpBlock, SEQUENCE_CLEAN};
 use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, Protection, ProtectionReport};

@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ReplyToken};
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_core::engine::Event;
 use coordinatool_ha_model::command::{Command, PowerCommand, Request};
-use coordinatool_ha_model::ids::{GroupId, HostId, ReplyToken};
-use coordinatool_ha_model::status::{AlertKind, HostState, Phase};
 
 use super::clock::SECOND;
 use super::device_names::disk_of;

@@ -2,9 +2,9 @@
 
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, Group, Host, Resource};
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_sim_common::rng::Rng;
 
 use super::device_names::{disk_of, is_cabled};

@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{OperationId, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_core::agent::Event;
-use coordinatool_ha_model::ids::{OperationId, ResourceId};
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Operation};
 
 use super::checker::is_change;

@@ -2,9 +2,9 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::{CallId, LinkId, ManagerRun, OperationId};
 use coordinatool_ha_core::election::etcd::Request;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::ids::{CallId, LinkId, ManagerRun, OperationId};
 use coordinatool_sim_common::network::End;
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::streams::Connections;

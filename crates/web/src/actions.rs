@@ -8,11 +8,11 @@ use ActionScope::{
     Archive, Cluster, Command, Component, Daemon, Deleted, Failed, FileSystem, Group, Host, Mover, Parameter,
     Policy, Request, Resource, Rule, Target,
 };
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_http_client::address::segment;
-use coordinatool_policy_core::status::RuleStatus;
+use coordinatool_policy_api::status::RuleStatus;
 use serde_json::{Value, json};
 
 use crate::auth::Role::{self, Administrator, Operator};

@@ -3,11 +3,11 @@
 use std::io;
 
 use coordinatool_http_client::address::segment;
-use coordinatool_policy_core::replies::RulePreview;
-use coordinatool_policy_core::survey::history::DailyUsage;
-use coordinatool_policy_core::survey::report::{OwnerKind, Profiles};
-use coordinatool_policy_core::survey::totals::{LargeFile, Totals, age_class_name, size_class_name};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::replies::RulePreview;
+use coordinatool_policy_api::survey::history::DailyUsage;
+use coordinatool_policy_api::survey::profiles::{OwnerKind, Profiles};
+use coordinatool_policy_api::survey::totals::{LargeFile, Totals, age_class_name, size_class_name};
+use coordinatool_policy_api::time::Timestamp;
 use serde::de::DeserializeOwned;
 use serde_json::Value;
 

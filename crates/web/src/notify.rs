@@ -6,10 +6,10 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_base::alert::AlertId;
-use coordinatool_ha_model::alert::DetailedAlert;
-use coordinatool_ha_model::config::{Notify, load_receivers};
-use coordinatool_ha_model::status::{self, AlertKind};
+use coordinatool_alert::AlertId;
+use coordinatool_alert::notices::{NotifiedAlert, OpenAlert};
+use coordinatool_alert::receiver::Notify;
+use coordinatool_ha_model::config::load_receivers;
 use coordinatool_notify::{AlertExtras, Origin, Receiver};
 use coordinatool_system::clock::Clock;
 
@@ -80,7 +80,7 @@ async fn notify_forever(
 
         announcer.update(&snapshot.incidents.open, time::now());
         for receiver in &mut receivers {
-            let alerts = announcer.alerts_for(receiver.configuration().severity.into());
+            let alerts = announcer.alerts_for(receiver.configuration().severity);
             receiver.poll_alerts(clock.now(), &host, &alerts).await;
         }
 
@@ -118,7 +118,7 @@ fn has_critical_fault(incident: &Incident) -> bool {
 /// incident change. The message about the end of the incident therefore matches the message that announced
 /// it.
 struct Announcement {
-    alert: DetailedAlert,
+    alert: OpenAlert,
     extras: AlertExtras,
     /// The lowest urgency that the incident has had since it was announced. An incident that eases and then
     /// gets worse again is therefore announced again.
@@ -215,7 +215,7 @@ impl Announcer {
 
     /// Returns the open alerts for a receiver that wants this severity or a higher one. For a receiver of
     /// only critical alerts, an incident therefore ends when it becomes a warning.
-    fn alerts_for(&self, lowest_severity: Severity) -> Vec<(&DetailedAlert, &AlertExtras)> {
+    fn alerts_for(&self, lowest_severity: Severity) -> Vec<(&OpenAlert, &AlertExtras)> {
         let wanted =
             self.announcements.iter().filter(|one| lowest_severity == Severity::Warning || one.is_critical);
         wanted.map(|one| (&one.alert, &one.extras)).collect()
@@ -232,21 +232,18 @@ impl Announcement {
         // Describe the first alert that planned work does not explain. The cause of the incident can be
         // planned, and the receiver then needs to know about the unexpected effect.
         let main_alert = alerts.iter().find(|alert| !alert.is_planned()).unwrap_or(&alerts.cause);
-        let mut alert = DetailedAlert::from(status::Alert {
-            severity: match alerts.severity() {
-                Severity::Critical => status::Severity::Critical,
-                Severity::Warning => status::Severity::Warning,
-            },
+        let content = NotifiedAlert {
+            severity: alerts.severity(),
             object: main_alert.subject.clone(),
             text: describe(incident, main_alert),
             command: main_alert.command(),
             since: nanoseconds(record.began),
-            kind: AlertKind::Unknown,
-        });
-        alert.common.id = AlertId::new("incident", &record.id.to_string()).with_detail(&now.to_string());
+            kind: None,
+        };
+        let id = AlertId::new("incident", &record.id.to_string()).with_detail(&now.to_string());
 
         Self {
-            alert,
+            alert: OpenAlert { id, content },
             extras: extras(incident, main_alert, web_url),
             urgency: Urgency::of(incident),
             is_critical: Urgency::of(incident) != Urgency::Warning,
@@ -272,7 +269,8 @@ fn describe(Incident { record, alerts }: &Incident, main: &Alert) -> String {
 }
 
 fn extras(Incident { record, alerts }: &Incident, main: &Alert, web_url: Option<&str>) -> AlertExtras {
-    let mut labels = BTreeMap::from([("kind", main.kind.name()), ("incident", record.id.to_string())]);
+    let mut labels =
+        BTreeMap::from([("kind", main.kind.name().to_owned()), ("incident", record.id.to_string())]);
     let file_systems: BTreeSet<_> =
         alerts.iter().flat_map(|alert| &alert.file_systems).map(String::as_str).collect();
     if !file_systems.is_empty() {
@@ -313,7 +311,7 @@ mod tests {
 
         fn objects(&self, severity: Severity) -> String {
             let alerts = self.announcer.alerts_for(severity);
-            alerts.iter().map(|(alert, _)| alert.object.as_str()).collect::<Vec<_>>().join(" ")
+            alerts.iter().map(|(alert, _)| alert.content.object.as_str()).collect::<Vec<_>>().join(" ")
         }
     }
 

@@ -1,9 +1,9 @@
 //! Describes what a policy rule would do once it is enabled.
 
-use coordinatool_policy_core::documents::RunEnd;
-use coordinatool_policy_core::file::Amount;
-use coordinatool_policy_core::replies::RulePreview;
-use coordinatool_policy_core::status::RuleStatus;
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::replies::RulePreview;
+use coordinatool_policy_api::rule::RunEnd;
+use coordinatool_policy_api::status::RuleStatus;
 
 use crate::time::format_time;
 use crate::units::bytes;
@@ -79,7 +79,7 @@ pub(crate) fn amount(rule: &RuleStatus) -> String {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_policy_core::documents::{Mode, RuleState, RunReport};
+    use coordinatool_policy_api::rule::{Mode, RuleState, RunReport};
 
     use super::*;
 

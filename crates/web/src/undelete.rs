@@ -1,6 +1,6 @@
 //! Describes the dry run and the result of an undelete.
 
-use coordinatool_policy_core::replies::UndeleteResult;
+use coordinatool_policy_api::replies::UndeleteResult;
 
 use crate::rule_preview::files_and_bytes;
 

@@ -3,7 +3,7 @@
 
 use std::fs;
 
-use coordinatool_ha_model::ids::{Epoch, ManagerId};
+use coordinatool_ha_api::ids::{Epoch, ManagerId};
 use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, Rejected, Seal, ToAgent};
 
 use super::support::{Agent, DONE, Manager};

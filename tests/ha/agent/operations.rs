@@ -5,7 +5,7 @@ use std::fs;
 use std::os::unix::fs::PermissionsExt;
 use std::process::Command;
 
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent, Refusal, ToAgent};
 use harness::{poll, wait_limit};
 

@@ -3,8 +3,8 @@
 use std::fs;
 use std::process::Command;
 
-use coordinatool_ha_model::ids::OperationId;
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::OperationId;
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, FromAgent};
 use harness::{Programs, TestDirectory, poll, wait_limit};
 

@@ -8,8 +8,8 @@ use std::path::{Path, PathBuf};
 use std::process::Command;
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OperationId, ResourceId};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::{AgentRun, BootId, Epoch, ManagerId, ManagerRun, OperationId, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::protocol::frame::Decoder;
 use coordinatool_ha_model::protocol::{
     Action, AgentOperation, Finished, FromAgent, Hello, Operation, ResourceSpec, Seal, ToAgent, Unfinished,

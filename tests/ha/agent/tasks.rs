@@ -5,11 +5,12 @@ use std::os::unix::fs::{MetadataExt, PermissionsExt, symlink};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
-use coordinatool_ha_model::file_system::device::{DeviceName, Survey};
+use coordinatool_ha_api::file_system::device::Survey;
+use coordinatool_ha_api::ids::OperationId;
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::format::{Condition, Format};
-use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query, Secrets};
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, Operation};
 use harness::{TestDirectory, poll, wait_limit, write_program};
 use serde::de::DeserializeOwned;

@@ -4,7 +4,8 @@ use std::fs;
 use std::net::{TcpListener, UdpSocket};
 use std::process::Command;
 
-use coordinatool_ha_model::config::{FenceDevice, Parameter, Secret};
+use coordinatool_alert::receiver::{Parameter, Secret};
+use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{
     DeviceAction, DeviceAnswer, Goal, Metadata, Unfencing, Verdict, same_machine,
 };

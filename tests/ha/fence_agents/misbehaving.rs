@@ -4,8 +4,9 @@ use std::fs;
 use std::process::Command;
 use std::time::Duration;
 
+use coordinatool_alert::receiver::Parameter;
 use coordinatool_ha_manager::fence_agent::call;
-use coordinatool_ha_model::config::{FenceDevice, Parameter};
+use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
 use harness::{Process, Signal, TestDirectory, poll, wait_limit};
 

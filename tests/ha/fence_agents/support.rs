@@ -5,10 +5,11 @@ use std::fs;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_alert::receiver::{Parameter, Secret};
 use coordinatool_base::time::Mono;
 use coordinatool_ha_core::power_change::PowerChange;
 use coordinatool_ha_manager::fence_agent::call;
-use coordinatool_ha_model::config::{FenceDevice, FenceLevel, Parameter, Secret};
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
 use coordinatool_system::fence_path::AgentPath;
 use harness::TestDirectory;

@@ -1,6 +1,6 @@
 //! Tests `ctool job pause`, `resume`, `cancel`, `retry` and `output`.
 
-use coordinatool_ha_model::jobs::detailed_status::DetailedJobStatus;
+use coordinatool_ha_api::jobs::detailed_status::DetailedJobStatus;
 
 use super::support::*;
 

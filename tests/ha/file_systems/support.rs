@@ -1,7 +1,7 @@
 //! Helpers for tests with two servers and a file system named `fs`.
 
-use coordinatool_ha_model::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
-pub use coordinatool_ha_model::reasons::{JobFailure, JobWait};
+use coordinatool_ha_api::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
+pub use coordinatool_ha_api::reasons::{JobFailure, JobWait};
 use harness::ha::{Cluster, Disk, Shape};
 use harness::{Value, json, poll, wait_limit};
 

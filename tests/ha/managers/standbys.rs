@@ -48,8 +48,7 @@ fn a_standby_without_a_fence_agent_or_secret_is_reported_until_it_is_repaired() 
 
 fn wait_unready_standbys(cluster: &Cluster, count: usize) -> Status {
     cluster.wait(&format!("{count} standbys are not ready"), |status| {
-        status.alerts.iter().filter(|alert| alert.kind == AlertKind::StandbyNotReady.as_str()).count()
-            == count
+        status.alerts.iter().filter(|alert| alert.kind == AlertKind::StandbyNotReady.name()).count() == count
     })
 }
 

@@ -5,8 +5,8 @@ use std::time::Duration;
 use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::text::now;
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_api::events::Event;
+use coordinatool_ha_api::status::Status;
 use coordinatool_http_client::address::segment;
 
 use crate::options::EventsOptions;

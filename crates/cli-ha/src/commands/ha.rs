@@ -7,8 +7,8 @@ use coordinatool_base::error::Result;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, program_name};
 use coordinatool_cli_common::text;
-use coordinatool_ha_model::ids::CommandId;
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::status::Status;
 
 use super::{cert, config, events, fs, import, job, param, status, storage};
 use crate::commands::submit::{CommandRequest, submit_and_wait, wait_for};

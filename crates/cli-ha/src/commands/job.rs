@@ -6,9 +6,9 @@ use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::{plain, print, say};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::now;
-use coordinatool_ha_model::ids::CommandId;
-use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::jobs::detailed_status::DetailedJobsStatus;
+use coordinatool_ha_api::status::Status;
 use serde::{Deserialize, Serialize};
 
 use crate::commands::submit::{CommandRequest, submit_and_wait, submit_and_wait_for, wait_for};

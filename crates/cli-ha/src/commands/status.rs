@@ -8,7 +8,7 @@ use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::table::{columns, screen};
 use coordinatool_cli_common::text;
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_api::status::Status;
 use serde::Deserialize;
 
 use crate::options::StatusOptions;

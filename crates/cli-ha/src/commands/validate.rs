@@ -9,6 +9,7 @@ use coordinatool_base::error::Result;
 use coordinatool_base::host_name::short_name;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print_error, say};
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_io::config_files::load;
 use coordinatool_ha_model::config::{
@@ -16,7 +17,6 @@ use coordinatool_ha_model::config::{
 };
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::ocf::metadata::Metadata;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::files::read_whole;

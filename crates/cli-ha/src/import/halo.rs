@@ -3,9 +3,10 @@
 use std::collections::BTreeSet;
 use std::sync::Arc;
 
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::ids::ResourceId;
 use coordinatool_ha_model::config;
-use coordinatool_ha_model::config::{Config, FenceDevice, Loaded, Parameter};
-use coordinatool_ha_model::ids::ResourceId;
+use coordinatool_ha_model::config::{Config, FenceDevice, Loaded};
 
 use super::report::Report;
 use super::secrets::Secrets;

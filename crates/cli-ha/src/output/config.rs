@@ -2,7 +2,7 @@
 
 use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::text::{moment, one_line};
-use coordinatool_ha_model::command::Accepted;
+use coordinatool_ha_api::command::Accepted;
 use coordinatool_ha_model::config::replication::{FilesDifference, Version};
 use serde::Deserialize;
 

@@ -2,8 +2,8 @@
 
 use coordinatool_cli_common::console::say;
 use coordinatool_cli_common::text::{moment, one_line};
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::{Failure, Status};
+use coordinatool_ha_api::events::Event;
+use coordinatool_ha_api::status::{Failure, Status};
 
 /// Formats an event as one line: time, kind, object and comment.
 fn line(event: &Event) -> String {

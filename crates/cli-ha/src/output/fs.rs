@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 
 use coordinatool_cli_common::table::{Table, columns};
 use coordinatool_cli_common::text::one_line;
-use coordinatool_ha_model::file_system::Role;
-use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState};
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::status::{FileSystemStatus, TargetState};
 
 pub(crate) fn systems(all: &[FileSystemStatus]) -> String {
     let mut table = Table::new(&["NAME", "CONFIGURED", "MDTS", "OSTS", "TARGETS", "MOUNT"]);

@@ -3,8 +3,8 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::{GroupStatus, Phase, SeenState};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::{GroupStatus, Phase, SeenState};
 
 pub(crate) fn render(mut groups: Vec<GroupStatus>) -> String {
     groups.sort_by(|one, other| one.id.cmp(&other.id));

@@ -4,9 +4,9 @@ use std::time::Duration;
 
 use coordinatool_cli_common::table::{Table, columns};
 use coordinatool_cli_common::text::{moment, one_line, span};
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::jobs::status::{JobsStatus, Step};
-use coordinatool_ha_model::ocf::Outcome as StepOutcome;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::jobs::status::{JobsStatus, Step};
+use coordinatool_ha_api::ocf::Outcome as StepOutcome;
 
 /// Renders a command and its progress, and then a table in which each job is followed by its steps.
 pub(crate) fn tree(status: &JobsStatus, now: i64) -> String {

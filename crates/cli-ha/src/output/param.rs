@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_cli_common::table::{Table, page};
 use coordinatool_cli_common::text::{fold, moment, one_line};
-use coordinatool_ha_model::file_system::parameters::status::{
+use coordinatool_ha_api::file_system::parameters::{
     Description, LiveValue, ParameterStatus, ParametersStatus, Side,
 };
 

@@ -3,8 +3,8 @@
 use coordinatool_cli_common::api::ApiError;
 use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::text::one_line;
-use coordinatool_ha_model::command::{Accepted, Progress};
-use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_api::command::{Accepted, Progress};
+use coordinatool_ha_api::ids::CommandId;
 use serde_json::json;
 
 use crate::options::ChangeOptions;

@@ -3,11 +3,12 @@
 use std::collections::BTreeMap;
 use std::fmt::Write;
 
+use coordinatool_alert::Severity;
 use coordinatool_cli_common::table::{Table, folded};
 use coordinatool_cli_common::text::{ago, fold, lasting, moment, one_line};
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::status::{
-    GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState, Severity, Status,
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::status::{
+    GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState, Status,
 };
 
 use crate::options::StatusOptions;

@@ -1,9 +1,9 @@
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::ids::{CommandId, Epoch};
-use coordinatool_ha_model::ocf::Recovery;
-use coordinatool_ha_model::status::{Alert, AlertKind, CommandStatus, Failure, PowerStatus, Seen};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::ids::{CommandId, Epoch};
+use coordinatool_ha_api::ocf::Recovery;
+use coordinatool_ha_api::status::{Alert, AlertKind, CommandStatus, Failure, PowerStatus, Seen};
 
 use super::*;
 

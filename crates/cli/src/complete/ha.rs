@@ -7,7 +7,7 @@ use clap::CommandFactory;
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_ha::commands::validate;
 use coordinatool_cli_ha::{manager_socket, options};
-use coordinatool_ha_model::status::Status;
+use coordinatool_ha_api::status::Status;
 
 use super::lookup::{Given, Kind, with_timeout};
 

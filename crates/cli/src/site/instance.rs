@@ -5,7 +5,7 @@ use std::time::SystemTime;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http_client::ErrorResponse;
-use coordinatool_policy_core::status::Status as PolicyStatus;
+use coordinatool_policy_api::status::Status as PolicyStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::SystemTime;
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_cli_common::text::{count, fold};
 
 use super::certificates::{Certificates, KnownCertificate, SECONDS_PER_DAY, WARNING_PERIOD, date};

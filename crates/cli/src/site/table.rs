@@ -70,7 +70,7 @@ fn movers(daemons: &Group) -> Vec<Row> {
 
 #[cfg(feature = "ha")]
 fn agents(managers: &Group) -> Vec<Row> {
-    let status = managers.status.as_ref().map(coordinatool_ha_model::status::Status::deserialize);
+    let status = managers.status.as_ref().map(coordinatool_ha_api::status::Status::deserialize);
     let Ok(Ok(status)) = status else { return Vec::new() };
     let agents = status.hosts.into_iter().map(|host| {
         let state = serde_json::json!(host.state);

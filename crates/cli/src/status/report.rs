@@ -2,12 +2,12 @@
 
 use std::time::SystemTime;
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_cli_common::api::ApiError;
 use coordinatool_cli_common::table::{columns, folded};
 use coordinatool_cli_common::text::{count, one_line};
-use coordinatool_policy_core::alerts::Severity as PolicySeverity;
-use coordinatool_policy_core::status::Status as PolicyStatus;
+use coordinatool_policy_api::alerts::Severity as PolicySeverity;
+use coordinatool_policy_api::status::Status as PolicyStatus;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 

@@ -9,7 +9,7 @@
 use std::path::{Path, PathBuf};
 use std::{fs, io};
 
-use coordinatool_ha_model::ids::OperationId;
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_system::mount_table;
 use rustix::process::{Pid, Signal, kill_process};
 

@@ -9,8 +9,8 @@ use std::ffi::OsString;
 use std::io;
 use std::path::Path;
 
-use coordinatool_ha_model::ids::OperationId;
-use coordinatool_ha_model::protocol;
+use coordinatool_ha_api::ids::OperationId;
+use coordinatool_ha_api::status;
 
 use self::scan::Scan;
 use self::strays::Strays;
@@ -61,10 +61,10 @@ impl Isolation {
     }
 
     /// Returns the method as it is reported to managers.
-    pub(crate) fn kind(&self) -> protocol::Isolation {
+    pub(crate) fn kind(&self) -> status::Isolation {
         match self {
-            Self::Cgroups(..) => protocol::Isolation::Cgroup,
-            Self::Scan(_) => protocol::Isolation::Scan,
+            Self::Cgroups(..) => status::Isolation::Cgroup,
+            Self::Scan(_) => status::Isolation::Scan,
         }
     }
 

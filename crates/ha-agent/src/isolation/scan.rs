@@ -4,7 +4,7 @@ use std::collections::BTreeSet;
 use std::fs;
 use std::os::fd::OwnedFd;
 
-use coordinatool_ha_model::ids::OperationId;
+use coordinatool_ha_api::ids::OperationId;
 use rustix::process::{Pid, PidfdFlags, Signal, kill_process, pidfd_open, pidfd_send_signal};
 
 use super::{AGENT_VARIABLE, OPERATION_VARIABLE};

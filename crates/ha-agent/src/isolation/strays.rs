@@ -1,7 +1,7 @@
 //! Processes of a start, stop or job step that were moved out of its cgroup. The operation is not finished
 //! while any of them is alive.
 
-use coordinatool_ha_model::ids::OperationId;
+use coordinatool_ha_api::ids::OperationId;
 use nix::unistd::getsid;
 use rustix::process::Pid;
 

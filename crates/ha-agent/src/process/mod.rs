@@ -18,7 +18,7 @@ use std::process::{Command, ExitCode, Stdio};
 use std::time::Duration;
 
 use crate::resource_agent::print_exit_reason;
-use coordinatool_ha_model::ids::BootId;
+use coordinatool_ha_api::ids::BootId;
 use coordinatool_ha_model::process::{Check, Mode, Task, is_name};
 use coordinatool_system::program;
 use coordinatool_system::program::Keep;

@@ -26,8 +26,8 @@ use std::process::{ExitCode, ExitStatus};
 use std::time::Duration;
 
 use coordinatool_base::error::{Context, Result};
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
-use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::task::{Change, ListingQuery, MAX_ANSWER, Printed, Query, SECRETS, TASK};
 use coordinatool_ha_model::multi_mount::DiskQuery;
 use coordinatool_ha_model::protocol::{Action, Operation};

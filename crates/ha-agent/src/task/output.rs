@@ -6,7 +6,7 @@ use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
 use coordinatool_base::error::{Context, Result};
-use coordinatool_ha_model::ids::OperationId;
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files::read_up_to;
 
@@ -107,7 +107,7 @@ pub(super) fn read(state: &Path, operation_id: OperationId) -> Result<String> {
 mod tests {
     use std::time::{Duration, SystemTime};
 
-    use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+    use coordinatool_ha_api::ids::{Epoch, ManagerRun};
     use coordinatool_ha_model::jobs::task::MAX_ANSWER;
 
     use super::*;

@@ -7,7 +7,7 @@ use std::os::unix::fs::FileExt;
 use std::path::Path;
 use std::time::Duration;
 
-use coordinatool_ha_model::file_system::device::Signature;
+use coordinatool_ha_api::file_system::device::Signature;
 use coordinatool_system::block::{drop_cache, text};
 
 use super::{CaptureError, capture};

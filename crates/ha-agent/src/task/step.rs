@@ -6,7 +6,7 @@ use std::process::ExitStatus;
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
-use coordinatool_ha_model::ids::OperationId;
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, RunError, Running, Sink};
 use tokio::process::Command;

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
-use coordinatool_ha_model::file_system::device::{DetailedSurvey, Device, Survey};
+use coordinatool_ha_api::file_system::device::{Device, Survey};
+use coordinatool_ha_model::file_system::device::DetailedSurvey;
 use tokio::sync::Semaphore;
 
 use super::devices::Devices;

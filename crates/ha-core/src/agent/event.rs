@@ -1,10 +1,9 @@
 //! The inputs (events), outputs (effects) and stored records of the agent.
 
-use coordinatool_ha_model::ids::{
-    AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OperationId,
-};
-use coordinatool_ha_model::ocf::Outcome;
-use coordinatool_ha_model::protocol::{FromAgent, Isolation, Operation, ToAgent};
+use coordinatool_ha_api::ids::{AgentRun, BootId, Epoch, HostId, LinkId, ManagerId, ManagerRun, OperationId};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
+use coordinatool_ha_model::protocol::{FromAgent, Operation, ToAgent};
 use serde::{Deserialize, Serialize};
 
 /// Facts about the agent and its host, collected at startup.

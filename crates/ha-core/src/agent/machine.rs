@@ -3,8 +3,8 @@
 use std::collections::{BTreeMap, VecDeque};
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids;
-use coordinatool_ha_model::ids::{Epoch, LinkId, ManagerId, ManagerRun, OperationId, ResourceId};
+use coordinatool_ha_api::ids;
+use coordinatool_ha_api::ids::{Epoch, LinkId, ManagerId, ManagerRun, OperationId, ResourceId};
 use coordinatool_ha_model::protocol::ResourceSpec;
 
 use super::event::{Effect, Effects, Event, Identity, IntentRecord};

@@ -4,9 +4,9 @@ mod exit;
 mod recovery;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{LinkId, OperationId, ResourceId};
+use coordinatool_ha_api::ids::{LinkId, OperationId, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::jobs::task;
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol;
 use coordinatool_ha_model::protocol::{Action, AgentOperation, FromAgent, Refusal, Unfinished};
 

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::{Epoch, LinkId};
+use coordinatool_ha_api::ids::{Epoch, LinkId};
 use coordinatool_ha_model::protocol;
 use coordinatool_ha_model::protocol::{
     Action, FromAgent, Hello, OLDEST_VERSION, RUNS_TASKS, Rejected, ToAgent, VERSION, Welcome,

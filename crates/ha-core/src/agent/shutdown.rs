@@ -5,7 +5,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::LinkId;
+use coordinatool_ha_api::ids::LinkId;
 use coordinatool_ha_model::protocol::{FromAgent, SAYS_GOODBYE};
 
 use super::event::Effect;

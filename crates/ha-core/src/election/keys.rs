@@ -3,7 +3,7 @@
 
 use std::ops::Range;
 
-use coordinatool_ha_model::ids::{Epoch, ManagerRun};
+use coordinatool_ha_api::ids::{Epoch, ManagerRun};
 use coordinatool_ha_model::state::{Lineage, Position};
 use serde::de::DeserializeOwned;
 use serde::{Deserialize, Serialize};

@@ -9,10 +9,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{LinkId, ManagerRun};
+use coordinatool_ha_api::ids::{LinkId, ManagerRun};
+use coordinatool_ha_api::status::ManagerStatus;
 use coordinatool_ha_model::protocol::ToAgent;
 use coordinatool_ha_model::state::{EventDetails, Position, Record, State, log};
-use coordinatool_ha_model::status::ManagerStatus;
 
 use super::Output;
 use super::etcd::{Change, Condition, Error, Request, Response, Transaction};

@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::ManagerRun;
+use coordinatool_ha_api::ids::ManagerRun;
 
 use super::etcd::Request;
 

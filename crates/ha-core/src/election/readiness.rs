@@ -6,8 +6,9 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_ha_model::config::{Config, NotifyWay, Parameter};
-use coordinatool_ha_model::ids::{HostId, ManagerRun};
+use coordinatool_alert::receiver::{NotifyWay, Parameter};
+use coordinatool_ha_api::ids::{HostId, ManagerRun};
+use coordinatool_ha_model::config::Config;
 use serde::{Deserialize, Serialize};
 
 use super::etcd::{Change, Request, Response, Transaction};

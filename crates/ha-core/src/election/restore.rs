@@ -91,7 +91,7 @@ fn join(mut newer: State, older: State) -> State {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
+    use coordinatool_ha_api::ids::{Epoch, ManagerId, ManagerRun};
 
     use super::*;
 

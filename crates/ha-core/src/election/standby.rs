@@ -8,7 +8,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::Epoch;
+use coordinatool_ha_api::ids::Epoch;
 use coordinatool_ha_model::state::{Lineage, Position, State};
 
 use super::etcd::{Change, Condition, Error, Request, Response, Transaction};

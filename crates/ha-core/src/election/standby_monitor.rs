@@ -6,8 +6,8 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::{HostId, ManagerRun};
-use coordinatool_ha_model::status::{Alert, AlertKind};
+use coordinatool_ha_api::ids::{HostId, ManagerRun};
+use coordinatool_ha_api::status::{Alert, AlertKind};
 
 use super::Member;
 use super::readiness::Readiness;

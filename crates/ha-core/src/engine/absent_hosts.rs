@@ -9,7 +9,7 @@
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{HostId, ManagerId};
+use coordinatool_ha_api::ids::{HostId, ManagerId};
 use coordinatool_ha_model::protocol::Welcome;
 use coordinatool_ha_model::state::{AbsentHost, Record, ReplacedManager};
 

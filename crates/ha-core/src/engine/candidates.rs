@@ -9,8 +9,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::{HostId, Identity};
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{HostId, Identity};
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::CandidateHost;

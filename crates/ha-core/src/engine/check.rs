@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::ids::{HostId, Identity};
+use coordinatool_ha_api::ids::{HostId, Identity};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::parts::fencing::PowerKind;

@@ -7,8 +7,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Now, Wall};
+use coordinatool_ha_api::ocf::Recovery;
 use coordinatool_ha_model::config::FenceAttempts;
-use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;

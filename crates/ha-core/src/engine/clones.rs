@@ -5,10 +5,10 @@
 //! stops nor moves a group.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::steps::GroupPass;

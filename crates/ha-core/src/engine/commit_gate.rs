@@ -7,9 +7,9 @@ use std::time::Duration;
 
 use coordinatool_base::commit::Gate;
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::status::{Alert, AlertKind};
 use coordinatool_ha_model::protocol::ToAgent;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::{Alert, AlertKind};
 
 use super::event::{Effect, Effects, Event, LATE};
 
@@ -199,9 +199,9 @@ mod tests {
     use std::collections::BTreeMap;
     use std::sync::Arc;
 
+    use coordinatool_ha_api::ids::{CallId, Epoch, LinkId, ManagerRun, OperationId};
     use coordinatool_ha_model::config::FenceDevice;
     use coordinatool_ha_model::fencing::DeviceAction;
-    use coordinatool_ha_model::ids::{CallId, Epoch, LinkId, ManagerRun, OperationId};
     use coordinatool_ha_model::protocol;
     use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 
@@ -232,7 +232,7 @@ mod tests {
         let request = protocol::AgentOperation {
             id: OperationId { epoch: Epoch(1), run: ManagerRun(1), number: 1 },
             boot: "b".into(),
-            agent: coordinatool_ha_model::ids::AgentRun(1),
+            agent: coordinatool_ha_api::ids::AgentRun(1),
             heartbeat: 1,
             operation: protocol::Operation { resource, action: Action::Stop, timeout_ms: None },
         };

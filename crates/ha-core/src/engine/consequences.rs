@@ -4,9 +4,9 @@
 //! as the reload.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::join;
 use coordinatool_ha_model::config::{Config, Group};
-use coordinatool_ha_model::ids::{HostId, ResourceId};
-use coordinatool_ha_model::reasons::join;
 use coordinatool_ha_model::state::State;
 
 use super::event::{LostState, Start};

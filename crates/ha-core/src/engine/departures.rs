@@ -5,10 +5,10 @@
 //! *Departure* is the name of such a shutdown in the engine's state.
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::reasons::WaitReason;
 
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_model::protocol::ToAgent;
 
 use super::event::Effect;

@@ -3,9 +3,9 @@
 //! A *distrusted* device has given a false report, and is not used until an operator resets the host.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{CallId, HostId};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
-use coordinatool_ha_model::ids::{CallId, HostId};
 use coordinatool_ha_model::state::Record;
 
 use super::event::Effect;

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{HostId, OperationId};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{HostId, OperationId};
 use coordinatool_ha_model::process::Task;
 use coordinatool_ha_model::protocol::{Action, Finished, Operation, Refusal};
 

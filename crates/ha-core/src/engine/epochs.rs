@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{Epoch, HostId};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{Epoch, HostId};
 use coordinatool_ha_model::protocol::{Rejected, VERSION, Welcome};
 use coordinatool_ha_model::state::Record;
 

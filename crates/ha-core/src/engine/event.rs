@@ -3,11 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Accepted, Denied, Request};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
+use coordinatool_ha_model::command::{Denied, Request};
 use coordinatool_ha_model::config::{Config, FenceDevice};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::hsm::{HsmAddress, HsmAnswer, HsmError, HsmRequest};
-use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken};
 use coordinatool_ha_model::jobs::task::Query;
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent};
 use coordinatool_ha_model::state::{Record, State};

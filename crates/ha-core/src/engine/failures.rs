@@ -4,12 +4,12 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
-use coordinatool_ha_model::ocf::{Outcome, Recovery};
-use coordinatool_ha_model::reasons::WaitReason;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::ocf::{Outcome, Recovery};
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Failure;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::Failure;
 
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;

@@ -6,8 +6,8 @@
 //! tracked until it is proven stopped.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::HostId;
 
 use super::machine::Engine;
 use super::parts::resources::DefinitionId;

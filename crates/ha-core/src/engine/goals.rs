@@ -4,12 +4,13 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Goal, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_api::status::Phase;
+use coordinatool_ha_model::command::Goal;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
-use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::parts::fencing::{PowerKind, PowerOutcome};

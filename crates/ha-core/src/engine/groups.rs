@@ -1,11 +1,11 @@
 //! Reconciles a group: after every relevant event, examines the whole group and decides its next operations.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::GroupId;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::GroupId;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::steps::GroupPass;

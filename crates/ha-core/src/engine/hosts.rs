@@ -3,9 +3,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, earlier};
-use coordinatool_ha_model::events::{EventDetail, EventKind};
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_api::events::{EventDetail, EventKind};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::HostState;
 
 use super::machine::Engine;
 use super::parts::hosts::{LinkStage, Liveness};

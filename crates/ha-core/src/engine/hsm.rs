@@ -9,15 +9,13 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{CommandId, HostId, ResourceId};
+use coordinatool_ha_api::reasons::{JobWait, WaitReason, running_requests};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::hsm::{
-    HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest, running_requests,
-};
-use coordinatool_ha_model::ids::{CommandId, HostId, ResourceId};
-use coordinatool_ha_model::reasons::{JobWait, WaitReason};
-use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_model::hsm::{HOLD_TIME, HsmAnswer, HsmError, HsmErrorKind, HsmRequest};
 
 use super::event::Effect;
 use super::machine::Engine;

@@ -5,9 +5,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::status::HostState;
 
 use super::machine::Engine;
 use super::parts::commands::InterruptedMove;

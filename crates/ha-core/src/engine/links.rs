@@ -6,12 +6,12 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::{HostId, LinkId};
+use coordinatool_ha_api::ids::{HostId, LinkId};
+use coordinatool_ha_api::status::HostState;
 use coordinatool_ha_model::protocol::{
     Action, Finished, FromAgent, Hello, ResourceSpec, Seal, ToAgent, Unfinished, VERSION, Welcome,
 };
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::HostState;
 
 use super::epochs::EpochConflict;
 use super::event::{ConnectError, Effect};

@@ -1,13 +1,13 @@
 //! The engine's state and its event dispatch.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent, EventDetail, EventKind};
+use coordinatool_ha_api::ids::{CallId, Epoch, HostId, ReplyToken};
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::{CallId, Epoch, HostId, ReplyToken};
 use coordinatool_ha_model::jobs::task::ListingQuery;
-use coordinatool_ha_model::state::{Event as HistoryEvent, EventDetails, Record, State};
+use coordinatool_ha_model::state::{EventDetails, Record, State};
 
 use super::event::{Effect, Effects, Event, Start};
 use super::parts::answers::Answers;

@@ -6,7 +6,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::machine::Engine;

@@ -8,14 +8,14 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ocf::Recovery;
+use coordinatool_ha_api::status::Failure;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, ProtectionReport};
-use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::protocol::CHECKS_DISKS;
 use coordinatool_ha_model::state::Record;
-use coordinatool_ha_model::status::Failure;
 
 use super::machine::Engine;
 use super::parts::operations::{QueryError, QueryOrigin};

@@ -7,15 +7,15 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{HostId, LinkId, OperationId, ResourceId};
+use coordinatool_ha_api::ocf::{Outcome, Recovery};
+use coordinatool_ha_api::status::Failure;
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{HostId, LinkId, OperationId, ResourceId};
 use coordinatool_ha_model::multi_mount::{Disk, zfs};
-use coordinatool_ha_model::ocf::{Outcome, Recovery};
 use coordinatool_ha_model::protocol::{
     Action, AgentOperation, Finished, Operation, Refusal, ToAgent, Unfinished,
 };
-use coordinatool_ha_model::status::Failure;
 
 use super::event::Effect;
 use super::failures::OperationFailure;

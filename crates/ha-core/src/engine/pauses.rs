@@ -3,7 +3,7 @@
 //! no longer proofs.
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_api::events::EventKind;
 
 use super::machine::Engine;
 

@@ -8,9 +8,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::ids::ResourceId;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
+use coordinatool_ha_api::ids::ResourceId;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
 
 use super::machine::Engine;
 use super::steps::GroupPass;

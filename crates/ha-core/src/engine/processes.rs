@@ -2,7 +2,7 @@
 //! other removed resources, which keep running, they are stopped before any other action on their group.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::Action;
 

@@ -2,8 +2,8 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_model::command::{Denied, DeniedKind};
-use coordinatool_ha_model::ids::{HostId, OperationId, ReplyToken, ResourceId};
 
+use coordinatool_ha_api::ids::{HostId, OperationId, ReplyToken, ResourceId};
 use coordinatool_ha_model::protocol::{Finished, Operation, Refusal};
 
 use super::event::Effect;

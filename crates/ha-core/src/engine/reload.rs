@@ -1,8 +1,8 @@
 //! Applies a new configuration.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::{Config, FenceLevel};
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::Hello;
 
 use super::machine::Engine;

@@ -1,14 +1,14 @@
 //! The public queries of the engine.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_api::jobs::detailed_status::DetailedJobsStatus;
+use coordinatool_ha_api::jobs::status::JobsStatus;
+use coordinatool_ha_api::status::{CommandStatus, Status};
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
 use coordinatool_ha_model::file_system::{FileSystem, Target};
-use coordinatool_ha_model::ids::{CommandId, HostId};
-use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
-use coordinatool_ha_model::jobs::status::JobsStatus;
-use coordinatool_ha_model::status::{CommandStatus, Status};
 
 use super::machine::Engine;
 

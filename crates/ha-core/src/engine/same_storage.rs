@@ -12,10 +12,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{HostId, StorageName};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::StorageScopes;
+use coordinatool_ha_model::storage::StorageName;
 
 use super::machine::Engine;
 use super::parts::resources::{Definition, DefinitionId};

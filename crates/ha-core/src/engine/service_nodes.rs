@@ -9,10 +9,11 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::device::Survey;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::file_system::device::Survey;
-use coordinatool_ha_model::file_system::{Role, llog};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::file_system::llog;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Printed, Query};
 use coordinatool_ha_model::state::Record;
 

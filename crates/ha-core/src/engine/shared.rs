@@ -1,8 +1,8 @@
 //! Orders the stop of a shared resource before the stop of its last parent on a host.
 
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
-use coordinatool_ha_model::reasons::WaitReason;
 
 use super::machine::Engine;
 use super::steps::GroupPass;

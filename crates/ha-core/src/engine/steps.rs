@@ -10,11 +10,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::{FenceReason, Obstacle, WaitReason};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::{FenceReason, Obstacle, WaitReason};
-use coordinatool_ha_model::status::Phase;
 
 use super::machine::Engine;
 use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};

@@ -4,8 +4,8 @@
 //! A *run* identifies one manager process.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{BootId, HostId, ManagerId};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{BootId, HostId, ManagerId};
 use coordinatool_ha_model::protocol::Welcome;
 use coordinatool_ha_model::state::record::Watchdog;
 use coordinatool_ha_model::state::{Position, Record};

@@ -3,7 +3,7 @@
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{GroupId, HostId};
+use coordinatool_ha_api::ids::{GroupId, HostId};
 use rustc_hash::FxHashMap;
 
 use super::parts::resources::DefinitionId;

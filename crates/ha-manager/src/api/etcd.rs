@@ -7,7 +7,7 @@ use axum::extract::{ConnectInfo, Path, State};
 use axum::http::StatusCode;
 use axum::routing::post;
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_ha_model::command::Accepted;
+use coordinatool_ha_api::command::Accepted;
 use coordinatool_http::caller::Operator;
 use coordinatool_http::envelope::{Problem, no_such_verb, success};
 

@@ -3,7 +3,7 @@
 use axum::extract::{Query, State};
 use axum::http::StatusCode;
 use axum::response::Response;
-use coordinatool_ha_model::state::record::EVENTS;
+use coordinatool_ha_api::events::EVENTS;
 use coordinatool_http::envelope::{Problem, success};
 use serde::Deserialize;
 

@@ -5,9 +5,10 @@ use std::collections::BTreeMap;
 use axum::extract::State;
 use axum::http::header;
 use axum::response::{IntoResponse, Response};
+use coordinatool_alert::Severity;
 use coordinatool_base::prometheus::{self, Kind, Page};
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::status::{Alert, HostState, Phase, Severity};
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::{Alert, HostState, Phase};
 use coordinatool_http::envelope::Problem;
 
 use super::Context;
@@ -66,7 +67,7 @@ fn add_alerts(page: &mut Page, status: &DetailedStatus) {
 
     let mut counts: BTreeMap<_, u32> = BTreeMap::new();
     for alert in &status.alerts {
-        *counts.entry((alert.kind.as_str(), alert.subject.as_str(), alert.severity)).or_default() += 1;
+        *counts.entry((alert.kind.name(), alert.subject.as_str(), alert.severity)).or_default() += 1;
     }
     let help = "Number of active alerts of one kind about one subject. The subject label is empty for \
          alerts about the whole cluster.";

@@ -5,9 +5,9 @@
 use std::sync::Arc;
 
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_ha_api::file_system::Draft;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
-use coordinatool_ha_model::file_system::draft::Draft;
 use coordinatool_ha_model::file_system::site::Site;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::task::QUERY_TIME;

@@ -1,17 +1,17 @@
 //! The OpenAPI document of the HA manager.
 
 use axum::Json;
-use coordinatool_ha_model::command::Accepted;
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::DetailedEvent;
+use coordinatool_ha_api::file_system::Draft;
+use coordinatool_ha_api::file_system::device::Surveys;
+use coordinatool_ha_api::file_system::parameters::ParametersStatus;
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::jobs::detailed_status::DetailedJobsStatus;
+use coordinatool_ha_api::status::CommandStatus;
 use coordinatool_ha_model::config::replication::{FilesDifference, History, InForce};
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::DetailedEvent;
-use coordinatool_ha_model::file_system::device::Surveys;
-use coordinatool_ha_model::file_system::draft::Draft;
-use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_ha_model::jobs::detailed_status::DetailedJobsStatus;
-use coordinatool_ha_model::status::CommandStatus;
 use coordinatool_http::document::{Operation, act, document as build, read};
 use coordinatool_http::revision::Revised;
 use serde_json::Value;
@@ -231,7 +231,7 @@ pub(super) async fn document() -> Json<Value> {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::status::AlertKind;
+    use coordinatool_ha_api::status::AlertKind;
     use serde_json::json;
 
     #[tokio::test]
@@ -241,8 +241,8 @@ mod tests {
             document["components"]["schemas"]["Alert"]["properties"]["kind"]["enum"].as_array().unwrap();
         let manual = include_str!("../../../../docs/reference/api.md");
         for kind in AlertKind::ALL {
-            assert!(listed.contains(&kind.as_str().into()), "{kind:?}");
-            assert!(manual.contains(&format!("| `{}` |", kind.as_str())), "{kind:?}");
+            assert!(listed.contains(&kind.name().into()), "{kind:?}");
+            assert!(manual.contains(&format!("| `{}` |", kind.name())), "{kind:?}");
         }
     }
 

@@ -4,10 +4,10 @@ use std::collections::BTreeMap;
 
 use axum::body::Bytes;
 use axum::extract::Path;
+use coordinatool_alert::receiver::Secret;
 use coordinatool_base::api_error::ErrorKind;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::Command;
-use coordinatool_ha_model::config::Secret;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::jobs::task::{PluginAction, Query, Secrets};
 use coordinatool_http::body;

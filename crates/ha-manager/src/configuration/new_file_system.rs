@@ -7,12 +7,13 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_ha_model::file_system::device::Device;
-use coordinatool_ha_model::file_system::draft::{Draft, scalar, why_not_free};
+use coordinatool_ha_api::file_system::device::{Device, why_not_free};
+use coordinatool_ha_api::file_system::{Draft, Role};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_model::file_system::FileSystem;
+use coordinatool_ha_model::file_system::draft::scalar;
 use coordinatool_ha_model::file_system::names::{check_fsname, short_name};
 use coordinatool_ha_model::file_system::site::Site;
-use coordinatool_ha_model::file_system::{FileSystem, Role};
-use coordinatool_ha_model::ids::HostId;
 use schemars::JsonSchema;
 use serde::Deserialize;
 

@@ -4,7 +4,8 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::api_error::ErrorKind;
-use coordinatool_ha_model::command::{Accepted, Command};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::replication::{
     Document, FilesDifference, History, InForce, Stored, Version, changes, undone_changes,
 };

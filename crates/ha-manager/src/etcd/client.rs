@@ -236,8 +236,8 @@ mod tests {
     use std::io::{BufRead, BufReader, Read, Write};
     use std::net::{TcpListener, TcpStream};
 
+    use coordinatool_ha_api::ids::ManagerRun;
     use coordinatool_ha_core::election;
-    use coordinatool_ha_model::ids::ManagerRun;
 
     use super::*;
 

@@ -3,12 +3,12 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::{Alert, AlertKind};
 use coordinatool_ha_core::election::etcd::{Error, Request, Response};
 use coordinatool_ha_core::election::{Leader, Output};
 use coordinatool_ha_core::engine::{Effect, Engine};
-use coordinatool_ha_model::alert::DetailedAlert;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::status::{Alert, AlertKind};
 use tokio::sync::mpsc::{UnboundedReceiver, UnboundedSender, unbounded_channel};
 
 use super::standbys::Standbys;

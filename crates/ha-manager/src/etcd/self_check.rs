@@ -6,9 +6,9 @@ use std::path::Path;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{HostId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_core::election::readiness::{Checklist, Published, Readiness, publish_readiness};
 use coordinatool_ha_core::engine::{ConnectError, Event};
-use coordinatool_ha_model::ids::{HostId, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_model::protocol::{FromAgent, Hello, Rejected, ToAgent, VERSION, frame};
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::secret_file::read_secret;

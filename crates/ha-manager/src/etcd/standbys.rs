@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::ManagerRun;
 use coordinatool_ha_core::election::readiness::{Checklist, ChecklistPublisher, Published, Readiness};
 use coordinatool_ha_core::election::{Leader, StandbyMonitor};
 use coordinatool_ha_core::engine::Engine;
-use coordinatool_ha_model::ids::ManagerRun;
 use tokio::sync::mpsc::UnboundedSender;
 use tokio::sync::watch;
 

@@ -3,8 +3,9 @@
 use std::collections::BTreeMap;
 use std::path::Path;
 
-use coordinatool_ha_model::config::{FenceDevice, Parameter};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_system::program::Output;
 use coordinatool_system::secret_file::{SecretFileError, read_secret};
 
@@ -136,7 +137,7 @@ mod tests {
     use std::os::unix::fs::PermissionsExt;
     use std::time::Duration;
 
-    use coordinatool_ha_model::config::Secret;
+    use coordinatool_alert::receiver::Secret;
     use coordinatool_system::program::Keep;
     use coordinatool_system::secret_file::MAX_SECRET_BYTES;
 

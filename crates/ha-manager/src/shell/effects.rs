@@ -4,11 +4,11 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{CallId, HostId, LinkId};
 use coordinatool_ha_core::engine::{ConnectError, Effect, Event, Released};
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::hsm::{HsmAddress, HsmRequest};
-use coordinatool_ha_model::ids::{CallId, HostId, LinkId};
 use coordinatool_ha_model::protocol::{ToAgent, frame};
 
 use super::{PendingReply, Shell, Store};

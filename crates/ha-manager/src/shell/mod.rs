@@ -14,12 +14,14 @@ use std::rc::Rc;
 use std::sync::mpsc as threads;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::events::Event as HistoryEvent;
+use coordinatool_ha_api::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_core::election::etcd;
 use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, Event, Released, Start};
-use coordinatool_ha_model::command::{Accepted, Denied, DeniedOperation};
-use coordinatool_ha_model::ids::{CallId, LinkId, ReplyToken};
+use coordinatool_ha_model::command::{Denied, DeniedOperation};
 use coordinatool_ha_model::state;
-use coordinatool_ha_model::state::{Event as HistoryEvent, EventDetails, Record};
+use coordinatool_ha_model::state::{EventDetails, Record};
 use coordinatool_system::clock::Clock;
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_tls::pki::Endpoint;

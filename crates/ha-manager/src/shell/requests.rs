@@ -4,15 +4,15 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::SystemTime;
 
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent};
+use coordinatool_ha_api::ids::{HostId, ReplyToken};
+use coordinatool_ha_api::status::AlertKind;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_core::engine::{Effects, Event};
-use coordinatool_ha_model::alert::DetailedAlert;
-use coordinatool_ha_model::command::{Accepted, Denied, DeniedKind, Request};
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::DetailedEvent;
-use coordinatool_ha_model::ids::{HostId, ReplyToken};
-use coordinatool_ha_model::state::Event as HistoryEvent;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
+use coordinatool_ha_model::command::{Denied, DeniedKind, Request};
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::oneshot;
 

@@ -3,12 +3,12 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OperationId};
 use coordinatool_ha_core::engine::{Effect, LostState};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
-use coordinatool_ha_model::ids::{AgentRun, CallId, Epoch, ManagerId, ManagerRun, OperationId};
 use coordinatool_ha_model::protocol::{self, Action, ResourceSpec, ToAgent};
 use coordinatool_ha_model::state::State;
 

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::{GroupId, HostId, Identity, ResourceId};
+
 use super::exclusivity::activates_its_device;
 use super::model::{Config, Host, Resource, Settings};
 use super::read::{Location, Reader, format_duration};
 use super::{fencing, on_server, shared_fence_devices};
-use crate::ids::{GroupId, HostId, Identity, ResourceId, StorageName};
+use crate::storage::StorageName;
 
 /// The source locations of hosts and resources.
 pub(super) struct Locations {

@@ -4,6 +4,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+
 use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
 use super::host::Hosts;
@@ -13,7 +15,6 @@ use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
 use super::yaml::Place;
 use crate::config::rules;
-use crate::ids::{GroupId, HostId, ResourceId};
 use crate::protocol::ResourceSpec;
 
 /// Maximum total number of resources in all clone instances.

@@ -5,9 +5,9 @@ use std::fmt::Display;
 use std::sync::Arc;
 use std::time::Duration;
 
-use super::model::{
-    Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Parameter, Resource, Settings,
-};
+use coordinatool_alert::receiver::Parameter;
+
+use super::model::{Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Resource, Settings};
 use super::read::format_duration;
 use super::secrets::{PLACEHOLDER, may_be_secret};
 use crate::file_system::zfs::pool::{NewPool, Zpool};

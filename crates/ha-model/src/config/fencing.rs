@@ -5,8 +5,10 @@ use std::collections::btree_map::Entry;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_alert::receiver::{Parameter, Secret};
+
 use super::keys;
-use super::model::{FenceDevice, FenceLevel, Parameter, Secret};
+use super::model::{FenceDevice, FenceLevel};
 use super::problem::sanitized;
 use super::read::{Field, Location, Reader};
 use super::secrets::is_secret;

@@ -6,6 +6,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+
 use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::model::{Group, Resource, Rules};
@@ -17,7 +19,6 @@ use super::shared::{self, ExtraParent};
 use super::yaml::Node;
 use super::{keys, processes};
 use crate::config::rules;
-use crate::ids::{GroupId, HostId, ResourceId};
 
 pub(super) type Groups = BTreeMap<GroupId, Arc<Group>>;
 pub(super) type Resources = BTreeMap<ResourceId, Arc<Resource>>;

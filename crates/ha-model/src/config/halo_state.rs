@@ -8,8 +8,10 @@
 use std::collections::BTreeMap;
 use std::fmt::Display;
 
-use crate::ids::{FenceId, GroupId, HostId};
-use crate::state::record::{EVENTS, Event, GroupFlags, HostFlags, Record};
+use coordinatool_ha_api::events::{EVENTS, Event};
+use coordinatool_ha_api::ids::{FenceId, GroupId, HostId};
+
+use crate::state::record::{GroupFlags, HostFlags, Record};
 
 /// The result of importing a state file.
 #[derive(Debug, Clone, PartialEq, Eq, Default)]

@@ -5,11 +5,12 @@ use std::net::Ipv6Addr;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::HostId;
+
 use super::fencing::HostFencing;
 use super::model::Host;
 use super::read::{Field, Location, Reader};
 use super::{fencing, keys};
-use crate::ids::HostId;
 
 /// The default port of agents, the same as in HALO.
 pub const DEFAULT_PORT: u16 = 8000;

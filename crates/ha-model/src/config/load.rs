@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+
 use super::check::Locations;
 use super::file_systems::Systems;
 use super::model::Config;
@@ -9,7 +11,6 @@ use super::problem::Problem;
 use super::read::{Field, Location, Reader};
 use super::yaml::{Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
-use crate::ids::{HostId, ResourceId};
 
 /// A valid configuration, with its warnings and source locations.
 #[derive(Debug, Clone)]

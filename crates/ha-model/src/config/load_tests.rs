@@ -2,6 +2,8 @@
 
 use std::time::Duration;
 
+use coordinatool_alert::receiver::{Parameter, Secret};
+
 use super::*;
 use crate::config::*;
 

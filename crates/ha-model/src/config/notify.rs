@@ -3,13 +3,14 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinatool_alert::Severity;
+use coordinatool_alert::receiver::{Notify, NotifyWay, Parameter, Topic};
+
 use super::keys;
-use super::model::{Notify, NotifyWay, Parameter, Topic};
 use super::problem::Problem;
 use super::read::{Field, Reader};
 use super::replication::Document;
 use super::yaml::Node;
-use crate::status::Severity;
 
 /// The conventional path of the mail submission program on Unix.
 const DEFAULT_SENDMAIL: &str = "/usr/sbin/sendmail";

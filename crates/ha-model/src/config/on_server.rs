@@ -3,11 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+
 use super::load::Loaded;
-use super::model::{Config, Host, Parameter, Resource};
+use super::model::{Config, Host, Resource};
 use super::problem::Problem;
-use crate::ids::{HostId, ResourceId, StorageName};
 use crate::storage;
+use crate::storage::StorageName;
 
 /// Queries the software installed on a machine. The default methods report no problem, for facts that the
 /// caller cannot determine.

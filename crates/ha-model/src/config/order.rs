@@ -6,10 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::ResourceId;
+
 use super::read::{Location, Reader};
 use super::resource::RawResource;
 use crate::file_system::Target;
-use crate::ids::ResourceId;
 use crate::protocol::ResourceSpec;
 use crate::storage;
 

@@ -4,10 +4,11 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::GroupId;
+
 use super::keys;
 use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
-use crate::ids::GroupId;
 use crate::process::{Check, Mode, Task, is_name};
 
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(300);

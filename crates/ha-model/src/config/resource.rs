@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::config::suggest::nearest;
+use coordinatool_ha_api::ids::ResourceId;
 
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
@@ -12,7 +13,6 @@ use super::problem::sanitized;
 use super::read::{Field, Location, Names, Reader};
 use super::settings::monitor_failures;
 use crate::file_system::zfs::attribute::ZPOOL_ATTRIBUTE;
-use crate::ids::ResourceId;
 use crate::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
 use crate::protocol::ResourceSpec;
 

@@ -5,6 +5,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::config::nodeset::NodeSet;
+use coordinatool_ha_api::ids::{GroupId, HostId};
 
 use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
@@ -12,7 +13,6 @@ use super::host::{Hosts, UnknownHost};
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
 use super::read::{Field, Location, Reader};
-use crate::ids::{GroupId, HostId};
 use crate::process::Check;
 
 /// The default of both `test_interval` and `test_timeout`.

@@ -7,12 +7,13 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+
 use super::clones::RawClone;
 use super::exclusivity::Exclusivity;
 use super::groups::{Forest, Resources};
 use super::read::{Location, Reader};
 use super::resource::RawResource;
-use crate::ids::{HostId, ResourceId};
 
 /// An entry of `dependents` that names a resource which already has a parent.
 pub(super) struct ExtraParent {

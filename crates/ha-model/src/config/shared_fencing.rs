@@ -6,9 +6,11 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::ids::HostId;
+
 use super::fencing::{has_no_status_action, is_known_agent};
-use super::model::{Config, FenceDevice, Parameter};
-use crate::ids::HostId;
+use super::model::{Config, FenceDevice};
 
 /// A fence device that would act on the same server for two hosts.
 #[derive(Debug, Clone, PartialEq, Eq)]

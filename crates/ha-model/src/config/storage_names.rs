@@ -1,15 +1,17 @@
 //! The name of the storage behind a resource, independent of the resource's kind and other parameters.
 //!
-//! An [`Identity`](crate::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is
+//! An [`Identity`](coordinatool_ha_api::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is
 //! broader. It links a removed definition to its replacement even if the kind has changed, or if the device
 //! is named by a plain word.
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::HostId;
+
 use super::model::{Config, Resource};
-use crate::ids::{HostId, StorageName};
 use crate::protocol::ResourceSpec;
 use crate::storage;
+use crate::storage::StorageName;
 
 /// If `target` or `device` is a plain word, these parameters select a part of the object that the word names.
 /// Examples are one of the addresses on `device: eth0` (`heartbeat/Route`), and one of the paths to an iSCSI

@@ -8,11 +8,13 @@
 //!
 //! A *signature* is the mark of a file system or other known content on a device.
 
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::device::Signature;
 use serde::{Deserialize, Serialize};
 
-use super::device::{DeviceName, Signature};
+use super::device::DeviceName;
 use super::zfs::dataset;
-use super::{FileSystem, Role, Target};
+use super::{FileSystem, Target};
 
 /// The label of an MGT.
 pub const MGS: &str = "MGS";

@@ -8,8 +8,7 @@
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use coordinatool_ha_api::file_system::parameters::Method;
 
 /// The log that `set_param -P` writes to. All file systems of an MGS share it.
 pub const PARAMS: &str = "params";
@@ -27,16 +26,6 @@ pub fn list() -> Vec<String> {
 /// Extracts the log names from the output of the [`list`] command.
 pub fn names(text: &str) -> impl Iterator<Item = &str> {
     text.lines().filter_map(|line| line.trim().strip_prefix("config_log: "))
-}
-
-/// The two commands that set a parameter permanently.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Method {
-    /// `lctl set_param -P`.
-    SetParam,
-    /// `lctl conf_param`.
-    ConfParam,
 }
 
 /// A record that sets a parameter.

@@ -10,17 +10,15 @@ pub mod nids;
 pub mod parameters;
 pub mod service_nodes;
 pub mod site;
-pub mod status;
 pub mod zfs;
 
 use std::collections::BTreeMap;
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
 
 use self::device::DeviceName;
 use super::hsm::Hsm;
-use super::ids::{HostId, ResourceId};
 
 /// A configured file system.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -52,18 +50,6 @@ impl FileSystem {
     }
 }
 
-/// The role of a target.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Role {
-    /// A management target, which holds only the MGS.
-    Mgt,
-    /// A metadata target.
-    Mdt,
-    /// An object storage target.
-    Ost,
-}
-
 /// An MGT, MDT or OST.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Target {
@@ -88,19 +74,6 @@ pub struct Target {
     /// Set if the manager formats this target; holds the additional arguments for `mkfs.lustre`. Such a
     /// target has a serial or is a dataset, and is not started until a job has put it into service.
     pub format: Option<Vec<String>>,
-}
-
-/// Returns a shell pipeline that migrates all files off an OST when it is run on a client. Also returns a
-/// replacement for the pipeline's last command, for clients older than Lustre 2.17.
-///
-/// `lfs migrate` can read file names from standard input since 2.17, and the `lfs_migrate` script will be
-/// removed after 2.20 (lfs_migrate(1)). The script's rsync fallback is disabled because it would give a file
-/// a new FID, under which its archived copy cannot be found.
-pub fn migration(ost: &str) -> (String, &'static str) {
-    (
-        format!("lfs find MOUNT --ost {ost}_UUID -type f -print0 | lfs migrate -0"),
-        "| lfs_migrate -0 -y --no-rsync",
-    )
 }
 
 impl Target {

@@ -3,8 +3,7 @@
 use std::net::{IpAddr, Ipv4Addr};
 
 use coordinatool_base::wwid::plain_wwid;
-
-use super::Role;
+use coordinatool_ha_api::file_system::Role;
 
 /// The highest index that `mkfs.lustre` accepts (`LOV_V1_INSANE_STRIPE_INDEX` in `lustre_user.h`).
 pub const MAX_INDEX: u16 = 0xffdf;

@@ -3,11 +3,12 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_ha_api::file_system::device::MountedTarget;
+use coordinatool_ha_api::ids::{CommandId, HostId};
+
 use super::FileSystem;
-use super::device::MountedTarget;
 use super::names::contains_nid;
 use super::site::Site;
-use crate::ids::{CommandId, HostId};
 
 /// Describes the Lustre mounts in the output of `lctl dl`, except the targets that have one of these labels.
 ///

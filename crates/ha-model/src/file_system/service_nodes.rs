@@ -6,13 +6,13 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::HostId;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::names::contains_nid;
 use super::{FileSystem, Target};
 use crate::config::Config;
-use crate::ids::HostId;
 
 /// The NIDs that the manager has read from the servers.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::Role;
-use super::device::{HostSurvey, MountedTarget, Survey};
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::device::{HostSurvey, MountedTarget, Survey};
+use coordinatool_ha_api::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool_ha_api::ids::HostId;
+
 use super::format::MGS;
 use super::names::{check_fsname, contains_nid, parse_target, short_name};
-use super::status::{FileSystemStatus, TargetState, TargetStatus};
 use crate::config::{Config, Resource};
-use crate::ids::HostId;
 use crate::storage;
 
 /// A configuration together with the surveys of its servers.

@@ -1,12 +1,12 @@
 //! The stored form of jobs.
 
+use coordinatool_ha_api::file_system::parameters::Setting;
+use coordinatool_ha_api::file_system::zfs::pool_in_key;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::jobs::status::{Control, Step};
 use serde::{Deserialize, Serialize};
 
-use super::order::Setting;
-use super::status::{Control, Step};
 use super::task::Change;
-use crate::file_system::zfs::pool_in_key;
-use crate::ids::{HostId, ResourceId};
 
 /// The number of most recent steps that are kept per job.
 pub const STEPS: usize = 20;

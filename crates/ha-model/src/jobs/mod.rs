@@ -4,9 +4,7 @@
 //! goal with the current state and sends the next *step*, which is an operation on a server ([`task`]). After
 //! a crash, a command therefore resumes from the actual state.
 
-pub mod detailed_status;
 pub mod job;
 pub mod order;
 pub mod plan;
-pub mod status;
 pub mod task;

@@ -1,10 +1,9 @@
 //! Operator commands that run as jobs.
 
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
+use coordinatool_ha_api::file_system::parameters::Setting;
+use coordinatool_ha_api::ids::HostId;
 
 use super::task::{PluginAction, Secrets};
-use crate::ids::HostId;
 
 /// A command that runs as jobs.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -73,31 +72,6 @@ pub struct ParameterOrder {
     pub on_mgs: Vec<Vec<String>>,
     /// The arguments of the calls to run on the servers, after those on the MGS.
     pub on_servers: Vec<(HostId, Vec<String>)>,
-}
-
-/// A parameter and its new value.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Setting {
-    /// The name for `lctl set_param`.
-    pub name: String,
-    /// `None` unsets the parameter.
-    pub value: Option<String>,
-    /// The value that the servers had before the parameter was set on the MGS. `None` if that value was not
-    /// observed, or if it differed between servers.
-    pub before: Option<String>,
-}
-
-/// A parameter change in the history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct ParameterChange {
-    #[serde(flatten)]
-    pub setting: Setting,
-    /// The operator who made the change.
-    pub by: String,
-    /// The reason that the operator gave.
-    pub reason: Option<String>,
-    /// Wall-clock time in nanoseconds.
-    pub at: i64,
 }
 
 /// An operator's action on a command that has jobs.

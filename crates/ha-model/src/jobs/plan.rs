@@ -3,20 +3,22 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::config::suggest::nearest;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::parameters::Setting;
+use coordinatool_ha_api::file_system::zfs::pool_key;
+use coordinatool_ha_api::ids::{CommandId, HostId, ResourceId};
 
 use super::job::{Fact, Job, JobGoal, Place};
-use super::order::{JobOrder, ParameterOrder, Retirement, Setting};
+use super::order::{JobOrder, ParameterOrder, Retirement};
 use super::task::{Change, OfflineWork, PluginAction};
 use crate::command::{Denied, DeniedKind};
 use crate::config::{Config, Group};
-use crate::events::EventKind;
 use crate::file_system::format::Format;
 use crate::file_system::names::parse_target;
 use crate::file_system::zfs::creation::PoolChange;
 use crate::file_system::zfs::pool::NewPool;
-use crate::file_system::zfs::pool_key;
-use crate::file_system::{FileSystem, Role, Target, format};
-use crate::ids::{CommandId, HostId, ResourceId};
+use crate::file_system::{FileSystem, Target, format};
 use crate::state::State;
 
 /// The number of distinct values of [`Target::rank`].

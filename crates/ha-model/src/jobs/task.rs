@@ -4,12 +4,12 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
+use coordinatool_alert::receiver::Secret;
+use coordinatool_ha_api::ids::{OperationId, ResourceId};
 use serde::{Deserialize, Serialize};
 
-use crate::config::Secret;
 use crate::file_system::device::DeviceName;
 use crate::file_system::format::Format;
-use crate::ids::{OperationId, ResourceId};
 use crate::protocol::{Action, Operation, ResourceSpec};
 
 /// The resource kind of tasks.
@@ -27,7 +27,7 @@ pub const QUERY_TIME: Duration = Duration::from_secs(30);
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
 pub enum Query {
-    /// Returns a [`crate::file_system::device::Survey`].
+    /// Returns a [`coordinatool_ha_api::file_system::device::Survey`].
     Survey {
         /// Also detect the devices' content. Without this, no device is opened.
         signatures: bool,

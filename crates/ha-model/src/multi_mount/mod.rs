@@ -9,9 +9,9 @@ pub mod zfs;
 
 use std::fmt;
 
+use coordinatool_ha_api::ids::ResourceId;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::ResourceId;
 use crate::jobs::task;
 use crate::protocol::{Action, Operation, ResourceSpec};
 use crate::storage;

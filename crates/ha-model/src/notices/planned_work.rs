@@ -8,16 +8,14 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_base::alert::AlertId;
+use coordinatool_alert::AlertId;
 use coordinatool_base::time::{Mono, Now};
-
-use crate::alert::DetailedAlert;
-use crate::detailed_status::DetailedStatus;
-use crate::events::EventKind;
-use crate::ids::{GroupId, HostId};
-use crate::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
-use crate::state::Event;
-use crate::status::{AlertKind, GroupStatus, Phase};
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{Event, EventKind};
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
+use coordinatool_ha_api::status::{AlertKind, GroupStatus, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
@@ -380,7 +378,7 @@ fn first_group_without_failover<'a>(
     alert: &DetailedAlert,
     status: &'a DetailedStatus,
 ) -> Option<&'a GroupStatus> {
-    let id_of_host = AlertId::new(alert.kind.as_str(), &alert.subject);
+    let id_of_host = AlertId::new(alert.kind.name(), &alert.subject);
     let mut on_host = status
         .groups
         .iter()

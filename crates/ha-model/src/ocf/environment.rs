@@ -2,7 +2,8 @@
 
 use std::path::{Path, PathBuf};
 
-use crate::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
+
 use crate::protocol::{Action, Operation, ResourceSpec};
 
 pub(crate) const MAX_PARAMETERS: usize = 256;

@@ -1,7 +1,5 @@
-//! The pure parts of the OCF resource agent API: exit codes, metadata and environment variables.
+//! The pure parts of the OCF resource agent API: metadata and environment variables. The exit codes are in
+//! [`coordinatool_ha_api::ocf`].
 
 pub mod environment;
 pub mod metadata;
-pub mod outcome;
-
-pub use outcome::{Monitored, Outcome, Recovery};

@@ -81,8 +81,9 @@ impl Decoder {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_api::ids::Epoch;
+
     use super::*;
-    use crate::ids::Epoch;
     use crate::protocol::{FromAgent, Seal, ToAgent};
 
     #[test]

@@ -24,11 +24,12 @@ pub mod frame;
 
 use std::fmt;
 
-use schemars::JsonSchema;
+use coordinatool_ha_api::ids::{
+    AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OperationId, ResourceId,
+};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
 use serde::{Deserialize, Serialize};
-
-use super::ids::{AgentRun, BootId, Epoch, HostId, ManagerId, ManagerRun, OperationId, ResourceId};
-use super::ocf::Outcome;
 
 /// The newest protocol version. A manager and an agent use the lower of their two versions, which must be at
 /// least [`OLDEST_VERSION`].
@@ -252,17 +253,6 @@ pub struct Welcome {
     pub isolation: Isolation,
     /// The timeout of the hardware watchdog in milliseconds, as read from the device.
     pub watchdog_ms: Option<u64>,
-}
-
-/// How an agent finds all processes of an operation.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum Isolation {
-    /// A cgroup for each operation.
-    Cgroup,
-    /// Without cgroups, the agent uses process groups and scans the environments of all processes. This
-    /// method can miss a child process.
-    Scan,
 }
 
 /// An operation that is queued, is running or has left processes behind.

@@ -3,9 +3,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::{Epoch, HostId, Identity, ManagerId};
 use serde::{Deserialize, Serialize};
-
-use crate::ids::{Epoch, HostId, Identity, ManagerId};
 
 /// The stored facts about one host. They are deleted when the host responds again.
 #[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize)]

@@ -2,14 +2,14 @@
 
 use std::collections::BTreeMap;
 
-use super::record::{
-    COMMANDS, CandidateHost, CommandRecord, EVENTS, FAILURES, FenceAttempt, GroupFlags, HostFlags,
-};
-use super::{Event, FenceAction, Record, State, absent_hosts};
-use crate::command::Progress;
-use crate::ids::{CommandId, GroupId, HostId, Identity, ResourceId};
-use crate::ocf::Recovery;
-use crate::status::Failure;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::{EVENTS, Event};
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, Identity, ResourceId};
+use coordinatool_ha_api::ocf::Recovery;
+use coordinatool_ha_api::status::Failure;
+
+use super::record::{COMMANDS, CandidateHost, CommandRecord, FAILURES, FenceAttempt, GroupFlags, HostFlags};
+use super::{FenceAction, Record, State, absent_hosts};
 
 impl State {
     /// Applies one record to the state. A restarted manager rebuilds its state by applying all stored

@@ -6,11 +6,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::Epoch;
 use serde::{Deserialize, Serialize};
 
 use super::record::{GroupFlags, HostFlags};
 use super::{Record, State};
-use crate::ids::Epoch;
 
 /// The object name for decisions about the whole cluster.
 const CLUSTER: &str = "cluster";
@@ -181,8 +181,9 @@ impl State {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_api::ids::ManagerId;
+
     use super::*;
-    use crate::ids::ManagerId;
 
     fn continued(state: &State, epoch: u64, records: &[Record]) -> State {
         let mut state = state.clone();

@@ -4,11 +4,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::events::{EVENTS, Event, EventDetail};
 use serde::{Deserialize, Serialize};
 
-use super::record::EVENTS;
-use super::{Event, Record};
-use crate::events::EventDetail;
+use super::Record;
 
 /// Identifies an event. The time is first, so that the oldest details are dropped first.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]

@@ -1,8 +1,9 @@
 //! The stored attempts to change the power of hosts.
 
+use coordinatool_ha_api::ids::{FenceId, HostId};
+
 use super::State;
 use super::record::{ATTEMPTS, FenceAttempt};
-use crate::ids::{FenceId, HostId};
 
 /// What a [`FenceAttempt`] does to its host. Records store the action as a string, because their format is
 /// published and cannot change.

@@ -1,12 +1,12 @@
 //! Records of jobs and of their effects on file systems.
 
+use coordinatool_ha_api::file_system::parameters::ParameterChange;
+use coordinatool_ha_api::ids::{CommandId, GroupId};
+use coordinatool_ha_api::jobs::status::{Control, Step};
 use serde::{Deserialize, Serialize};
 
 use super::State;
-use crate::ids::{CommandId, GroupId};
 use crate::jobs::job::{Job, Jobs, STEPS};
-use crate::jobs::order::ParameterChange;
-use crate::jobs::status::{Control, Step};
 
 /// The number of changes that are kept per parameter.
 const PARAMETER_CHANGES: usize = 20;

@@ -1,9 +1,8 @@
 //! Tracks which batches of records a state contains. Batch numbers alone are not enough, because an etcd that
 //! has lost records assigns the same numbers again.
 
+use coordinatool_ha_api::ids::ManagerRun;
 use serde::{Deserialize, Serialize};
-
-use crate::ids::ManagerRun;
 
 const MAX_LEADERS: usize = 128;
 

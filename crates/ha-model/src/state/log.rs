@@ -3,11 +3,11 @@
 
 use std::borrow::Cow;
 
+use coordinatool_ha_api::events::{Event, EventDetail};
 use serde::{Deserialize, Serialize};
 
 use super::event_details::EventKey;
-use super::{Event, EventDetails, Record, State};
-use crate::events::EventDetail;
+use super::{EventDetails, Record, State};
 use crate::records;
 
 /// The format version that this program writes.
@@ -202,19 +202,20 @@ pub fn read(bytes: &[u8]) -> Result<Recovered, UnsupportedFormat> {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_ha_api::ids::{Epoch, ManagerId};
+
     use super::*;
-    use crate::ids::{Epoch, ManagerId};
 
     fn changes() -> Vec<Record> {
         vec![
             Record::Reign { manager: ManagerId(7), epoch: Epoch(3) },
             Record::Command {
-                id: crate::ids::CommandId(1),
+                id: coordinatool_ha_api::ids::CommandId(1),
                 what: "w".to_owned(),
                 by: "b".to_owned(),
                 reason: None,
                 at: 5,
-                progress: crate::command::Progress::Done { result: "r".to_owned() },
+                progress: coordinatool_ha_api::command::Progress::Done { result: "r".to_owned() },
             },
             Record::HostSeen { host: "b".into() },
         ]

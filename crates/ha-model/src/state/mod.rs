@@ -16,4 +16,4 @@ pub use event_details::EventDetails;
 pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};
-pub use record::{Event, Record, State};
+pub use record::{Record, State};

@@ -5,21 +5,21 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 use std::time::Duration;
 
-use schemars::JsonSchema;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::Event;
+use coordinatool_ha_api::file_system::parameters::ParameterChange;
+use coordinatool_ha_api::ids::{
+    BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId,
+};
+use coordinatool_ha_api::status::Failure;
 use serde::{Deserialize, Serialize};
 
 use super::{AbsentHost, DecisionVersions, JobRecord, Lineage, Position};
-use crate::command::{Goal, Progress};
-use crate::ids::{
-    BootId, CommandId, Epoch, FenceId, GroupId, HostId, Identity, ManagerId, ResourceId, StorageName,
-};
+use crate::command::Goal;
 use crate::jobs::job::Jobs;
-use crate::jobs::order::ParameterChange;
 use crate::protocol::ResourceSpec;
-use crate::status::Failure;
+use crate::storage::StorageName;
 
-/// The number of events that are kept.
-pub const EVENTS: usize = 10_000;
 /// The number of failures that are kept per resource.
 pub const FAILURES: usize = 100;
 /// The number of power change attempts that are kept per host.
@@ -232,23 +232,6 @@ pub struct HostFlags {
     pub left: bool,
     /// The manager does not act on the host's groups until this wall-clock time.
     pub maintenance_until: Option<i64>,
-}
-
-/// An entry in the event history.
-#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
-pub struct Event {
-    /// Wall-clock time in nanoseconds.
-    pub at: i64,
-    /// The name of the event's kind. Programs use [`Event::kind`].
-    pub event: String,
-    /// The host, group, resource, or `cluster`.
-    pub object: String,
-    /// The host on which the event happened, unless that host is `object`.
-    pub host: Option<HostId>,
-    /// The initiator: an operator, or `manager`.
-    pub by: String,
-    /// Details and the reason.
-    pub comment: Option<String>,
 }
 
 /// An attempt to change a host's power. `ctool ha reset` deletes the attempts on a host, except those that

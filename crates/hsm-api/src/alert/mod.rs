@@ -6,7 +6,7 @@ mod kind;
 use std::collections::BTreeMap;
 
 pub use action::{AdoptOption, SuggestedAction};
-use coordinatool_base::alert::{Alert, AlertId, Severity};
+use coordinatool_alert::{Alert, AlertId, Severity};
 pub use kind::AlertKind;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};

@@ -9,7 +9,7 @@ use std::convert::Infallible;
 use std::time::{Duration, Instant};
 
 use axum::extract::{Query, State};
-use coordinatool_base::alert::AlertId;
+use coordinatool_alert::AlertId;
 use coordinatool_base::time::Wall;
 use coordinatool_hsm_api::alert::StartTimes;
 use coordinatool_hsm_api::{ApiAlert, ApiEvent, EventKind, FidText, HsmAlert};
@@ -225,7 +225,7 @@ impl Subscription {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_base::alert::Severity;
+    use coordinatool_alert::Severity;
     use coordinatool_hsm_api::{AlertKind, alert};
 
     use super::*;

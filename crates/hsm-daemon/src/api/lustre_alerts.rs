@@ -2,7 +2,7 @@
 
 use std::time::{Duration, Instant};
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_hsm_api::{AlertKind, HsmAlert, alert};
 use coordinatool_lustre::health::Health;
 use coordinatool_lustre::tunables::enable_advice;

@@ -1,6 +1,6 @@
 //! Alerts about earlier daemons, their requests, and the source of the MDTs' listings.
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_hsm_api::alert::{self, AdoptOption};
 use coordinatool_hsm_api::{AlertKind, HsmAlert, SuggestedAction};
 

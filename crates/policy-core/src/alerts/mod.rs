@@ -1,29 +1,25 @@
 //! Finds the conditions in a [`Status`] that need an administrator. `docs/policy/alerts.md` lists them.
 
-mod action;
-mod json;
 #[cfg(test)]
 mod tests;
 
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinatool_base::alert::{self, AlertId};
+use coordinatool_alert::AlertId;
 use coordinatool_base::duration::span;
 use coordinatool_base::text::count;
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
-
-pub use self::action::SuggestedAction;
-pub use self::json::{Severity, StatusAlert};
-use crate::documents::{Blocked, Mode, RunEnd};
-use crate::probe::{ChangelogFault, MissingRecords};
-use crate::protections::EmptyProtection;
-use crate::runner::MAX_DEFERRAL;
-use crate::status::{
-    CatalogStatus, ChangelogStatus, EngineStatus, IndexStatus, MAX_INDEX_LAG, Problem, RuleStatus, Status,
+use coordinatool_policy_api::alerts::{AlertKind, PolicyAlert, StatusAlert, SuggestedAction};
+use coordinatool_policy_api::probe::{ChangelogFault, MissingRecords};
+use coordinatool_policy_api::protections::EmptyProtection;
+use coordinatool_policy_api::rule::{Blocked, Mode, RunEnd};
+use coordinatool_policy_api::status::{
+    CatalogStatus, ChangelogStatus, EngineStatus, IndexStatus, Problem, RuleStatus, Status,
 };
-use crate::survey::Headline;
+use coordinatool_policy_api::survey::usage::Headline;
+
+use crate::runner::MAX_DEFERRAL;
+use crate::status::MAX_INDEX_LAG;
 
 /// The lag of a changelog reader that raises an alert. It is longer than a failover of an MDT. Lustre drops
 /// an idle changelog user after 30 days, or earlier if the log takes a quarter of the MDT's free space
@@ -31,71 +27,6 @@ use crate::survey::Headline;
 const MAX_READER_LAG: Duration = Duration::from_secs(900);
 /// How long an engine waits after its start for the first changelog record of an MDT, before it warns.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
-
-pub type PolicyAlert = alert::Alert<AlertKind, SuggestedAction>;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-pub enum AlertKind {
-    UnarchivedData,
-    ChangelogGap,
-    ChangelogUserLost,
-    ChangelogSilent,
-    ChangelogMask,
-    ChangelogStalled,
-    IndexBehind,
-    UnreadableFiles,
-    RunFailed,
-    RuleBlocked,
-    WatermarkUnreachable,
-    WatermarkRuleInactive,
-    SpaceNotFreed,
-    ClockJump,
-    WorkerFailed,
-    WorkerHung,
-    JournalFailed,
-    ReloadFailed,
-    RulesInvalid,
-    EmptyProtection,
-    CatalogOverdue,
-    PurgeListFailed,
-    QuarantineFailed,
-    QuarantineNotEmptied,
-    UnpurgeableFiles,
-    /// An alert kind that only a newer version knows.
-    #[serde(other)]
-    Unknown,
-}
-
-impl AlertKind {
-    fn id(self, subject: &str) -> AlertId {
-        AlertId::new(&self.to_string(), subject)
-    }
-
-    /// Creates a warning of this kind. [`find`] sets its start time later.
-    fn warning(self, subject: &str, text: String, suggested_action: Option<SuggestedAction>) -> PolicyAlert {
-        PolicyAlert {
-            id: self.id(subject),
-            kind: self,
-            severity: alert::Severity::Warning,
-            subject: subject.to_owned(),
-            started_ms: 0,
-            text,
-            suggested_action,
-        }
-    }
-
-    fn critical(self, subject: &str, text: String, suggested_action: Option<SuggestedAction>) -> PolicyAlert {
-        PolicyAlert { severity: alert::Severity::Critical, ..self.warning(subject, text, suggested_action) }
-    }
-}
-
-/// Writes the name that the kind has in JSON.
-impl std::fmt::Display for AlertKind {
-    fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
-        self.serialize(f)
-    }
-}
 
 /// Remembers when each current alert was first seen, in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]

@@ -1,10 +1,11 @@
+use coordinatool_policy_api::file::{Amount, OstIndex};
+use coordinatool_policy_api::index::{Gap, MdtIndex};
+use coordinatool_policy_api::rule::{RuleState, RunReport, UnfreedSpace};
+use coordinatool_policy_api::survey::usage::{Oldest, Unarchived};
+use coordinatool_policy_api::time::Timestamp;
+
 use super::*;
 use crate::Fid;
-use crate::documents::{Gap, MdtIndex, RuleState, RunReport, UnfreedSpace};
-use crate::file::Amount;
-use crate::layout::OstIndex;
-use crate::survey::{Oldest, Unarchived};
-use crate::time::Timestamp;
 
 type Change = fn(&mut Status);
 

@@ -4,13 +4,14 @@
 //! changes it. A draft reads the queue before it reads the rows. If a row changes after that, its FID is in a
 //! later batch of the queue, and the next layer or catalog includes the change.
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::reader::MAX_LAYERS;
 use super::state::QueueState;
 use super::writer::Ports;
 use super::{CatalogEntry, CatalogId, Item, Layer, LayerWriter};
 use crate::file::{FileType, Row};
 use crate::ports::{BatchId, Error, PAGE_ROWS, Queue, Result};
-use crate::time::Timestamp;
 use crate::{Fid, documents};
 
 /// The size of a layer is limited, because its FIDs are sorted in memory.

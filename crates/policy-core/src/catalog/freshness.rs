@@ -1,8 +1,11 @@
 //! Finds the time up to which the index contains every change of the file system.
 
-use crate::documents::{self, Cursors, IndexerState, MdtIndex};
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
+
+use crate::documents;
+use crate::documents::{Cursors, IndexerState};
 use crate::ports::{Clock, Index, Result};
-use crate::time::{Timestamp, Uptime};
 
 /// Finds the time of day up to which the index is current. The index measures its progress in the engine's
 /// uptime, which does not advance while no engine runs. `Freshness` therefore notes an uptime together with

@@ -3,6 +3,8 @@
 
 use std::fmt::{self, Write};
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::time::Timestamp;
 use serde::de::{self, MapAccess, Visitor};
 use serde::ser::SerializeMap;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
@@ -11,8 +13,7 @@ use super::{CatalogEntry, Damage, DirectoryLayout, Item, SpecialFile};
 use crate::Fid;
 use crate::allocation::Allocation;
 use crate::file::{ArchiveId, Attributes, CopyReference, FileType, Hsm, Link, SavedXattrs};
-use crate::layout::{Layout, Mirror, MirrorId, OstIndex};
-use crate::time::Timestamp;
+use crate::layout::{Layout, Mirror, MirrorId};
 
 /// A field with its default value is left out.
 #[derive(Debug, Default, Serialize, Deserialize)]

@@ -3,6 +3,7 @@
 
 use std::io::{self, Read, Write};
 
+use coordinatool_policy_api::time::Timestamp;
 use flate2::Compression;
 use flate2::read::GzDecoder;
 use flate2::write::GzEncoder;
@@ -10,7 +11,6 @@ use serde::{Deserialize, Serialize};
 
 use super::{CatalogError, CatalogId, Damage};
 use crate::ports::{self, CatalogStore};
-use crate::time::Timestamp;
 
 pub(super) const VERSION: u64 = 1;
 /// The maximum size of a decompressed manifest. It is enough to list the parts of a catalog with ten billion

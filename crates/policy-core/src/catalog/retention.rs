@@ -2,10 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::listing::Listing;
 use super::{CatalogError, CatalogId, Manifest, SourceId};
 use crate::ports::{CatalogStore, Result};
-use crate::time::Timestamp;
 
 /// One damaged series must not leave a destination without any catalog.
 const MIN_KEPT_SERIES: u64 = 2;

@@ -1,12 +1,12 @@
 //! What the index stores about the catalogs of one destination, and about the queue of their changes.
 
+use coordinatool_policy_api::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::CatalogId;
 use crate::Step;
 use crate::documents;
 use crate::ports::{BatchId, Index, Queue, Result, Transaction};
-use crate::time::Timestamp;
 
 /// A destination that is down must not fill the disk of the index. This many changes take about 1 GB. If
 /// older ones are dropped, the destination gets a full catalog.

@@ -1,10 +1,11 @@
 //! Tests of the format, the tree and the retention. The simulator tests the writer.
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::retention::Retention;
 use super::*;
 use crate::file::{Attributes, FileType, Link};
 use crate::ports::CatalogStore;
-use crate::time::Timestamp;
 use crate::units::DAY;
 
 const ROOT: u32 = 1;

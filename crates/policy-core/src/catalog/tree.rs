@@ -7,15 +7,16 @@
 
 use std::cmp::Reverse;
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::time::Timestamp;
 use rustc_hash::FxHashMap;
 
 use super::entry::MAX_NAME_BYTES;
 use super::{Catalog, CatalogEntry, CatalogError};
 use crate::Fid;
-use crate::file::{Amount, Attributes, FileType, Link};
+use crate::file::{Attributes, FileType, Link};
 use crate::paths::{self, MAX_DEPTH};
 use crate::ports::CatalogStore;
-use crate::time::Timestamp;
 
 /// The directory at the top that holds each orphan as `FID.NAME`.
 pub const ORPHANS_DIRECTORY: &str = "lost+found.catalog";

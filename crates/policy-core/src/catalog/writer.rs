@@ -16,6 +16,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Timestamp;
 
 use super::draft::{Draft, has_lost_changes_after};
 use super::freshness::Freshness;
@@ -27,11 +29,10 @@ use super::retention::Retention;
 use super::state::{CatalogState, Published};
 use super::{CatalogId, Manifest, SourceId};
 use crate::Step;
-use crate::documents::{self, MdtIndex};
+use crate::documents;
 use crate::ports::{
     CatalogDestination, CatalogDetails, Change, Clock, Error, Index, Queue, Result, Transaction,
 };
-use crate::time::Timestamp;
 use crate::units::DAY;
 
 /// The usual value of [`Settings::full_interval`].

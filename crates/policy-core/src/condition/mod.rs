@@ -11,6 +11,8 @@ mod tests;
 
 use std::path::Path;
 
+use coordinatool_policy_api::time::Timestamp;
+
 pub use self::error::{Expected, ParseError, PatternError};
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
@@ -20,7 +22,6 @@ pub use self::predicate::Predicate;
 pub(crate) use self::predicate::Quantity;
 use crate::deleted::Accuracy;
 use crate::file::{Attributes, Xattr};
-use crate::time::Timestamp;
 
 /// A file under one of its names. `None` is an unknown value.
 #[derive(Debug, Clone, Copy)]

@@ -3,6 +3,8 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::{
     HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED,
 };
@@ -10,9 +12,8 @@ use lustreapi_sys::abi::{
 use super::FileView;
 use super::glob::{Glob, PathGlob};
 use crate::deleted::Accuracy;
-use crate::file::{ArchiveId, Attributes, FileType, HsmState};
+use crate::file::{ArchiveId, Attributes, FileType};
 use crate::keywords::Keywords;
-use crate::time::Timestamp;
 use crate::units::{format_duration, format_size};
 
 #[derive(Debug, Clone, PartialEq, Eq)]

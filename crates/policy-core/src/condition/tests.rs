@@ -1,9 +1,10 @@
+use coordinatool_policy_api::file::OstIndex;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_NORELEASE};
 use proptest::prelude::*;
 
 use super::*;
 use crate::file::{ArchiveId, Hsm};
-use crate::layout::{Layout, Mirror, OstIndex};
+use crate::layout::{Layout, Mirror};
 
 const NOW: Timestamp = Timestamp(1000);
 

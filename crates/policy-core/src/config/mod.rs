@@ -17,9 +17,9 @@ use coordinatool_base::config::Permission;
 
 pub(crate) use self::rules::{DEFAULT_MAX_FILES, MAX_FILES, MAX_PARALLEL_OPERATIONS, MAX_RULES};
 use coordinatool_base::sockets::{DIRECTORY, POLICY_PREFIX};
+use coordinatool_policy_api::index::MdtIndex;
 
 pub use crate::condition::{Accounts, NoAccounts};
-use crate::documents::MdtIndex;
 use crate::policy::Policy;
 
 pub const DEFAULT_PATH: &str = "/etc/coordinatool/policy.yaml";

@@ -4,6 +4,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_base::duration::{may_mean_months, span};
+use coordinatool_policy_api::time::Timestamp;
 
 use super::Config;
 use super::error::InvalidValue;
@@ -13,7 +14,6 @@ use super::settings::parse_path;
 use crate::condition::{Condition, Context};
 use crate::policy::{Policy, Watermark};
 use crate::purge::{Exemption, InodeLevel, InodeWatermark, Notify, Purge};
-use crate::time::Timestamp;
 use crate::units::{DAY, parse_number, parse_percent};
 
 pub(super) const KEYS: &[&str] = &[

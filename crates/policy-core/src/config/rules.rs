@@ -4,6 +4,7 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_base::config::value::parse_switch;
+use coordinatool_policy_api::file::OstIndex;
 
 use super::error::InvalidValue;
 use super::purge;
@@ -12,7 +13,7 @@ use crate::condition::{Condition, Context, ost_index};
 use crate::file::ArchiveId;
 use crate::hints::Hints;
 use crate::keywords::Keywords;
-use crate::layout::{OstIndex, parse_pool_name};
+use crate::layout::parse_pool_name;
 use crate::policy::{Action, Limits, Policy, Rule, Watermark};
 use crate::units::{DAY, HOUR, MINUTE, parse_duration, parse_number, parse_percent, parse_size};
 

@@ -6,6 +6,7 @@ use std::time::Duration;
 
 use coordinatool_base::config::address::{is_host_and_port, parse_listen_address};
 use coordinatool_base::config::value::parse_switch;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_yaml::Node;
 
 use super::error::InvalidValue;
@@ -14,7 +15,6 @@ use super::reader::{Errors, Field};
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
 use crate::condition::{Condition, Context};
-use crate::documents::MdtIndex;
 use crate::policy::{Action, MdtSetting, Policy};
 use crate::units::{DAY, parse_number};
 

@@ -1,12 +1,14 @@
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::rule::Mode;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_LOST};
 
 use super::Verdict::{Eligible, Ineligible, NotBefore, Unknown};
 use super::*;
 use crate::Fid;
 use crate::config::{self, NoAccounts};
-use crate::documents::{Controls, Mode};
+use crate::documents::Controls;
 use crate::file::Hsm;
-use crate::layout::{Layout, Mirror, OstIndex};
+use crate::layout::{Layout, Mirror};
 
 const NOW: Timestamp = Timestamp(1_000_000);
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;

@@ -6,6 +6,7 @@
 //! the file can be undeleted. Its *copy state* shows whether a copy exists, and whether a removal or an
 //! undelete has taken it.
 
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use lustreapi_sys::abi::{HS_DIRTY, HS_RELEASED};
 
 use super::Ports;
@@ -15,7 +16,6 @@ use crate::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use crate::file::{Attributes, Entry, FileType, Row};
 use crate::paths::Paths;
 use crate::ports::{Change, Error, FileSystem, FormerName, Index, NameLoss, Queue, Result, Transaction};
-use crate::time::{Timestamp, Uptime};
 
 /// A file that has no name any more.
 pub(super) struct Vanished<'a> {

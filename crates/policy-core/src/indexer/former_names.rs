@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Timestamp;
 use rustc_hash::FxHashMap;
 
 use super::{Indexer, Ports};
 use crate::Fid;
 use crate::documents::Cursors;
 use crate::ports::{FormerName, Index, Position, Queue, Result, Transaction};
-use crate::time::{RecordTime, Timestamp};
+use crate::time::RecordTime;
 
 /// Former names are deleted only this often, because that takes a pass over all of them.
 const RETENTION: Duration = Duration::from_secs(600);

@@ -10,11 +10,12 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_policy_api::index::MdtIndex;
 use rustc_hash::FxHashMap;
 
 use super::former_names::FormerNames;
 use crate::Fid;
-use crate::documents::{Cursors, MdtIndex};
+use crate::documents::Cursors;
 use crate::file::Link;
 use crate::paths::{self, MAX_DEPTH};
 use crate::ports::{Directory, FormerName, Index, Location, NameLoss, Result};

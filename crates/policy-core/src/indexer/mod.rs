@@ -15,13 +15,15 @@ mod second_reading;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Uptime;
 
 use self::path_search::PathSearch;
 use self::second_reading::SecondReadings;
 use crate::Step;
-use crate::documents::{self, Cursors, IndexerState, MdtIndex};
+use crate::documents;
+use crate::documents::{Cursors, IndexerState};
 use crate::ports::{Change, Clock, Error, FileSystem, Index, Queue, Result, Transaction};
-use crate::time::Uptime;
 
 /// The longest time between two commits of the uptime.
 const UPTIME_INTERVAL: Duration = Duration::from_secs(2);

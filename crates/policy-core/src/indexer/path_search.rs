@@ -12,13 +12,14 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_policy_api::time::Uptime;
+
 use super::former_names::FormerNames;
 use super::last_path::{Changelogs, Directories, LastPath, Resolution, Resolver};
 use super::{Indexer, Ports};
 use crate::deleted::{Accuracy, CopyState, Deleted, Evidence, other_name_key};
 use crate::documents::Cursors;
 use crate::ports::{BatchId, Change, FormerName, NameLoss, Queue, Result, Transaction};
-use crate::time::Uptime;
 use crate::{Fid, undelete};
 
 /// The number of files that take the two passes together. Such a group takes a few seconds whatever its size,

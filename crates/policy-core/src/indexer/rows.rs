@@ -1,11 +1,12 @@
 //! Combines a new reading of an entry with its previous row.
 
+use coordinatool_policy_api::index::ScanNumber;
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::HS_RELEASED;
 
 use crate::Fid;
-use crate::file::{Entry, FileType, Row, ScanNumber};
+use crate::file::{Entry, FileType, Row};
 use crate::ports::{Change, Queue, Transaction};
-use crate::time::Timestamp;
 
 /// Collects new rows for one transaction.
 pub(super) struct NewRows {

@@ -1,10 +1,13 @@
 //! Scans. A scan lists every directory, and then looks up each row of the index that it has not
 //! seen. Its progress is in the index, so it continues after a restart.
 
+use coordinatool_policy_api::index::{Scan, ScanNumber};
+
 use super::rows::NewRows;
 use super::{Indexer, Ports};
-use crate::documents::{self, Controls, Cursors, Scan};
-use crate::file::{Entry, FileType, ScanNumber};
+use crate::documents;
+use crate::documents::{Controls, Cursors};
+use crate::file::{Entry, FileType};
 use crate::ports::{Change, Queue, Result, Transaction};
 
 /// The number of index pages that one step searches for rows that the scan has not seen.

@@ -1,9 +1,10 @@
 //! The destinations of `coordinatool-mover`. An unreachable destination is an error, never a missing copy.
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::Result;
 use crate::Fid;
 use crate::file::{ArchiveId, Attributes, Details};
-use crate::time::Timestamp;
 
 pub trait Archives {
     /// Checks in parallel that each file has a current copy of the right size, in each of its destinations.

@@ -2,11 +2,11 @@
 
 use std::num::NonZeroU64;
 
+use coordinatool_policy_api::index::MdtIndex;
 use serde::{Deserialize, Serialize};
 
 use super::Result;
 use crate::Fid;
-use crate::documents::MdtIndex;
 use crate::file::Link;
 use crate::time::RecordTime;
 

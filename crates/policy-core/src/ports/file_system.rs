@@ -2,10 +2,11 @@
 //!
 //! Calls that take a slice work in parallel, and return one result per element.
 
+use coordinatool_policy_api::index::MdtIndex;
+
 use super::Result;
 use crate::Fid;
 use crate::catalog::CatalogEntry;
-use crate::documents::MdtIndex;
 use crate::file::{ArchiveId, Attributes, Details, Entry, Link};
 use crate::layout::{MirrorId, Ost};
 

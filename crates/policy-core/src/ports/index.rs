@@ -1,5 +1,6 @@
 //! The engine's database.
 
+use coordinatool_policy_api::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::{Change, FormerName, Result};
@@ -7,7 +8,7 @@ use crate::Fid;
 use crate::deleted::{CopyState, Deleted};
 use crate::file::Row;
 use crate::purge::Notice;
-use crate::time::{RecordTime, Timestamp};
+use crate::time::RecordTime;
 
 /// The largest page that an index returns. Short reads keep the database's write-ahead log small.
 pub const PAGE_ROWS: usize = 4096;

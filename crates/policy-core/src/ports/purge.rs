@@ -5,6 +5,7 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Timestamp;
 use serde::Serialize;
 
 use super::{Creation, Lookup, Result};
@@ -13,7 +14,6 @@ use crate::file::{Attributes, Details};
 use crate::policy::Rule;
 use crate::purge::ListedFile;
 use crate::purge::batch::{DataOnMdt, Name, PurgedFile, QuarantineBatch};
-use crate::time::Timestamp;
 
 #[derive(Clone, Copy)]
 pub struct PurgePorts<'a> {

@@ -1,9 +1,10 @@
 //! The calls of a recovery: the copies of a lost file system, and the file system that receives its files.
 
+use coordinatool_policy_api::index::MdtIndex;
+
 use super::{Creation, Result, StoredCopy};
 use crate::Fid;
 use crate::catalog::CatalogEntry;
-use crate::documents::MdtIndex;
 use crate::file::{Attributes, Details, Entry};
 
 /// The copies of the file system that is recovered. `file` is the last known state of the file `fid` in it. A

@@ -7,11 +7,13 @@
 use std::fmt::{self, Write};
 use std::time::Duration;
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
+
 use crate::Fid;
-use crate::file::{Amount, Attributes, TYPES};
+use crate::file::{Attributes, TYPES};
 use crate::keywords::Keywords;
 use crate::ports::{Creation, PurgeFiles, Result};
-use crate::time::{Timestamp, Uptime};
 
 const RECORD_HEADER: &str = "coordinatool-purge 1";
 const FILE_PREFIX: &str = ".coordinatool-purged.";

@@ -93,10 +93,11 @@ fn level(path: &[u8]) -> usize {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_policy_api::time::Timestamp;
+
     use super::*;
     use crate::config::{self, NoAccounts};
     use crate::file::Attributes;
-    use crate::time::Timestamp;
 
     const DAY: i64 = 86_400;
     /// 2027-01-01 at 00:00 UTC.

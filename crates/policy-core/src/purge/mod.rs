@@ -25,15 +25,15 @@ pub mod undelete;
 use std::fmt;
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Timestamp;
+
 pub use self::empty_directories::EmptyDirectories;
 pub use self::notice::{ListedFile, Notice, Publication, listed, withdraw_lists_of_other_rules};
 pub use self::rescue::return_used_files;
 pub(crate) use self::state::PurgeBookkeeping;
-pub use self::state::{PurgeState, QuarantineProblem};
 use crate::condition::Condition;
 use crate::file::Attributes;
 use crate::policy::{Action, Policy, Rule, Watermark};
-use crate::time::Timestamp;
 
 /// The settings of a purge rule.
 #[derive(Debug, Clone, PartialEq)]

@@ -1,11 +1,12 @@
 //! The notices in the index.
 
+use coordinatool_policy_api::time::{Timestamp, Uptime};
+
 use super::Purge;
 use crate::Fid;
 use crate::file::Attributes;
 use crate::policy::Policy;
 use crate::ports::{Actions, Index, PurgeLists, Result, Transaction};
-use crate::time::{Timestamp, Uptime};
 
 /// A file that a purge rule has found old enough. A file has at most one notice.
 #[derive(Debug, Clone, Default, PartialEq, Eq)]

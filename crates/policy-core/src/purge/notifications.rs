@@ -1,12 +1,12 @@
 //! Finds the lists whose owners have not been notified. The service delivers the notifications.
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::time::Timestamp;
 use serde::{Deserialize, Serialize};
 
 use super::PurgeBookkeeping;
 use crate::documents;
-use crate::file::Amount;
 use crate::ports::{Index, Result, Transaction};
-use crate::time::Timestamp;
 
 /// The last list of one owner that had new files.
 #[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize)]

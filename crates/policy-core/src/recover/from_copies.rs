@@ -5,12 +5,12 @@
 
 use std::cmp::Reverse;
 
+use coordinatool_policy_api::time::Timestamp;
 use rustc_hash::{FxHashMap, FxHashSet};
 
 use crate::Fid;
 use crate::catalog::{CatalogEntry, Tree};
 use crate::file::{Attributes, FileType, Link, ROOT_UID};
-use crate::time::Timestamp;
 
 /// The FID sequence of the directories that this module invents. Real FIDs never have this sequence.
 const DIRECTORY_SEQUENCE: u64 = 0;

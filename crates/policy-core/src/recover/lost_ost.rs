@@ -4,11 +4,12 @@
 //! undelete, the new file is built under a hidden name. It keeps that name until it takes the last name of
 //! the damaged file, so a repeated call finds it.
 
+use coordinatool_policy_api::file::OstIndex;
+
 use super::files::shortcomings_of_attributes;
 use super::version::{self, Age, Preference};
 use super::{Finding, Obstacle, Outcome};
 use crate::file::{Attributes, Details, FileType};
-use crate::layout::OstIndex;
 use crate::ports::{Creation, DamagedFiles, Error, FileSystem, OldCopies, OldCopy, Rebuilder, Result};
 use crate::undelete::{hidden_name, is_hidden_name};
 use crate::{Fid, paths};

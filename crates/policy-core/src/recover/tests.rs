@@ -1,5 +1,6 @@
 //! Tests of the choice of a copy, and of the tree without a catalog. The simulator runs whole recoveries.
 
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS};
 
 use super::Preference::{self, Latest, OfCatalog, OnlyOfCatalog};
@@ -8,7 +9,6 @@ use super::version::{Age, choose};
 use crate::Fid;
 use crate::file::{ArchiveId, Attributes, CopyReference, Hsm};
 use crate::ports::{CopyRecord, OldCopies, OldCopy, Result, StoredCopy};
-use crate::time::Timestamp;
 
 const ARCHIVED: u32 = HS_EXISTS | HS_ARCHIVED;
 /// The second in which the file of the catalog was written and archived.

@@ -1,6 +1,7 @@
+use coordinatool_policy_api::index::MdtIndex;
+
 use super::*;
 use crate::config::{ChangelogUser, Config, NoAccounts};
-use crate::documents::MdtIndex;
 use crate::file::ArchiveId;
 use crate::hints::Hints;
 use crate::policy::Action;

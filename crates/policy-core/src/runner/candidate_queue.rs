@@ -1,9 +1,10 @@
 //! The candidates that a run has yet to process. A run can last for days, and many rules can run at the same
 //! time. The candidates are therefore packed into about a third of their size.
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::selection::Candidate;
 use crate::Fid;
-use crate::time::Timestamp;
 
 #[derive(Debug)]
 pub struct CandidateQueue {

@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::rule::RunEnd;
 
 use super::space_to_free::SpaceToFree;
-use crate::documents::RunEnd;
 use crate::layout::Ost;
 
 /// The wait ends when the usage has not reached a new low for this long. An object's space is freed only
@@ -59,11 +59,13 @@ impl FreedSpaceWait {
 mod tests {
     use std::collections::BTreeSet;
 
+    use coordinatool_policy_api::file::OstIndex;
+    use coordinatool_policy_api::time::Timestamp;
+
     use super::*;
     use crate::file::{Attributes, Details};
-    use crate::layout::{Layout, Mirror, OstIndex};
+    use crate::layout::{Layout, Mirror};
     use crate::policy::Watermark;
-    use crate::time::Timestamp;
 
     const DAY: i64 = 86_400;
 

@@ -21,6 +21,10 @@ mod submitted;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::purge::PurgeState;
+use coordinatool_policy_api::rule::{Blocked, Mode, RuleState, RunEnd, RunReport};
+use coordinatool_policy_api::time::Timestamp;
 
 use self::freed_space_wait::FreedSpaceWait;
 use self::purge::{MdsClock, PurgeRun, RuleClock, RunKind};
@@ -30,16 +34,14 @@ use self::run::Run;
 use self::selection::Selection;
 use self::space_to_free::SpaceToFree;
 use crate::decision::Decider;
-use crate::documents::{
-    self, Blocked, Controls, Cursors, IndexerState, MdtIndex, Mode, RuleState, RunEnd, RunReport,
-};
+use crate::documents;
+use crate::documents::{Controls, Cursors, IndexerState};
 use crate::policy::{Action, Policy, Rule};
 use crate::ports::{
     Actions, Archives, Clock, Coordinator, Error, FileSystem, Index, Operation, Outcome, PurgePorts, Result,
     Transaction,
 };
-use crate::purge::PurgeState;
-use crate::time::{MAX_CLOCK_STEP, Timestamp};
+use crate::time::MAX_CLOCK_STEP;
 use crate::{Fid, Step};
 
 const HISTORY_RUNS: usize = 20;

@@ -8,11 +8,12 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::rule::Blocked;
+
 use super::results::StepResults;
 use super::selection::Candidate;
 use super::{Context, recheck, second_check};
 use crate::decision::obstacle;
-use crate::documents::Blocked;
 use crate::file::Details;
 use crate::ports::{CopyCheck, Lookup, Operation, Outcome, Result};
 

@@ -5,6 +5,9 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::rule::Blocked;
+
 use super::results::StepResults;
 use super::selection::{Candidate, fids_of};
 use super::submitted::{RequestOutcome, SubmittedRequest};
@@ -12,8 +15,7 @@ use super::{Context, recheck};
 use crate::Fid;
 use crate::decision::Reason;
 use crate::deleted::CopyState;
-use crate::documents::Blocked;
-use crate::file::{ArchiveId, Attributes, Details, HsmState};
+use crate::file::{ArchiveId, Attributes, Details};
 use crate::hints::Hints;
 use crate::policy::Action;
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};

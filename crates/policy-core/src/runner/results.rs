@@ -3,13 +3,14 @@
 use std::fmt::Display;
 use std::time::Duration;
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::rule::RunReport;
+use coordinatool_policy_api::time::Timestamp;
+
 use super::selection::Candidate;
 use crate::Fid;
-use crate::documents::RunReport;
-use crate::file::Amount;
 use crate::policy::{Action, Rule};
 use crate::ports::{Change, Deferral, Queue, Transaction};
-use crate::time::Timestamp;
 
 /// The delay before a file's next attempt starts at the rule's interval, and doubles up to this limit.
 pub(crate) const MAX_DEFERRAL: Duration = Duration::from_secs(86_400);

@@ -3,6 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::rule::RunEnd;
 
 use super::candidate_queue::CandidateQueue;
 use super::freed_space_wait::FreedSpaceWait;
@@ -11,7 +12,6 @@ use super::results::StepResults;
 use super::selection::{Candidate, Selected, fids_of};
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress, recheck, release, relocate};
-use crate::documents::RunEnd;
 use crate::policy::Action;
 use crate::ports::Result;
 

@@ -3,16 +3,20 @@
 //! The *quiet time* of a rule is the time for which a file must have been unchanged. `max_share` limits a run
 //! to a percentage of all regular files.
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::rule::RunEnd;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
+
 use super::results::MAX_DEFERRAL;
 use super::smallest::Smallest;
 use super::space_to_free::SpaceToFree;
 use crate::decision::{Decider, Verdict};
-use crate::documents::{self, IndexerState, RunEnd};
-use crate::file::{Amount, FileType, Row};
+use crate::documents;
+use crate::documents::IndexerState;
+use crate::file::{FileType, Row};
 use crate::paths::Paths;
 use crate::policy::{Action, Limits, Rule};
 use crate::ports::{Deferral, Index, PAGE_ROWS, Result, Transaction};
-use crate::time::{Timestamp, Uptime};
 use crate::{Fid, Step};
 
 /// `max_share` never limits a run to fewer files than this.

@@ -6,13 +6,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use crate::documents::UnfreedSpace;
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::rule::UnfreedSpace;
+use coordinatool_policy_api::time::Timestamp;
+
 use crate::file::{Attributes, Details};
-use crate::layout::{Layout, Mirror, Ost, OstIndex};
+use crate::layout::{Layout, Mirror, Ost};
 use crate::placement::surplus_mirrors;
 use crate::policy::{Action, Watermark};
 use crate::ports::{Error, Result};
-use crate::time::Timestamp;
 
 /// A change of the usage is ignored if it is less than the space that should have been freed, divided by this
 /// number.

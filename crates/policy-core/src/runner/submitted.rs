@@ -155,9 +155,10 @@ impl SubmittedRequest {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_policy_api::time::Timestamp;
+
     use super::*;
     use crate::Fid;
-    use crate::time::Timestamp;
 
     fn completed(cookie: u64, result: RequestResult) -> FileRequests {
         let last = Completion { kind: RequestKind::Archive, cookie, result };

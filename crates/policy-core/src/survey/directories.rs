@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_policy_api::survey::totals::Totals;
 use rustc_hash::FxHashMap;
 use serde::{Deserialize, Serialize};
 
-use super::totals::Totals;
 use crate::Fid;
 use crate::file::Entry;
 use crate::paths::Paths;
@@ -124,12 +124,13 @@ impl DirectorySums {
 mod tests {
     use super::*;
     use crate::file::Attributes;
+    use crate::survey::totals;
 
     #[test]
     fn merging_a_level_keeps_the_sums_and_answers_for_fewer_directories() {
         let mut sums = DirectorySums::new();
         for directory in ["", "a", "a/b", "a/b/c", "a/b/c/d", "a/b/e", "f/g"] {
-            sums.add_to_directory(directory.as_bytes(), &Totals::of(&Attributes::default()));
+            sums.add_to_directory(directory.as_bytes(), &totals::of_file(&Attributes::default()));
         }
         sums.merge_deepest_level();
 

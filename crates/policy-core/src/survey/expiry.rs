@@ -7,11 +7,12 @@
 use std::collections::BTreeSet;
 use std::time::Duration;
 
+use coordinatool_policy_api::time::Uptime;
+
 use crate::Fid;
 use crate::deleted::{Accuracy, CopyState, Deleted};
 use crate::file::FileType;
 use crate::ports::{Index, Result, Transaction};
-use crate::time::Uptime;
 
 /// Deletions are grouped into periods of this length. Files that were deleted in the same period or in
 /// adjacent periods may belong to one deleted tree.

@@ -10,24 +10,28 @@ mod usage;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::survey::usage::Headline;
+use coordinatool_policy_api::time::Timestamp;
 use lustreapi_sys::abi::HS_NOARCHIVE;
 
 pub use self::directories::Directories;
 use self::directories::DirectorySums;
 use self::expiry::Expiry;
 use self::report::{LARGEST_FILES, ProfileSums, Report, VERSION, Versioned};
-use self::totals::{LargeFile, LargestFiles, Totals};
-pub use self::usage::{AgeClass, Headline, Oldest, Owner, Owners, SizeClass, Tally, Unarchived, Usage};
+use self::totals::LargestFiles;
+use self::usage::summarize;
+pub use self::usage::{USAGE_KEY, load_usage};
 use crate::condition::FileView;
 use crate::config::Config;
 use crate::decision::{Decider, Verdict};
-use crate::documents::{self, Cursors, IndexerState, MdtIndex};
+use crate::documents;
+use crate::documents::{Cursors, IndexerState};
 use crate::file::{Entry, FileType, Row};
 use crate::paths::Paths;
 use crate::policy::{Action, Policy};
 use crate::ports::{Change, Clock, Index, Queue, Result, Transaction};
-use crate::status::IndexStatus;
-use crate::time::Timestamp;
+use crate::status::index_status;
 use crate::{Fid, Step};
 
 /// The pause after a pass over the index, as a multiple of its duration. Surveys thus use about 5% of one
@@ -102,7 +106,7 @@ impl Pass {
     fn start(config: &Config, mdts: &[MdtIndex], index: &dyn Index, now: Now) -> Result<Self> {
         let indexer: IndexerState = documents::load(index, IndexerState::KEY)?;
         let expiry = Expiry::new(indexer.changes_applied_until, config.keep_deleted);
-        let complete = IndexStatus::new(indexer, &Cursors::load(index, mdts)?, index)?.complete;
+        let complete = index_status(indexer, &Cursors::load(index, mdts)?, index)?.complete;
         Ok(Self {
             started: now.mono,
             phase: Phase::CountLiving,
@@ -183,11 +187,11 @@ impl Pass {
                 continue;
             }
 
-            let totals = Totals::of(file);
+            let totals = totals::of_file(file);
             self.profiles.add(file, &totals, self.headline.time);
             self.directories.add(entry, &totals, &mut self.paths, index)?;
             if self.largest.has_room_for(entry.fid, file.size) {
-                self.largest.add(LargeFile::new(entry.fid, file, self.paths.of(entry, index)?));
+                self.largest.add(totals::large_file(entry.fid, file, self.paths.of(entry, index)?));
             }
         }
         Ok(())
@@ -223,7 +227,7 @@ impl Pass {
     fn store(self, index: &dyn Index) -> Result<()> {
         let profiles = self.profiles.finish(self.headline.time, self.headline.complete);
         let mut transaction = Transaction::default();
-        documents::put(&mut transaction, Usage::KEY, &Usage::new(self.headline, &profiles))?;
+        documents::put(&mut transaction, USAGE_KEY, &summarize(self.headline, &profiles))?;
         // Only a complete survey enters the history. The numbers of an incomplete index would stay there for
         // a year, and look like a drop in usage.
         if profiles.complete {

@@ -9,10 +9,10 @@ use std::io::{self, BufReader, ErrorKind, Write};
 use std::os::unix::fs::{DirBuilderExt, FileExt, MetadataExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_policy_api::time::Uptime;
 use coordinatool_policy_core::deleted::Evidence;
 use coordinatool_policy_core::documents::{self, IndexerState};
 use coordinatool_policy_core::ports::{self, BatchId, Index, PAGE_ROWS, Transaction};
-use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_core::{Fid, Step};
 use coordinatool_system::atomic_file::PendingFile;
 use coordinatool_system::files;

@@ -3,13 +3,14 @@
 use std::fs;
 use std::path::Path;
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::catalog::{
     self, Catalog, CatalogEntry, DirectoryLayout, MemoryStore, SpecialFile, Tree,
 };
 use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, FileType, Hsm, SavedXattrs};
-use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
+use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use coordinatool_policy_core::ports::CatalogStore;
-use coordinatool_policy_core::time::Timestamp;
 
 fn load(store: &MemoryStore, directory: &Path, prefix: &str) {
     for entry in fs::read_dir(directory).unwrap() {

@@ -2,13 +2,14 @@
 
 use std::sync::atomic::{AtomicU32, Ordering};
 
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::ports::{Change, Deferral, Error, Index, Queue, Transaction};
 use coordinatool_policy_core::purge::{Notice, Publication};
-use coordinatool_policy_core::time::{RecordTime, Timestamp, Uptime};
+use coordinatool_policy_core::time::RecordTime;
 use coordinatool_policy_index::Database;
 
 use crate::support::{

@@ -1,8 +1,8 @@
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{CopyReference, Row};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_index::encoding::{Damaged, Stored};
 use proptest::prelude::*;
 

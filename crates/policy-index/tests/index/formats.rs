@@ -2,13 +2,17 @@
 
 use std::process::Command;
 
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::rule::RuleState;
+use coordinatool_policy_api::survey::usage::Usage;
+use coordinatool_policy_api::time::Uptime;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::documents::{self, Controls, Cursor, IndexerState, MdtIndex, RuleState};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::{Controls, Cursor, IndexerState};
 use coordinatool_policy_core::ports::{Change, Index, Queue};
-use coordinatool_policy_core::survey::Usage;
 use coordinatool_policy_core::survey::report::Report;
-use coordinatool_policy_core::time::Uptime;
+use coordinatool_policy_core::survey::{USAGE_KEY, load_usage};
 use coordinatool_policy_index::Database;
 use coordinatool_policy_index::journal::Writer;
 use serde::Serialize;
@@ -140,7 +144,7 @@ fn the_blocks_of_format_1_are_unknown_and_it_has_no_report() {
     let directory = unpack();
     let index = Database::open(&sqlite(directory.path())).unwrap();
     assert!(all_rows(&index).iter().all(|row| row.entry.attributes.allocation == Allocation::Unknown));
-    assert_eq!(Usage::load(&index).unwrap().unwrap().by_user.top[0].tally.allocated_bytes, None);
+    assert_eq!(load_usage(&index).unwrap().unwrap().by_user.top[0].tally.allocated_bytes, None);
     assert_eq!(Report::load(&index), Ok(None));
 }
 
@@ -152,7 +156,7 @@ fn documents_lose_no_field() {
     assert_is_read::<Controls>(&index, Controls::KEY);
     assert_is_read::<Cursor>(&index, &Cursor::key(MdtIndex(1)));
     assert_is_read::<RuleState>(&index, &RuleState::key("make-space"));
-    assert_is_read::<Usage>(&index, Usage::KEY);
+    assert_is_read::<Usage>(&index, USAGE_KEY);
 }
 
 /// A renamed field would silently get its default, so parsing alone proves nothing.

@@ -2,11 +2,11 @@ use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 use std::path::PathBuf;
 
+use coordinatool_policy_api::time::Uptime;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::documents::{self, IndexerState};
 use coordinatool_policy_core::ports::{Index, Transaction};
-use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_index::journal::{Error, FILE_NAME, Writer, format};
 use coordinatool_policy_index::{Database, Journal};
 use harness::{poll, wait_limit};

@@ -1,15 +1,19 @@
 //! Tests the stored reports, the history, and the blocks in the rows.
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_policy_api::index::Scan;
+use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::allocation::Allocation;
 use coordinatool_policy_core::config::{self, NoAccounts};
-use coordinatool_policy_core::documents::{self, IndexerState, Scan};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::IndexerState;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType, Row};
 use coordinatool_policy_core::ports::{Change, Clock, Index, Queue, Transaction};
-use coordinatool_policy_core::survey::history::{DailySum, DailyUsage};
-use coordinatool_policy_core::survey::report::{OwnerKind, Report};
+use coordinatool_policy_core::survey::history::load_day;
+use coordinatool_policy_core::survey::report::Report;
 use coordinatool_policy_core::survey::{LARGE_INDEX_FILES, Survey};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, Step};
 use coordinatool_policy_index::Database;
 
@@ -62,7 +66,7 @@ fn rows() -> Vec<Row> {
 }
 
 fn history(index: &Database, kind: OwnerKind, now: Timestamp) -> Vec<DailyUsage> {
-    DailyUsage::kept_days(now).filter_map(|day| DailyUsage::load(index, kind, day).unwrap()).collect()
+    DailyUsage::kept_days(now).filter_map(|day| load_day(index, kind, day).unwrap()).collect()
 }
 
 fn fill(index: &Database) {

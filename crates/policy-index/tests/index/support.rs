@@ -1,16 +1,16 @@
 use std::fmt::Display;
 use std::path::Path;
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::index::{MdtIndex, ScanNumber};
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::IndexLocation;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use coordinatool_policy_core::documents::MdtIndex;
-use coordinatool_policy_core::file::{
-    ArchiveId, Attributes, Entry, FileType, Hsm, Link, Row, SavedXattrs, ScanNumber,
-};
-use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
+use coordinatool_policy_core::file::{ArchiveId, Attributes, Entry, FileType, Hsm, Link, Row, SavedXattrs};
+use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use coordinatool_policy_core::ports::{Error, FormerName, Index, LostName, NameLoss, Position, Transaction};
-use coordinatool_policy_core::time::{RecordTime, Timestamp, Uptime};
+use coordinatool_policy_core::time::RecordTime;
 use coordinatool_policy_index::Database;
 
 pub fn fid(number: u32) -> Fid {

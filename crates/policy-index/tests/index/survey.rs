@@ -4,15 +4,19 @@ use std::cell::Cell;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::index::{Gap, MdtIndex, Scan};
+use coordinatool_policy_api::status::EngineStatus;
+use coordinatool_policy_api::survey::usage::Usage;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 use coordinatool_policy_core::config::{self, Config, NoAccounts};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::documents::{self, Cursor, Gap, IndexerState, MdtIndex, Scan};
-use coordinatool_policy_core::file::{Attributes, Entry, FileType, Hsm, HsmState, Row};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::{Cursor, IndexerState};
+use coordinatool_policy_core::file::{Attributes, Entry, FileType, Hsm, Row};
 use coordinatool_policy_core::ports::{Change, Clock, Queue, Transaction};
-use coordinatool_policy_core::status::{EngineStatus, Status};
-use coordinatool_policy_core::survey::{Survey, Usage};
-use coordinatool_policy_core::time::{Timestamp, Uptime};
-use coordinatool_policy_core::{Fid, Step};
+use coordinatool_policy_core::survey::{Survey, load_usage};
+use coordinatool_policy_core::{Fid, Step, status};
 use coordinatool_policy_index::Database;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_NOARCHIVE, HS_RELEASED};
 
@@ -54,7 +58,7 @@ fn survey(index: &Database) -> Usage {
     let busy = steps.position(|step| step == Step::Idle).unwrap();
     let rest = steps.take(1000).position(|step| step == Step::Busy).unwrap() + 1;
     assert_eq!(rest, 20 * busy);
-    Usage::load(index).unwrap().unwrap()
+    load_usage(index).unwrap().unwrap()
 }
 
 fn store(index: &Database, key: &str, document: &impl serde::Serialize) {
@@ -153,7 +157,7 @@ fn old_records_expire_unless_an_undelete_needs_them() {
 fn numbers_from_an_incomplete_index_are_marked() {
     let directory = tempfile::tempdir().unwrap();
     let index = activate(&sqlite(directory.path()));
-    let status = || Status::load(EngineStatus::default(), &config().policy, &[MDT], &index, NOW).unwrap();
+    let status = || status::load(EngineStatus::default(), &config().policy, &[MDT], &index, NOW).unwrap();
     let is_complete = || status().headline.unwrap().complete;
     let end_scan = |gaps| {
         let completed_scan = Some(Scan { gaps: [(MDT, gaps)].into(), ..Scan::default() });

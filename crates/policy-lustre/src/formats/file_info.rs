@@ -2,9 +2,9 @@
 
 use std::ops::Range;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::layout::{self, Component};
 use super::{fid_at, u16_at, u32_at, u64_at};

@@ -2,7 +2,8 @@
 
 use std::ops::Range;
 
-use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use lustreapi_sys::abi::{LOV_MAGIC_COMP_V1, LOV_MAGIC_V1, LOV_MAGIC_V3};
 
 use super::{text, u16_at, u32_at, u64_at};

@@ -1,9 +1,10 @@
 //! Parses captures from Lustre 2.17.57 on x86-64. The expected values are those that `lfs` and `stat`
 //! printed.
 
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
-use coordinatool_policy_core::layout::{Mirror, MirrorId, OstIndex};
+use coordinatool_policy_core::layout::{Mirror, MirrorId};
 use coordinatool_policy_core::ports::Change::{
     AccessChanged, LastLinkRemoved, Migrated, OwnerChanged, ReadAgain, Restored, Unlinked, Written,
 };

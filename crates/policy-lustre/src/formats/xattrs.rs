@@ -1,8 +1,8 @@
 //! The extended attributes `trusted.hsm`, `trusted.projid`, `trusted.link` and `trusted.lmv`.
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Hsm, Link};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::{bytes_at, text};
 

@@ -14,10 +14,10 @@ use coordinatool_cli_common::parallel::parallel_map;
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::mount::Mount;
 use coordinatool_lustre::transfer;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, Details};
 use coordinatool_policy_core::ports::{Archives, CopyCheck, CopyRecord, Error, Result, StoredCopy};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_lustre::version_of;
 use lustreapi_sys::abi::HS_DIRTY;
 

@@ -1,11 +1,11 @@
 //! Tests the condition of a search on files. Each file is tested under one given name, even if it has other
 //! hard links.
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::condition::{FileView, Truth};
 use coordinatool_policy_core::file::{Attributes, Entry};
 use coordinatool_policy_core::ports::{FileSystem, Lookup};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::search::{Match, Search, UNKNOWN_ATTRIBUTE, depends_on_unseen_read};
 

@@ -6,9 +6,9 @@ use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::{EngineOptions, RuleOptions, RunOptions, ScanOptions, WaitOptions};
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::{one_line, span};
-use coordinatool_policy_core::documents::{Blocked, Mode, RunEnd, RunReport};
-use coordinatool_policy_core::status::Status;
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::rule::{Blocked, Mode, RunEnd, RunReport};
+use coordinatool_policy_api::status::Status;
+use coordinatool_policy_api::time::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 

@@ -4,11 +4,11 @@ use std::io::{self, BufWriter, IsTerminal, Stdout, Write};
 
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::policy::FindOptions;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{ArchiveId, FileType};
 use coordinatool_policy_core::ports::Quarantine;
 use coordinatool_policy_core::purge::undelete::is_in_quarantine;
-use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 
 use super::output::{FilePath, Names, copy_name, json, state_name, time};

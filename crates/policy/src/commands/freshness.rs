@@ -4,9 +4,10 @@ use std::time::{Duration, Instant};
 
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::span;
+use coordinatool_policy_api::status::IndexStatus;
 use coordinatool_policy_core::config::ChangelogUser;
 use coordinatool_policy_core::documents::{Cursors, IndexerState};
-use coordinatool_policy_core::status::IndexStatus;
+use coordinatool_policy_core::status::index_status;
 
 use super::Result;
 use super::output::warn;
@@ -41,8 +42,7 @@ pub(super) fn warn_and_check_complete(site: &Site) -> Result<bool> {
         warn("the index may be incomplete, because changelog records are missing; see `ctool policy status`");
     }
 
-    let IndexStatus { complete, unreadable, last_error, .. } =
-        IndexStatus::new(indexer, &cursors, &site.index)?;
+    let IndexStatus { complete, unreadable, last_error, .. } = index_status(indexer, &cursors, &site.index)?;
     if unreadable > 0 && site.requester.is_some() {
         // An ordinary user does not get the last error, because it can name any user's file.
         warn("the index is incomplete, because some of its entries could not be read");

@@ -9,10 +9,11 @@ use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::{Table, columns};
 pub(crate) use coordinatool_cli_common::text::json;
 use coordinatool_cli_common::text::{count, moment, shown, size};
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::rule::Mode;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::documents::Mode;
-use coordinatool_policy_core::file::{Amount, Attributes, FileType};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::file::{Attributes, FileType};
 use serde::ser::{Serialize, SerializeMap, Serializer};
 
 use crate::setup::SystemAccounts;

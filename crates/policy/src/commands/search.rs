@@ -3,13 +3,13 @@
 use coordinatool_cli_common::policy::SearchOptions;
 use coordinatool_cli_common::search_arguments::is_condition;
 use coordinatool_cli_common::text::count;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::condition::{Condition, Context, FileView, Truth};
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Row};
 use coordinatool_policy_core::paths::{Paths, is_at_or_below};
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::output::warn;
 use super::site::Site;

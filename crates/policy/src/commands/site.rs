@@ -7,14 +7,16 @@ use std::path::{Path, PathBuf};
 
 use coordinatool_cli_common::search_arguments::relative_to;
 use coordinatool_cli_common::text::shown;
+use coordinatool_policy_api::rule::{Mode, RuleState};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::config::{Config, DEFAULT_PATH, PATH_ENV};
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
-use coordinatool_policy_core::documents::{self, Controls, IndexerState, Mode, RuleState};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::{Controls, IndexerState};
 use coordinatool_policy_core::file::{Details, Row};
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{self, FileSystem, Index, Lookup, Position};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_index::Database;
 use coordinatool_policy_lustre::Lustre;
 use coordinatool_system::clock::Clock;

@@ -6,10 +6,10 @@ use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::policy::EngineOptions;
 use coordinatool_cli_common::table::{Table, columns, folded};
 use coordinatool_cli_common::text::{count, one_line, span};
-use coordinatool_policy_core::alerts::{Severity, StatusAlert};
-use coordinatool_policy_core::documents::{Mode, RunEnd, RunReport};
-use coordinatool_policy_core::status::{IndexStatus, RuleStatus, Status};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::alerts::{Severity, StatusAlert};
+use coordinatool_policy_api::rule::{Mode, RunEnd, RunReport};
+use coordinatool_policy_api::status::{IndexStatus, RuleStatus, Status};
+use coordinatool_policy_api::time::Timestamp;
 use serde_json::Value;
 
 use super::engine::Engine;

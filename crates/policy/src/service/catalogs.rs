@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::catalog::{self, FULL_INTERVAL, Writer};
 use coordinatool_policy_core::config::Config;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Actions, Error, Result};
 
 use super::engine::Engine;

@@ -5,13 +5,13 @@ use std::path::PathBuf;
 use std::sync::{Arc, Weak};
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::probe::ChangelogFault;
+use coordinatool_policy_api::protections::EmptyProtection;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::alerts::StartTimes;
 use coordinatool_policy_core::config::Config;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::ports::{Clock, Error};
-use coordinatool_policy_core::probe::ChangelogFault;
-use coordinatool_policy_core::protections::EmptyProtection;
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_index::PassQueue;
 use coordinatool_policy_lustre::Lustre;
 use parking_lot::Mutex;

@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 use std::time::{Duration, Instant};
 
-use coordinatool_policy_core::status::Problem;
+use coordinatool_policy_api::status::Problem;
 use parking_lot::Mutex;
 
 #[derive(Debug, Default)]

@@ -3,8 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::config::Config;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::policy::{Action, Policy, Rule};
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};

@@ -2,9 +2,11 @@
 
 use std::time::{Duration, Instant};
 
-use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Uptime;
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::Cursor;
 use coordinatool_policy_core::ports::{Index, Result};
-use coordinatool_policy_core::time::Uptime;
 use coordinatool_policy_lustre::Prober;
 
 use super::engine::Engine;

@@ -3,12 +3,13 @@
 use std::sync::{Arc, Weak};
 use std::time::{Duration, Instant};
 
-use coordinatool_base::alert::{AlertId, Severity};
+use coordinatool_alert::{AlertId, Severity};
 use coordinatool_base::text::one_line;
-use coordinatool_policy_core::alerts::{PolicyAlert, StatusAlert};
+use coordinatool_policy_api::alerts::{PolicyAlert, StatusAlert};
+use coordinatool_policy_api::status::{EngineStatus, Problem, Status};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::ports::{self, Clock};
-use coordinatool_policy_core::status::{EngineStatus, Problem, Status};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::status;
 use coordinatool_system::{hostname, supervisor as systemd};
 
 use super::catalogs;
@@ -23,17 +24,17 @@ pub(super) async fn gather(engine: &Engine) -> Status {
     let mut engine_status = engine_status(engine);
 
     let mut status = match engine.role() {
-        Role::Inactive => Status::without_index(engine_status, now),
+        Role::Inactive => status::without_index(engine_status, now),
         Role::Standby(reason) => {
             engine_status.standby = Some(reason);
-            Status::without_index(engine_status, now)
+            status::without_index(engine_status, now)
         }
         Role::Active(term) => match query_index(engine, term, engine_status.clone(), now).await {
             Ok(status) => status,
             Err(error) => {
                 let worker = "status query".to_owned();
                 engine_status.problems.push(Problem::WorkerFailed { worker, error: error.to_string() });
-                Status::without_index(engine_status, now)
+                status::without_index(engine_status, now)
             }
         },
     };
@@ -83,7 +84,8 @@ async fn query_index(
         let faults = mdts.iter().filter_map(|mdt| changelog_faults.remove(mdt));
         engine_status.problems.extend(faults.map(Problem::ChangelogFault));
 
-        Status::load(engine_status, &config.policy, &mdts, &term.index, now)?.with_catalogs(
+        status::with_catalogs(
+            status::load(engine_status, &config.policy, &mdts, &term.index, now)?,
             &destinations,
             config.catalog_interval.unwrap_or_default(),
             &term.index,

@@ -4,8 +4,8 @@ use std::collections::BTreeSet;
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::config::{ChangelogUser, Config};
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer};
 use coordinatool_policy_core::ports::Result;
 use coordinatool_policy_index::{Database, Journal};

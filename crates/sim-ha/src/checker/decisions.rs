@@ -1,7 +1,8 @@
 //! Checks that acknowledged operator decisions stay in effect.
 
-use coordinatool_ha_model::command::{Accepted, Command, Denied};
-use coordinatool_ha_model::ids::{GroupId, ReplyToken};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::ids::{GroupId, ReplyToken};
+use coordinatool_ha_model::command::{Command, Denied};
 
 use super::Decisions;
 use crate::Check;

@@ -1,13 +1,13 @@
 //! Checks fencing: every fence needs a reason and a durable intent and must stay within the attempt limit,
 //! and a lying fence device must be distrusted.
 
+use coordinatool_ha_api::ids::{FenceId, HostId};
+use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_core::engine::Event;
 use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::fencing::DeviceAction;
-use coordinatool_ha_model::ids::{FenceId, HostId};
 use coordinatool_ha_model::state::{FenceAction, JobRecord, Record};
-use coordinatool_ha_model::status::AlertKind;
 
 use super::{Attempt, Intent};
 use crate::Check;

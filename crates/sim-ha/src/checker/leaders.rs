@@ -3,10 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::ids::ManagerRun;
 use coordinatool_ha_core::election::etcd::{Change, Request};
 use coordinatool_ha_core::engine::{Effect, Event};
 use coordinatool_ha_model::command::{Command, Request as OperatorRequest};
-use coordinatool_ha_model::ids::ManagerRun;
 use coordinatool_ha_model::protocol::FromAgent;
 use coordinatool_ha_model::state::{Position, Record, State, log};
 use serde::Deserialize;

@@ -10,14 +10,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{
+    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OperationId,
+    ReplyToken,
+};
 use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::fencing::DeviceAction;
-use coordinatool_ha_model::ids::{
-    CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OperationId,
-    ReplyToken,
-};
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 use coordinatool_ha_model::state::FenceAction;
 

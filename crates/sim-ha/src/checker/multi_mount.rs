@@ -2,13 +2,13 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_ha_api::ids::{OperationId, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::{AlertKind, Status};
 use coordinatool_ha_core::engine::{Effect, Event};
 use coordinatool_ha_model::command::{Command, Request};
-use coordinatool_ha_model::ids::{OperationId, ResourceId};
 use coordinatool_ha_model::multi_mount::ldiskfs::MmpBlock;
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, ToAgent};
-use coordinatool_ha_model::status::{AlertKind, Status};
 
 use crate::Check;
 use crate::device_names::disk_of;

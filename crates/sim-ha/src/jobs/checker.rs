@@ -3,13 +3,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::{CommandId, LinkId, ReplyToken};
+use coordinatool_ha_api::jobs::status::JobState;
 use coordinatool_ha_core::engine::Effect;
-use coordinatool_ha_model::command::{Command, Progress};
-use coordinatool_ha_model::file_system::Role;
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
-use coordinatool_ha_model::ids::{CommandId, LinkId, ReplyToken};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
-use coordinatool_ha_model::jobs::status::JobState;
 use coordinatool_ha_model::jobs::task::{Change, TASK};
 use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
 

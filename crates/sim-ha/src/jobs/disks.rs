@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use coordinatool_ha_model::file_system::device::{Device, MountedTarget, Signature, Survey};
+use coordinatool_ha_api::file_system::device::{Device, MountedTarget, Signature, Survey};
 use coordinatool_ha_model::file_system::format::{Content, INDEX_IN_USE, MGS};
 use coordinatool_ha_model::jobs::task::Printed;
 

@@ -1,11 +1,11 @@
 //! Runs with a single incident while or after an OST is added. Because no other fault can explain a failure,
 //! the checker can require that the manager detects the incident.
 
+use coordinatool_ha_api::jobs::status::{Control, JobState, JobStatus};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
 use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
-use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus};
 
 use super::Check;
 use super::plan::{FS_NAME, configuration};

@@ -1,17 +1,18 @@
 //! The simulated operator of the jobs simulator. It submits the planned jobs in order, interferes with them,
 //! and retries until all have succeeded.
 
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::file_system::status::TargetState;
+use coordinatool_ha_api::file_system::zfs::pool_in_key;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::jobs::status::{Control, JobState, JobsStatus};
 use coordinatool_ha_core::engine::Engine;
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::FileSystem;
 use coordinatool_ha_model::file_system::format::{MGS, Stage};
-use coordinatool_ha_model::file_system::status::TargetState;
-use coordinatool_ha_model::file_system::zfs::pool_in_key;
-use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
-use coordinatool_ha_model::jobs::status::{Control, JobState, JobsStatus};
 
 use super::disks::Disk;
 use super::plan::{FS_NAME, PlannedJob, configuration};

@@ -3,10 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::config::{Config, Etcd, Group, Resource};
 use coordinatool_ha_model::file_system::format::label;
-use coordinatool_ha_model::file_system::{FileSystem, Role, Target};
-use coordinatool_ha_model::ids::GroupId;
+use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_sim_common::rng::Rng;
 

@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::file_system::Role;
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::zfs::pool::{Redundancy, Vdev, VdevClass, Zpool};
-use coordinatool_ha_model::file_system::{FileSystem, Role, Target};
+use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_sim_common::rng::Rng;
 

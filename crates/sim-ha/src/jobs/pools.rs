@@ -5,7 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::file_system::device::Device;
+use coordinatool_ha_api::file_system::device::Device;
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_model::file_system::format::{Content, Format, FormatIntent, Stage};
 use coordinatool_ha_model::file_system::zfs::creation::{
     self, Member, MemberContent, MemberHistory, PoolChange, PoolCondition,
@@ -13,7 +14,6 @@ use coordinatool_ha_model::file_system::zfs::creation::{
 use coordinatool_ha_model::file_system::zfs::dataset;
 use coordinatool_ha_model::file_system::zfs::imports::{ImportedPool, Imports};
 use coordinatool_ha_model::file_system::zfs::pool::{NewPool, Zpool};
-use coordinatool_ha_model::ids::OperationId;
 
 use super::disks::Disk;
 use super::tasks::{Next, Window, refusal};

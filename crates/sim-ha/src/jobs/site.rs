@@ -1,11 +1,11 @@
 //! Simulates server power-off, and checks the result of stopping or starting a file system or the site.
 
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::jobs::status::{JobState, JobStatus};
 use coordinatool_ha_core::agent::Event;
 use coordinatool_ha_model::command::Command;
-use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::JobOrder;
-use coordinatool_ha_model::jobs::status::{JobState, JobStatus};
 
 use super::Check;
 use crate::clock::SECOND;

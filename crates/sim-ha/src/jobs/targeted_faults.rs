@@ -1,7 +1,7 @@
 //! Injects faults during specific phases (windows) of job tasks, and counts the windows that they hit.
 
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_model::file_system::format::{Format, FormatIntent, Stage};
-use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 
 use super::plan::{FOREIGN_SERIAL, Obstacle, SAME_NIDS_PREFIX};

@@ -1,9 +1,9 @@
 //! Simulates agent tasks as sequences of disk changes. A task can be killed between any two steps.
 
+use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::format::{Condition, Content, Format, FormatIntent, Stage, examine};
 use coordinatool_ha_model::file_system::zfs::creation::{PoolChange, PoolQuery};
-use coordinatool_ha_model::ids::OperationId;
 use coordinatool_ha_model::jobs::order::Steering;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Query, TASK};
 use coordinatool_ha_model::protocol::{Action, Operation};

@@ -1,10 +1,11 @@
 //! The calls that read Lustre. A call that reads several files is not atomic: other events can happen between
 //! its reads.
 
+use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Details, Entry};
-use coordinatool_policy_core::layout::{Ost, OstIndex};
+use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Location, Lookup, Result};
 
 use super::namespace::{ROOT, mdt_of};

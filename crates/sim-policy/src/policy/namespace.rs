@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType, Link};
-use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId, OstIndex};
+use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use coordinatool_policy_core::ports::{Change, Lookup};
 
 use super::scenario::{EXCLUDED_DIRECTORY, POOLS};

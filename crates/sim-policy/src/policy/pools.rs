@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinatool_policy_core::layout::OstIndex;
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::policy::{Action, Rule, Watermark};
 use coordinatool_sim_common::rng::Rng;
 

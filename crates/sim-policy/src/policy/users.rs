@@ -1,9 +1,9 @@
 //! The operations of users.
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link};
 use coordinatool_policy_core::ports::{Change, LostName, NameLoss, RequestKind};
-use coordinatool_policy_core::time::Timestamp;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
 use super::namespace::{EXCLUDED, Inode, ROOT, mdt_of};

@@ -4,9 +4,9 @@ use std::cell::RefCell;
 use std::rc::Rc;
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::catalog::{self, Writer};
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer, Settings};
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::{Actions, Error, Result};

@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::{Creation, Credentials};
 use coordinatool_policy_core::purge::batch::BatchState;
-use coordinatool_policy_core::time::Timestamp;
 
 use super::Check;
 use super::lists::Listing;

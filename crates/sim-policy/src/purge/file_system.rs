@@ -3,8 +3,9 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, Link};
 use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::paths;
@@ -13,7 +14,6 @@ use coordinatool_policy_core::ports::{
     InodeUsage, Location, Lookup, Needs, Parent, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch;
-use coordinatool_policy_core::time::Timestamp;
 
 use super::checker::{Evidence, Watch};
 use super::namespace::{Inode, Name, ROOT};

@@ -2,12 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::ports::{
     Draft, Error, PublishedLists, PurgeEvent, PurgeLists, PurgeLog, Result,
 };
 use coordinatool_policy_core::purge::ListedFile;
 use coordinatool_policy_core::purge::batch::PurgedFile;
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, policy};
 
 use super::Check;

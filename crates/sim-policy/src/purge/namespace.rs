@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType, Link};
 use coordinatool_policy_core::ports::{Change, Lookup, LostName, NameLoss, Place};
 use coordinatool_policy_core::purge::batch::{self, BatchState, QuarantineBatch};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::checker::History;
 use super::scenario::EXCLUDED_DIRECTORY;

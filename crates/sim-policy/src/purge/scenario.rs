@@ -1,9 +1,9 @@
 //! The properties of a site that a seed chooses.
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::config::{self, NoAccounts};
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::policy::Policy;
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_sim_common::rng::Rng;
 
 pub const EXCLUDED_DIRECTORY: &str = "keep";

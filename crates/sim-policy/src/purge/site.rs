@@ -3,9 +3,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Arguments;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::{Change, LostName, Position, Record};
-use coordinatool_policy_core::time::{RecordTime, Timestamp};
+use coordinatool_policy_core::time::RecordTime;
 use coordinatool_sim_common::rng::Rng;
 
 use super::checker::Evidence;

@@ -1,8 +1,9 @@
 //! What users do to their files.
 
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType, Link};
-use coordinatool_policy_core::layout::{Layout, Mirror, OstIndex};
+use coordinatool_policy_core::layout::{Layout, Mirror};
 use coordinatool_policy_core::ports::Change;
 
 use super::namespace::{Inode, Name, ROOT};

@@ -4,7 +4,7 @@ use std::cell::{Cell, RefCell};
 use std::rc::Rc;
 use std::time::Duration;
 
-use coordinatool_policy_core::documents::MdtIndex;
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::indexer::{self, Indexer, Settings};
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::{Error, PurgePorts, Quarantine, Result};

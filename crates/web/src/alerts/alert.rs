@@ -6,7 +6,7 @@ use std::collections::BTreeSet;
 use std::fmt;
 use std::ops::Deref;
 
-use coordinatool_base::alert::{self as common, AlertId, Severity};
+use coordinatool_alert::{self as common, AlertId, Severity};
 use schemars::{JsonSchema, Schema, SchemaGenerator};
 use serde::{Deserialize, Serialize, Serializer};
 
@@ -127,7 +127,7 @@ impl<'a> AlertSubject<'a> {
         let subject = self.name;
         let subsystem = self.subsystem.name();
         let common = CommonAlert {
-            id: AlertId::new(&kind.name(), subject).with_detail(subsystem).with_detail(rule),
+            id: AlertId::new(kind.name(), subject).with_detail(subsystem).with_detail(rule),
             kind,
             severity,
             subject: subject.to_owned(),

@@ -1,77 +1,77 @@
 //! The types of faults that alerts report, and which fault can cause which.
 
+use coordinatool_alert::alert_kinds;
+use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-/// The type of fault that an alert reports. Causes are declared before their effects.
-#[derive(
-    Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, schemars::JsonSchema,
-)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Fault {
-    DoubleMount,
-    ServerDown,
-    /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
-    HostState,
-    ObserverSilent,
-    /// The kernel has logged an internal error, or another fault of the whole host.
-    Kernel,
-    /// A disk, path, array or pool is degraded or has failed.
-    Storage,
-    /// The kernel has logged I/O errors for a device that a target uses.
-    IoErrors,
-    Network,
-    /// Data is damaged between a client and a server. Both hosts log a checksum error.
-    BadChecksums,
-    /// Lustre has switched a target to read-only, or reports it as unhealthy.
-    TargetFailed,
-    ServerUnhealthy,
-    JobStorm,
-    TargetDown,
-    MgsDown,
-    NoFailoverHost,
-    Recovery,
-    /// A client or an MDT has lost its connection to a target.
-    TargetUnreachable,
-    FileSystemSlow,
-    TargetStalled,
-    TargetSlow,
-    /// Requests wait for a service thread.
-    ServerOverloaded,
-    HungThreads,
-    /// The observer hangs or fails while it reads one of its data sources.
-    ReadBlocked,
-    TargetUnknown,
-    PolicyEngineDown,
-    ChangelogBacklog,
-    TargetFull,
-    /// An OST is much fuller than its peers.
-    TargetImbalance,
-    QuotaExceeded,
-    /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
-    TargetAvoided,
-    /// A client's probe of a target fails or exceeds its time limit.
-    ProbeFailed,
-    ProbeSlow,
-    Evictions,
-    HsmDaemonDown,
-    /// A mover cannot reach one of its archives.
-    ArchiveUnavailable,
-    ArchivePaused,
-    MoverUnavailable,
-    NoMover,
-    /// The HSM daemon is waiting for an MDT.
-    HsmDelayed,
-    /// A worker of the policy engine fails or hangs.
-    PolicyStalled,
-    /// The policy engine may have missed changelog records.
-    ChangelogIncomplete,
-    RuleBlocked,
-    UnarchivedData,
-    /// Like `Other`, for the policy engine.
-    PolicyOther,
+alert_kinds! {
+    /// The type of fault that an alert reports. Causes are declared before their effects.
+    #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+    pub(crate) enum Fault {
+        DoubleMount = "double_mount";
+        ServerDown = "server_down";
+        /// An HA manager or Pacemaker reports a host as lost, offline or fenced.
+        HostState = "host_state";
+        ObserverSilent = "observer_silent";
+        /// The kernel has logged an internal error, or another fault of the whole host.
+        Kernel = "kernel";
+        /// A disk, path, array or pool is degraded or has failed.
+        Storage = "storage";
+        /// The kernel has logged I/O errors for a device that a target uses.
+        IoErrors = "io_errors";
+        Network = "network";
+        /// Data is damaged between a client and a server. Both hosts log a checksum error.
+        BadChecksums = "bad_checksums";
+        /// Lustre has switched a target to read-only, or reports it as unhealthy.
+        TargetFailed = "target_failed";
+        ServerUnhealthy = "server_unhealthy";
+        JobStorm = "job_storm";
+        TargetDown = "target_down";
+        MgsDown = "mgs_down";
+        NoFailoverHost = "no_failover_host";
+        Recovery = "recovery";
+        /// A client or an MDT has lost its connection to a target.
+        TargetUnreachable = "target_unreachable";
+        FileSystemSlow = "file_system_slow";
+        TargetStalled = "target_stalled";
+        TargetSlow = "target_slow";
+        /// Requests wait for a service thread.
+        ServerOverloaded = "server_overloaded";
+        HungThreads = "hung_threads";
+        /// The observer hangs or fails while it reads one of its data sources.
+        ReadBlocked = "read_blocked";
+        TargetUnknown = "target_unknown";
+        PolicyEngineDown = "policy_engine_down";
+        ChangelogBacklog = "changelog_backlog";
+        TargetFull = "target_full";
+        /// An OST is much fuller than its peers.
+        TargetImbalance = "target_imbalance";
+        QuotaExceeded = "quota_exceeded";
+        /// Lustre avoids a target: it is deactivated or degraded, or gets no new objects.
+        TargetAvoided = "target_avoided";
+        /// A client's probe of a target fails or exceeds its time limit.
+        ProbeFailed = "probe_failed";
+        ProbeSlow = "probe_slow";
+        Evictions = "evictions";
+        HsmDaemonDown = "hsm_daemon_down";
+        /// A mover cannot reach one of its archives.
+        ArchiveUnavailable = "archive_unavailable";
+        ArchivePaused = "archive_paused";
+        MoverUnavailable = "mover_unavailable";
+        NoMover = "no_mover";
+        /// The HSM daemon is waiting for an MDT.
+        HsmDelayed = "hsm_delayed";
+        /// A worker of the policy engine fails or hangs.
+        PolicyStalled = "policy_stalled";
+        /// The policy engine may have missed changelog records.
+        ChangelogIncomplete = "changelog_incomplete";
+        RuleBlocked = "rule_blocked";
+        UnarchivedData = "unarchived_data";
+        /// Like `Other`, for the policy engine.
+        PolicyOther = "policy_other";
+    }
     /// A fault that is never grouped with another.
-    #[serde(other)]
-    Other,
+    else Other = "other";
 }
 
 /// The type of object that two alerts must have in common for one to explain the other.
@@ -92,11 +92,6 @@ pub(crate) enum Impact {
 }
 
 impl Fault {
-    /// Returns the name in JSON, such as `target_slow`.
-    pub(crate) fn name(self) -> String {
-        serde_json::json!(self).as_str().unwrap_or_default().to_owned()
-    }
-
     /// Returns the faults that can cause this fault, most likely first.
     ///
     /// Each cause is paired with the type of object that both alerts must have in common. For example,

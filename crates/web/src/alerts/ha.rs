@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::alert::AlertId;
-use coordinatool_ha_model::alert::DetailedAlert;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
+use coordinatool_alert::AlertId;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::AlertKind;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
@@ -62,7 +62,7 @@ pub(super) fn reported_alerts(site: &Site, at: &str, status: &DetailedStatus) ->
             .with_action(suggested_action(at, status, reported));
         // Build the id from the id that the manager gave the alert. `number` is not suitable, because it
         // changes when another alert clears.
-        let id = AlertId::new(&alert.kind.name(), &alert.subject);
+        let id = AlertId::new(alert.kind.name(), &alert.subject);
         alert.common.id = id.with_detail(&status.cluster).with_detail(reported.id.as_str());
         alert.is_deliberate = reported.kind == AlertKind::HsmHeld;
         found.push(with_involved_objects(alert, site, status));
@@ -87,7 +87,7 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
 
     // A newer manager can send a kind of alert that this version does not know. Such a manager also sends an
     // id with each alert, so build the key from that id.
-    let has_own_id = !reported.id.as_str().starts_with(AlertKind::Unknown.as_str());
+    let has_own_id = !reported.id.as_str().starts_with(AlertKind::Unknown.name());
     if reported.kind == AlertKind::Unknown && has_own_id {
         return about.alert(kind, severity, &format!("{cluster} {}", reported.id.as_str()), &reported.text);
     }
@@ -98,7 +98,7 @@ fn with_stored_keys(cluster: &str, reported: &DetailedAlert, number: usize) -> A
         return without_kind;
     }
 
-    let rule = format!("{cluster} {} {number}", reported.kind.as_str());
+    let rule = format!("{cluster} {} {number}", reported.kind.name());
     Alert { former_key: Some(without_kind.key), ..about.alert(kind, severity, &rule, &reported.text) }
 }
 

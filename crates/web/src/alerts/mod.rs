@@ -24,7 +24,7 @@ mod target;
 use std::collections::{BTreeMap, BTreeSet};
 
 pub(crate) use alert::{Alert, AlertSubject, Step, SuggestedAction, severity_name};
-pub(crate) use coordinatool_base::alert::Severity;
+pub(crate) use coordinatool_alert::Severity;
 pub(crate) use fault::{Fault, Shared};
 use serde::{Deserialize, Serialize};
 

@@ -1,7 +1,7 @@
 //! Alerts for a server that is down, with the progress of its failover, and for an observer that does not
 //! respond.
 
-use coordinatool_ha_model::status::{AlertKind, HostState};
+use coordinatool_ha_api::status::{AlertKind, HostState};
 
 use super::Severity::{Critical, Warning};
 use super::target::awaits_start;

@@ -1,6 +1,6 @@
 //! The alerts of the policy engines, and those for engines that do not respond.
 
-use coordinatool_policy_core::alerts::{AlertKind, PolicyAlert};
+use coordinatool_policy_api::alerts::{AlertKind, PolicyAlert};
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault};
@@ -123,8 +123,7 @@ fn fault(kind: AlertKind) -> Fault {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_policy_core::status::{EngineStatus, IndexStatus, Problem, Status};
-    use coordinatool_policy_core::time::Timestamp;
+    use coordinatool_policy_api::status::{EngineStatus, IndexStatus, Problem, Status};
 
     use super::*;
     use crate::alerts::severity_name;
@@ -133,6 +132,8 @@ mod tests {
     fn add_group(site: &mut Site, fsname: &str, states: &str) {
         for (number, state) in states.split(", ").enumerate() {
             let failure = Problem::WorkerFailed { worker: "indexer".into(), error: "EIO".into() };
+            let text = "indexer failed: EIO; fix the cause, and the engine continues by itself";
+            let alert = AlertKind::WorkerFailed.critical("indexer", text.into(), None);
             let own = EngineStatus {
                 fsname: fsname.into(),
                 standby: state.contains("standby").then(|| "locked".into()),
@@ -140,7 +141,8 @@ mod tests {
                 ..EngineStatus::default()
             };
             let index = state.contains("active").then(IndexStatus::default);
-            let status = Status { index, ..Status::without_index(own, Timestamp(0)) };
+            let alerts = if own.problems.is_empty() { Vec::new() } else { vec![alert.into()] };
+            let status = Status { engine: own, index, alerts, ..Status::default() };
             let connection = match state {
                 "new" => ConnectionState::NotPolled,
                 _ if state.contains("lost") => ConnectionState::Lost("refused".into()),

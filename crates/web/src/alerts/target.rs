@@ -2,7 +2,7 @@
 //! MGS.
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_api::status::{HostState, Phase};
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, capacity, recovery};

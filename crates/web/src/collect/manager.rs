@@ -3,8 +3,7 @@
 use std::io;
 use std::time::Duration;
 
-use coordinatool_ha_model::events::DetailedEvent;
-use coordinatool_ha_model::state::record::EVENTS;
+use coordinatool_ha_api::events::{DetailedEvent, EVENTS};
 
 use super::observer::Observers;
 use super::{Connection, RETRY_DELAY, next_status};

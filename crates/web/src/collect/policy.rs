@@ -4,7 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_policy_core::status::Status;
+use coordinatool_policy_api::status::Status;
 
 use super::{Connection, SharedState};
 use crate::site::ConnectionState;

@@ -7,7 +7,7 @@ use std::sync::Arc;
 use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_http_client::address::segment;
 use hyper::body::Bytes;
 use parking_lot::Mutex;

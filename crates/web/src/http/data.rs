@@ -4,9 +4,9 @@
 use std::io::{self, ErrorKind};
 
 use axum::http::StatusCode;
-use coordinatool_policy_core::survey::history::{DailySum, DailyUsage};
-use coordinatool_policy_core::survey::report::OwnerKind;
-use coordinatool_policy_core::survey::totals::LargeFile;
+use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::survey::totals::LargeFile;
 
 use super::export::{cell, csv, time};
 use super::guard::UserRequest;

@@ -7,8 +7,8 @@
 use std::io;
 use std::sync::Arc;
 
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
 use coordinatool_hsm_api::ApiStatus;
 use serde_json::Value;
 

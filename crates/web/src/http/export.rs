@@ -4,7 +4,7 @@ use std::io;
 
 use axum::http::header::{CONTENT_DISPOSITION, CONTENT_TYPE};
 use axum::response::IntoResponse;
-use coordinatool_policy_core::spreadsheet::without_formulas;
+use coordinatool_policy_api::spreadsheet::without_formulas;
 
 use super::guard::UserRequest;
 use super::{ErrorPage, HandlerResult};

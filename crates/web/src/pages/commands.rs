@@ -1,8 +1,8 @@
 //! The list of manager commands, and the page with the jobs and steps of one command.
 
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::jobs::status::{Control, JobState, JobStatus, JobsStatus, Step};
+use coordinatool_ha_api::ocf::Outcome;
 use maud::{Markup, html};
 use serde::Deserialize;
 

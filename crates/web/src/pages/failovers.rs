@@ -3,7 +3,7 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::events::{DetailedEvent, EventKind};
+use coordinatool_ha_api::events::{DetailedEvent, EventKind};
 use maud::{Markup, html};
 
 use super::View;

@@ -1,8 +1,8 @@
 //! The High availability page, for clusters run by the HA manager and by Pacemaker.
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState};
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::{GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState};
 use maud::{Markup, html};
 
 use super::cell::Cell;

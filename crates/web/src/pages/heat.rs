@@ -1,7 +1,7 @@
 //! The Heat maps page. It makes a slow OST easy to spot, and each row links to its target.
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::status::{GroupStatus, Phase};
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::{GroupStatus, Phase};
 use maud::{Markup, html};
 
 use super::parts::selector_links;

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::{DetailedEvent, EventKind};
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::GroupStatus;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{DetailedEvent, EventKind};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::GroupStatus;
 
 use super::{CATCH_UP_SECONDS, Downtime, MAX_INTERRUPTION_SECONDS, recovery_end, server_names};
 use crate::site::Site;

@@ -4,11 +4,11 @@ use std::collections::HashMap;
 use std::sync::Arc;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::{DetailedEvent, EventKind};
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::{GroupStatus, Phase, ResourceStatus};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{DetailedEvent, EventKind};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::{GroupStatus, Phase, ResourceStatus};
 
 use super::ConnectionState;
 use super::target::{Target, split_name};
@@ -203,7 +203,7 @@ fn has_path_of(resource: &ResourceStatus, target: &Target) -> bool {
 
 #[cfg(test)]
 mod tests {
-    use coordinatool_ha_model::state::Event as StoredEvent;
+    use coordinatool_ha_api::events::Event as StoredEvent;
 
     use super::*;
 

@@ -24,8 +24,8 @@ use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::status::GroupStatus;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::GroupStatus;
 use coordinatool_hsm_api::ApiStatus;
 pub use health::Health;
 pub(crate) use server::LostConnection;

@@ -3,10 +3,10 @@
 use std::collections::HashMap;
 
 use coordinatool_base::host_name::is_same_host;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::events::{DetailedEvent, EventKind};
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::{GroupStatus, HostState, HostStatus, Phase};
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::events::{DetailedEvent, EventKind};
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::{GroupStatus, HostState, HostStatus, Phase};
 
 use super::manager::{self, mounts};
 use super::report::{PacemakerHost, Recovery};

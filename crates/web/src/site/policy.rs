@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
-use coordinatool_policy_core::status::{RuleStatus, Status};
-use coordinatool_policy_core::survey::Usage;
+use coordinatool_policy_api::status::{RuleStatus, Status};
+use coordinatool_policy_api::survey::usage::Usage;
 
 use super::{ConnectionState, Site};
 

@@ -2,10 +2,9 @@
 
 use std::collections::{BTreeMap, HashMap};
 
-use coordinatool_ha_model::file_system::device::{Device, HostSurvey, Signature, Surveys};
-use coordinatool_ha_model::file_system::draft::why_not_free;
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::file_system::device::{Device, HostSurvey, Signature, Surveys, why_not_free};
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::ids::HostId;
 
 #[derive(Debug, Default)]
 pub(crate) struct Volume<'a> {

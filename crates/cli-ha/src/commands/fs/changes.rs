@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_base::error::{Context, Result};
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::text::{hosts, one_line};
-use coordinatool_ha_model::file_system::parameters::status::ParametersStatus;
+use coordinatool_ha_api::file_system::parameters::ParametersStatus;
 use coordinatool_http_client::address::segment;
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, Running};

@@ -14,7 +14,7 @@ use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::daemons::sockets;
 use coordinatool_cli_common::remote::RemoteOptions;
 use coordinatool_cli_common::text::span;
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
 use coordinatool_hsm_api::AlertKind;
 use coordinatool_hsm_api::{Drain, Status};
 use coordinatool_http_client::address::HSM_PORT;

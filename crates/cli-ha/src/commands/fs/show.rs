@@ -3,7 +3,7 @@
 use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::text::one_line;
-use coordinatool_ha_model::file_system::status::Listing;
+use coordinatool_ha_api::file_system::status::Listing;
 
 use crate::outcome::Outcome;
 use crate::output::fs::{systems, targets};

@@ -8,8 +8,8 @@ use std::process::ExitCode;
 use clap::Parser;
 use coordinatool_cli_common::api::{Api, ApiError, Failure};
 use coordinatool_cli_common::console::{PROGRAM, print, print_error, run_async, usage};
-use coordinatool_ha_model::command::Accepted;
-use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::ids::CommandId;
 
 use crate::commands::manager::socket;
 use crate::commands::submit::{CommandRequest, unless_interrupted, wait};

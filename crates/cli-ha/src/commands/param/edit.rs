@@ -5,7 +5,7 @@ use std::io::{self, Write};
 use coordinatool_base::error::Result;
 use coordinatool_cli_common::console::print_error;
 use coordinatool_cli_common::text::one_line;
-use coordinatool_ha_model::file_system::parameters::status::ParameterStatus;
+use coordinatool_ha_api::file_system::parameters::ParameterStatus;
 use rustix::termios::{OptionalActions, tcgetattr, tcsetattr};
 
 use crate::outcome::Outcome;

@@ -8,8 +8,8 @@ use coordinatool_cli_common::api::Api;
 use coordinatool_cli_common::console::{print, print_error, say};
 use coordinatool_cli_common::table::columns;
 use coordinatool_cli_common::text::one_line;
-use coordinatool_ha_model::file_system::parameters::status::{ParameterStatus, ParametersStatus};
-use coordinatool_ha_model::file_system::status::FileSystemStatus;
+use coordinatool_ha_api::file_system::parameters::{ParameterStatus, ParametersStatus};
+use coordinatool_ha_api::file_system::status::FileSystemStatus;
 use coordinatool_http_client::address::segment;
 
 use crate::commands::submit::{CommandRequest, submit_and_wait};

@@ -1,6 +1,6 @@
 //! Checks the active daemon and its standbys.
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_hsm_api::{AlertKind, Failover, HsmAlert};
 
 use crate::doctor::report::{Check, Finding, Status};

@@ -4,9 +4,10 @@
 
 use std::time::{Duration, SystemTime};
 
+use coordinatool_alert::Severity;
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_cli_common::text::count;
-use coordinatool_ha_model::status::{Alert, AlertKind, HostState, HostStatus, Severity};
+use coordinatool_ha_api::status::{Alert, AlertKind, HostState, HostStatus};
 
 use super::alerts::alert_findings;
 use crate::doctor::facts::{ManagerStatus, Service};

@@ -1,7 +1,7 @@
 //! Checks a policy engine and its alerts.
 
-use coordinatool_base::alert::Severity;
-use coordinatool_policy_core::status::Status as PolicyStatus;
+use coordinatool_alert::Severity;
+use coordinatool_policy_api::status::Status as PolicyStatus;
 
 use super::alerts::alert_findings;
 use crate::doctor::facts::Service;

@@ -2,7 +2,7 @@
 
 use std::time::SystemTime;
 
-use coordinatool_base::alert::Severity;
+use coordinatool_alert::Severity;
 use coordinatool_base::error::Result;
 
 use crate::doctor::facts::Certificate;

@@ -15,7 +15,7 @@ use std::time::SystemTime;
 use coordinatool_base::error::Result;
 use coordinatool_hsm_api::{Failover, Status as DaemonStatus};
 use coordinatool_lustre::mount::client_mount_points;
-use coordinatool_policy_core::status::Status as PolicyStatus;
+use coordinatool_policy_api::status::Status as PolicyStatus;
 use coordinatool_tls::mover::files::certificates;
 use coordinatool_tls::mover::{Credentials, PskChoice};
 use coordinatool_tls::pki::peer::Facts as CertificateFacts;

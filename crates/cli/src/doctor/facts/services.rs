@@ -11,7 +11,7 @@ use coordinatool_cli_common::api::{Api, ApiError};
 use coordinatool_cli_common::daemons::{self, ENABLED, sockets};
 use coordinatool_hsm_api::Status as DaemonStatus;
 use coordinatool_http_client::address::{HA_PORT, HSM_PORT};
-use coordinatool_policy_core::status::Status as PolicyStatus;
+use coordinatool_policy_api::status::Status as PolicyStatus;
 use hyper::StatusCode;
 use serde::Deserialize;
 use serde::de::DeserializeOwned;
@@ -32,7 +32,7 @@ const HA_CONFIG: &str = "/etc/coordinatool/ha.yaml";
 
 /// The status of the HA manager.
 #[cfg(feature = "ha")]
-pub(in crate::doctor) type ManagerStatus = coordinatool_ha_model::status::Status;
+pub(in crate::doctor) type ManagerStatus = coordinatool_ha_api::status::Status;
 /// This build cannot interpret the status of the HA manager.
 #[cfg(not(feature = "ha"))]
 pub(in crate::doctor) type ManagerStatus = serde::de::IgnoredAny;

@@ -10,7 +10,8 @@ use std::collections::HashMap;
 use std::fs;
 use std::path::Path;
 
-use coordinatool_ha_model::file_system::device::{Device, DeviceName, MountOptions, MountedTarget};
+use coordinatool_ha_api::file_system::device::{Device, MountedTarget};
+use coordinatool_ha_model::file_system::device::{DeviceName, MountOptions};
 use coordinatool_system::block::{SECTOR, entries, text};
 use coordinatool_system::mount_table::unescape;
 

@@ -5,7 +5,8 @@
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
-use coordinatool_ha_model::file_system::device::{DeviceName, Signature};
+use coordinatool_ha_api::file_system::device::Signature;
+use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::zfs::creation::{
     MEMBER_SIGNATURE, Member, MemberContent, MemberHistory,
 };

@@ -7,7 +7,7 @@ pub(super) mod pool;
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinatool_ha_model::file_system::device::Signature;
+use coordinatool_ha_api::file_system::device::Signature;
 use coordinatool_ha_model::file_system::zfs::creation::MEMBER_SIGNATURE;
 use coordinatool_ha_model::file_system::zfs::imports::{self, Imports};
 

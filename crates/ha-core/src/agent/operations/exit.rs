@@ -3,9 +3,9 @@
 //! An operation is *lingering* while the processes that it left behind are being killed. It is *inherited* if
 //! a previous agent process began it.
 
+use coordinatool_ha_api::ids::{OperationId, ResourceId};
+use coordinatool_ha_api::ocf::{Monitored, Outcome};
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::ids::{OperationId, ResourceId};
-use coordinatool_ha_model::ocf::{Monitored, Outcome};
 use coordinatool_ha_model::process::owner;
 use coordinatool_ha_model::protocol::{self, Action, Finished, FromAgent};
 

@@ -5,8 +5,8 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::ids::OperationId;
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::OperationId;
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::process::owner;
 use coordinatool_ha_model::protocol::Action;
 

@@ -6,11 +6,12 @@ mod tasks;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OperationId};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::{AgentRun, BootId, Epoch, LinkId, ManagerId, ManagerRun, OperationId};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_model::protocol::{
-    Action, AgentOperation, Finished, FromAgent, Hello, Isolation, Operation, Refusal, Rejected,
-    ResourceSpec, Seal, ToAgent, VERSION,
+    Action, AgentOperation, Finished, FromAgent, Hello, Operation, Refusal, Rejected, ResourceSpec, Seal,
+    ToAgent, VERSION,
 };
 
 use super::{Agent, Effect, Effects, Event, Identity, IntentRecord};

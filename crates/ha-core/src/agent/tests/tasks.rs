@@ -1,6 +1,6 @@
 //! Tests of tasks: queries and job steps.
 
-use coordinatool_ha_model::config::Secret;
+use coordinatool_alert::receiver::Secret;
 use coordinatool_ha_model::jobs::task::{Change, Secrets};
 
 use super::*;

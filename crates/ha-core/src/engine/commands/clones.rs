@@ -1,9 +1,9 @@
 //! Applies a command that names a clone to each instance of the clone.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::command::{Command, Denial, Goal};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::GroupId;
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::view::View;

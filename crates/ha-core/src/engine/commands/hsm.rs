@@ -1,7 +1,7 @@
 //! Adds the HSM drains that a command causes to the command's plan, and plans the command that skips a drain.
 
+use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_model::command::Denial;
-use coordinatool_ha_model::events::EventKind;
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::view::View;

@@ -5,14 +5,15 @@
 use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Denial, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::jobs::status::Control;
+use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::job::{Job, JobGoal, Jobs, Place};
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::jobs::status::Control;
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::state::record::CommandRecord;
 use coordinatool_ha_model::state::{JobRecord, Record};

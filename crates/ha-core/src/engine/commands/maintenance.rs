@@ -4,9 +4,9 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::command::Denial;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::GroupId;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 

@@ -9,13 +9,14 @@ mod power;
 mod resources;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::{Accepted, Command, Denial, Denied, Goal, Progress, Request};
+use coordinatool_ha_api::command::{Accepted, Progress};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_api::reasons::FenceReason;
+use coordinatool_ha_model::command::{Command, Denial, Denied, Goal, Request};
 use coordinatool_ha_model::config::{Config, Group};
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::Job;
 use coordinatool_ha_model::jobs::task::Secrets;
-use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 

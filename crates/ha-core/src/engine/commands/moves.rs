@@ -4,14 +4,14 @@
 //! it.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::describe_obstacles;
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::command::{Denial, DeniedKind, DeniedOperation, Goal};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::reasons::describe_obstacles;
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
-use coordinatool_ha_model::status::Phase;
 
 use super::CommandPlan;
 use crate::engine::view::View;

@@ -5,9 +5,9 @@
 //! or the expiry of its watchdog.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::{CommandPlan, FollowUp};

@@ -1,10 +1,10 @@
 //! Commands for individual resources and groups: start, stop and clear.
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{GroupId, ResourceId};
 use coordinatool_ha_model::command::{Denial, Goal};
 use coordinatool_ha_model::config::{Group, Resource};
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{GroupId, ResourceId};
 use coordinatool_ha_model::state::Record;
 use coordinatool_ha_model::state::record::GroupFlags;
 

@@ -21,11 +21,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::events::{EventDetail, EventKind};
+use coordinatool_ha_api::ids::{FenceId, HostId};
+use coordinatool_ha_api::reasons::FenceReason;
 use coordinatool_ha_model::config::FenceDevice;
-use coordinatool_ha_model::events::{EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
-use coordinatool_ha_model::ids::{FenceId, HostId};
-use coordinatool_ha_model::reasons::FenceReason;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use self::off_proofs::OffReport;

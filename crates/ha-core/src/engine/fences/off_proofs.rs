@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{CommandId, HostId};
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use crate::engine::machine::Engine;

@@ -5,10 +5,10 @@
 //! or the expiry of its watchdog.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::FenceWait;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::reasons::FenceWait;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerReason, PowerRequest, PowerRun};

@@ -4,8 +4,8 @@
 //! confirmation, or the expiry of its watchdog.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::state::FenceAction;
 use coordinatool_ha_model::state::record::{CommandRecord, FenceAttempt};

@@ -7,9 +7,9 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Goal;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;

@@ -4,8 +4,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::events::EventKind;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::HostId;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{AttemptProcedure, PowerKind, PowerReason, PowerRequest, Unfencing};

@@ -4,8 +4,8 @@
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Verdict;
-use coordinatool_ha_model::ids::HostId;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{AttemptProcedure, PowerRun};

@@ -8,16 +8,16 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_api::file_system::device::Survey;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::JobWait;
 use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::file_system::zfs::creation::{Member, PoolQuery};
 use coordinatool_ha_model::file_system::zfs::imports::Imports;
 use coordinatool_ha_model::file_system::zfs::pool::NewPool;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::{Printed, Query};
 use coordinatool_ha_model::protocol::Operation;
-use coordinatool_ha_model::reasons::JobWait;
 
 use super::JobContext;
 use crate::engine::machine::Engine;

@@ -5,18 +5,18 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::file_system::zfs::pool_in_key;
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::names::is_same_nid;
 use coordinatool_ha_model::file_system::parameters::was_removed_already;
-use coordinatool_ha_model::file_system::zfs::pool_in_key;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{JobGoal, Place};
 use coordinatool_ha_model::jobs::task::Change;
-use coordinatool_ha_model::ocf::Outcome;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
-use coordinatool_ha_model::status::Phase;
 
 use super::JobContext;
 use crate::engine::machine::Engine;

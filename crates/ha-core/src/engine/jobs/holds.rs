@@ -8,9 +8,9 @@
 use std::collections::BTreeSet;
 
 use coordinatool_base::time::Now;
+use coordinatool_ha_api::file_system::zfs::pool_key;
+use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::file_system::Target;
-use coordinatool_ha_model::file_system::zfs::pool_key;
-use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::jobs::{plan, task};
 use coordinatool_ha_model::state::JobRecord;
 

@@ -15,14 +15,14 @@ mod steps;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::events::{EventDetail, EventKind};
-use coordinatool_ha_model::ids::{CommandId, HostId};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::{EventDetail, EventKind};
+use coordinatool_ha_api::file_system::parameters::ParameterChange;
+use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_api::jobs::status::{Control, StepEnd};
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::jobs::job::{Fact, Job, JobGoal};
-use coordinatool_ha_model::jobs::order::ParameterChange;
-use coordinatool_ha_model::jobs::status::{Control, StepEnd};
 use coordinatool_ha_model::jobs::task::Secrets;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::{JobRecord, Record};
 
 use super::machine::Engine;

@@ -13,17 +13,17 @@
 
 use std::sync::Arc;
 
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::file_system::zfs::pool_key;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::file_system::Target;
 use coordinatool_ha_model::file_system::zfs::creation::{self, MemberContent, PoolChange, PoolCondition};
 use coordinatool_ha_model::file_system::zfs::imports::{Imports, check_unique_hostids};
 use coordinatool_ha_model::file_system::zfs::pool::{NewPool, Zpool};
-use coordinatool_ha_model::file_system::zfs::pool_key;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::JobRecord;
-use coordinatool_ha_model::status::Phase;
 
 use super::JobContext;
 use super::new_targets::{MAX_FORMAT_ATTEMPTS, check_failed_steps};

@@ -11,18 +11,19 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::events::EventKind;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
+use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_ha_model::file_system::format::{Condition, Format};
 use coordinatool_ha_model::file_system::names::is_same_nid;
-use coordinatool_ha_model::file_system::{FileSystem, Role, Target, llog};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_model::file_system::{FileSystem, Target, llog};
 use coordinatool_ha_model::jobs::plan;
 use coordinatool_ha_model::jobs::task::Change;
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::state::JobRecord;
-use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::JobContext;
 use crate::engine::machine::Engine;

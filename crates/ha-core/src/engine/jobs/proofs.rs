@@ -11,10 +11,10 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::file_system::device::DeviceName;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 
 use super::JobContext;
 use crate::engine::machine::Engine;

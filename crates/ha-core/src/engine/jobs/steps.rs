@@ -3,18 +3,19 @@
 //! A step is *open* until its result is stored, and *lost* if that result will never arrive.
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::command::Progress;
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::ids::{CommandId, HostId, LinkId, OperationId};
+use coordinatool_ha_api::jobs::status::{Step, StepEnd};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::reasons::JobWait;
 use coordinatool_ha_model::file_system::device::DeviceName;
 use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
-use coordinatool_ha_model::ids::{CommandId, HostId, LinkId, OperationId, StorageName};
 use coordinatool_ha_model::jobs::job::Job;
-use coordinatool_ha_model::jobs::status::{Step, StepEnd};
 use coordinatool_ha_model::jobs::task;
 use coordinatool_ha_model::jobs::task::{Change, Secrets};
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Finished, Operation, Refusal, ResourceSpec, ToAgent, Unfinished};
-use coordinatool_ha_model::reasons::JobWait;
 use coordinatool_ha_model::state::JobRecord;
+use coordinatool_ha_model::storage::StorageName;
 
 use super::JobContext;
 use crate::engine::event::Effect;

@@ -5,13 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::file_system::device::Survey;
+use coordinatool_ha_api::file_system::device::Survey;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::JobWait;
 use coordinatool_ha_model::file_system::format::Condition;
 use coordinatool_ha_model::file_system::zfs::creation::Member;
 use coordinatool_ha_model::file_system::zfs::imports::Imports;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::jobs::task::Printed;
-use coordinatool_ha_model::reasons::JobWait;
 
 /// The subject of a job's query to a host.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

@@ -5,9 +5,9 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId};
+use coordinatool_ha_api::reasons::Obstacle;
 use coordinatool_ha_model::command::Goal;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId};
-use coordinatool_ha_model::reasons::Obstacle;
 use coordinatool_ha_model::state::State;
 
 /// The scope of a maintenance period.

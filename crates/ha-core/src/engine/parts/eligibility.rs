@@ -3,7 +3,7 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{GroupId, HostId, OperationId};
+use coordinatool_ha_api::ids::{GroupId, HostId, OperationId};
 
 /// Test results, and the tests that are running.
 #[derive(Debug, Default)]

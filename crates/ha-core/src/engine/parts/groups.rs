@@ -4,10 +4,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::{Config, Group};
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
 
 use super::resources::Resources;
 

@@ -9,8 +9,8 @@ use std::ops::Deref;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::hsm::HsmRequest;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 
 const POLL_INTERVAL: Duration = Duration::from_secs(1);
 const RENEW_INTERVAL: Duration = Duration::from_secs(5);

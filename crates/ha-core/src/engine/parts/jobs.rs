@@ -4,9 +4,9 @@ use std::collections::BTreeMap;
 use std::ops::Deref;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::CommandId;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::reasons::{JobFailure, JobWait};
 use coordinatool_ha_model::jobs::task::Secrets;
-use coordinatool_ha_model::reasons::{JobFailure, JobWait};
 
 #[derive(Debug)]
 pub(crate) struct OpenCommand {

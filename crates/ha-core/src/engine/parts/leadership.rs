@@ -5,8 +5,8 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{BootId, Epoch, HostId, ManagerId, ManagerRun};
 use coordinatool_ha_model::config::Settings;
-use coordinatool_ha_model::ids::{BootId, Epoch, HostId, ManagerId, ManagerRun};
 
 use crate::engine::event::{LostState, Start};
 

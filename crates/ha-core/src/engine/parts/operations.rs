@@ -6,11 +6,10 @@ use std::fmt;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::{
-    Epoch, HostId, ManagerRun, OperationId, ReplyToken, ResourceId, StorageName,
-};
-use coordinatool_ha_model::ocf::Outcome;
+use coordinatool_ha_api::ids::{Epoch, HostId, ManagerRun, OperationId, ReplyToken, ResourceId};
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Refusal};
+use coordinatool_ha_model::storage::StorageName;
 
 use super::answers::QueryTopic;
 use super::resources::DefinitionId;

@@ -4,8 +4,8 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Wall;
+use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::multi_mount::{Disk, Protection};
 
 /// The hostid that ZFS uses on a host.

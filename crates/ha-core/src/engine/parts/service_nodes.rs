@@ -3,8 +3,8 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::ids::{GroupId, HostId};
 
 /// A source from which NIDs are read.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]

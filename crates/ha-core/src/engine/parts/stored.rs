@@ -3,7 +3,7 @@
 use std::ops::Deref;
 use std::sync::Arc;
 
-use coordinatool_ha_model::ids::{HostId, Identity};
+use coordinatool_ha_api::ids::{HostId, Identity};
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::state::{Record, State};
 

@@ -2,12 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{Epoch, ManagerId, ManagerRun};
+use coordinatool_ha_api::status::HostState;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
 use coordinatool_ha_model::state::{Position, Record, State};
-use coordinatool_ha_model::status::HostState;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, pair};
 use super::shutdowns::shut_down;

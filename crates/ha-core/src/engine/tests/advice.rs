@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
+use coordinatool_alert::Severity;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::status::{AlertKind, Status};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::status::{AlertKind, Severity, Status};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, pair};
 

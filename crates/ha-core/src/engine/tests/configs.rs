@@ -4,8 +4,8 @@ use std::collections::BTreeMap;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::config::{Config, FenceDevice, FenceLevel, Group, Host, Resource};
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 
 /// Returns two hosts with one group each: pool0 and ost0 with home h0, and pool1 and ost1 with home h1.
 pub(super) fn pair() -> Config {

@@ -2,11 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_alert::Severity;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, FailurePolicy, Resource};
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase, Severity};
 
 use super::harness::{Harness, pair};
 use crate::engine::LostState;

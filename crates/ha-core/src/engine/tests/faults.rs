@@ -2,10 +2,10 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::harness::{Harness, pair};
 use crate::engine::LostState;

@@ -2,17 +2,16 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, PowerCommand, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::{DetailedEvent, EventDetail, EventKind};
+use coordinatool_ha_api::reasons::{FenceBlocker, FenceReason, FenceWait};
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
+use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::{Config, FenceAttempts};
-use coordinatool_ha_model::events::{DetailedEvent, EventDetail, EventKind};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::jobs::order::JobOrder;
-use coordinatool_ha_model::reasons::FenceReason;
-use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait};
 use coordinatool_ha_model::state::log;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::configs::four;
 use super::harness::{Harness, pair};

@@ -1,7 +1,7 @@
 //! Tests of `hosts: any`, `apart_from`, `together_with`, `test` and `leave`.
 
+use coordinatool_ha_api::reasons::{Obstacle, WaitReason};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::reasons::{Obstacle, WaitReason};
 
 use super::configs::with_processes;
 use super::*;
@@ -105,7 +105,7 @@ fn leave_also_stops_groups_without_another_host() {
     assert_eq!(places(&mut harness), "- h1 h1");
     assert!(matches!(
         harness.status().commands[0].progress,
-        coordinatool_ha_model::command::Progress::Done { .. }
+        coordinatool_ha_api::command::Progress::Done { .. }
     ));
     harness.submit(Command::Activate { host: "h0".into() }).unwrap();
     assert_eq!(places(&mut harness), "h0 h1 h1");

@@ -5,17 +5,18 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::command::{Accepted, Command, Denied, Request};
+use coordinatool_ha_api::command::Accepted;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
+use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait, WaitReason};
+use coordinatool_ha_api::status::{AlertKind, GroupStatus, HostStatus, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
+use coordinatool_ha_model::command::{Command, Denied, Request};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::hsm::{HsmAnswer, HsmError, HsmRequest};
-use coordinatool_ha_model::ids::{CallId, HostId, LinkId, ManagerId, ManagerRun, ReplyToken, ResourceId};
 use coordinatool_ha_model::protocol::{Action, FromAgent};
-use coordinatool_ha_model::reasons::{FenceBlocker, FenceWait, WaitReason};
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::{AlertKind, GroupStatus, HostStatus, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 pub(super) use super::configs::{add_group, add_host, pair};
 pub(super) use super::mock_host::{MockHost, finished};

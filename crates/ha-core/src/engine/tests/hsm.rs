@@ -2,16 +2,17 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::reasons::{DrainProgress, WaitReason};
+use coordinatool_ha_api::status::AlertKind;
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::load;
 use coordinatool_ha_model::hsm::HsmErrorKind::{Rejected, Unavailable, Unsupported};
 use coordinatool_ha_model::hsm::HsmRequest::{Drain, Reconcile, Undrain};
 use coordinatool_ha_model::hsm::{HsmAnswer, HsmError, HsmErrorKind};
-use coordinatool_ha_model::ids::CommandId;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::protocol::FromAgent;
-use coordinatool_ha_model::reasons::{DrainProgress, WaitReason};
-use coordinatool_ha_model::status::AlertKind;
 
 use super::harness::Harness;
 use crate::engine::LostState;

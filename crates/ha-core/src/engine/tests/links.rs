@@ -2,18 +2,17 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{Epoch, ManagerId, ManagerRun};
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Resource;
-use coordinatool_ha_model::events::EventKind;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
-use coordinatool_ha_model::ids::{Epoch, ManagerId, ManagerRun};
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent};
-use coordinatool_ha_model::reasons::WaitReason;
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, finished, pair};
 use crate::engine::LostState;

@@ -2,13 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::ids::{
+use coordinatool_ha_api::ids::{
     AgentRun, Epoch, HostId, LinkId, ManagerId, ManagerRun, OperationId, ResourceId,
 };
+use coordinatool_ha_api::ocf::Outcome;
+use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_model::multi_mount::ProtectionReport;
-use coordinatool_ha_model::ocf::Outcome;
 use coordinatool_ha_model::protocol::{
-    Action, AgentOperation, Finished, FromAgent, Isolation, Refusal, Rejected, ToAgent, Unfinished, Welcome,
+    Action, AgentOperation, Finished, FromAgent, Refusal, Rejected, ToAgent, Unfinished, Welcome,
 };
 
 /// The state and the injected faults of a mock host.

@@ -30,12 +30,11 @@ mod unfencing;
 
 use std::time::Duration;
 
+use coordinatool_ha_api::reasons::FenceBlocker;
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::DeniedOperation;
 use coordinatool_ha_model::command::{Command, DeniedKind};
-use coordinatool_ha_model::reasons::FenceBlocker;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 use harness::{Harness, pair};
 
 use crate::engine::LostState;

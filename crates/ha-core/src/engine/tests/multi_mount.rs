@@ -3,11 +3,11 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, Resource};
 use coordinatool_ha_model::multi_mount::{Disk, Protection};
 use coordinatool_ha_model::protocol::{Action, CHECKS_DISKS};
-use coordinatool_ha_model::status::{AlertKind, Phase};
 
 use super::harness::{Harness, pair};
 use crate::engine::LostState;

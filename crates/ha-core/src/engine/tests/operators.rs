@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, DeniedKind, Progress};
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_model::command::{Command, DeniedKind};
 
 use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
 
 use super::harness::{Harness, pair};
 

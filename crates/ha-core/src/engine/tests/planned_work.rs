@@ -3,11 +3,13 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_alert::Severity;
+use coordinatool_alert::receiver::{Notify, NotifyWay, Topic};
+use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::{Config, Notify, NotifyWay, Topic};
+use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::notices::Notices;
-use coordinatool_ha_model::status::{AlertKind, Severity};
 
 use super::harness::{Harness, pair};
 use super::shutdowns::shut_down;

@@ -3,12 +3,11 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::reasons::{FenceBlocker, WaitReason, WidespreadOutage};
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase, SeenState};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::reasons::{FenceBlocker, WaitReason, WidespreadOutage};
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::{HostState, Phase, SeenState};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::configs::four;
 use super::harness::{Harness, add_group, add_host, pair};

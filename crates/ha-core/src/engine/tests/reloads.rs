@@ -3,10 +3,11 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::status::Phase;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, Group, Resource};
-use coordinatool_ha_model::status::Phase;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
@@ -86,7 +87,7 @@ fn identities_from_an_older_version_are_migrated() {
     let config = with_dataset(pair(), "ost1", "/a");
     let mut state = Harness::new(config.clone()).engine.state().clone();
     let identity = config.resources["ost1"].identity.clone();
-    let old = coordinatool_ha_model::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
+    let old = coordinatool_ha_api::ids::Identity::from("llnl/lustre dataset=tank/ost1 mountpoint=/a");
     let hosts = state.candidates.remove(&identity).unwrap();
     state.candidates.insert(old.clone(), hosts.clone());
     let harness = Harness::with(config, true, state, LostState::No);

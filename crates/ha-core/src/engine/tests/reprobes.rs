@@ -2,9 +2,9 @@
 
 use std::time::Duration;
 
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::protocol::{Finished, FromAgent};
-use coordinatool_ha_model::status::Phase;
 
 use super::harness::{Harness, finished, pair};
 

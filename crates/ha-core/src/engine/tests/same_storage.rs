@@ -169,7 +169,7 @@ fn the_preview_announces_a_freeze() {
          take no action on the group"
     );
     harness.run(MINUTE);
-    assert_eq!(harness.group("c").phase, coordinatool_ha_model::status::Phase::Frozen);
+    assert_eq!(harness.group("c").phase, coordinatool_ha_api::status::Phase::Frozen);
     assert!(harness.log.is_empty(), "{:?}", harness.log);
 }
 

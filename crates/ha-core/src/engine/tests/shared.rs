@@ -2,11 +2,12 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::Phase;
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::load;
 use coordinatool_ha_model::protocol::FromAgent;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::Phase;
 
 use super::harness::Harness;
 

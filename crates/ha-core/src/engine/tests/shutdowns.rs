@@ -2,13 +2,14 @@
 
 use std::time::Duration;
 
-use coordinatool_ha_model::command::{Command, Progress};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::Host;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::protocol::FromAgent;
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::{AlertKind, HostState, Phase};
 
 use super::harness::{Harness, pair};
 

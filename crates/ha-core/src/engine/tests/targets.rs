@@ -2,15 +2,15 @@
 
 use std::time::Duration;
 
+use coordinatool_alert::Severity;
+use coordinatool_ha_api::ids::{Epoch, ManagerRun, OperationId};
+use coordinatool_ha_api::reasons::{Obstacle, WaitReason};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::{Config, File, load_with};
 use coordinatool_ha_model::file_system::device::DeviceName;
-use coordinatool_ha_model::ids::{Epoch, ManagerRun, OperationId};
 use coordinatool_ha_model::jobs::task::{Change, OfflineWork, Secrets};
 use coordinatool_ha_model::protocol::{Action, Unfinished};
-use coordinatool_ha_model::reasons::{Obstacle, WaitReason};
 use coordinatool_ha_model::state::State;
-use coordinatool_ha_model::status::Severity;
 
 use super::harness::Harness;
 use crate::engine::LostState;

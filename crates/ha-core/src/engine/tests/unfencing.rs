@@ -3,11 +3,10 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::reasons::WaitReason;
+use coordinatool_ha_api::status::{AlertKind, HostState};
 use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
-use coordinatool_ha_model::reasons::WaitReason;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::status::HostState;
 
 use super::harness::{Harness, pair};
 use crate::engine::LostState;

@@ -4,15 +4,14 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::{WaitReason, join};
+use coordinatool_ha_api::status::{AlertKind, HostState, Isolation, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::FenceAttempts;
-use coordinatool_ha_model::ids::{GroupId, HostId};
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::protocol::Isolation;
-use coordinatool_ha_model::reasons::{WaitReason, join};
 use coordinatool_ha_model::state::record::FenceAttempt;
-use coordinatool_ha_model::status::{AlertKind, HostState, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::View;
 use crate::engine::event::LostState;

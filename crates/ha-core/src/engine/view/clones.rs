@@ -1,10 +1,10 @@
 //! The health of hosts, as shown by the clones that a group prefers.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::{Exhaustion, Obstacle};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::reasons::{Exhaustion, Obstacle};
-use coordinatool_ha_model::status::Phase;
 
 use super::View;
 

@@ -1,9 +1,9 @@
 //! The placement rules `apart_from` and `together_with`. Both must hold for a start. A running group is moved
 //! to satisfy them, but is never left stopped because of them.
 
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::Obstacle;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::reasons::Obstacle;
 
 use super::View;
 

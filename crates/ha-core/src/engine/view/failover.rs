@@ -4,11 +4,11 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::{MAX_LISTED, Obstacle, join};
+use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::reasons::{MAX_LISTED, Obstacle, join};
-use coordinatool_ha_model::status::{AlertKind, Phase};
 
 use super::View;
 

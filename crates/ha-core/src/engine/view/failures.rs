@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ocf::Recovery;
+use coordinatool_ha_api::reasons::{Exhaustion, WaitReason};
+use coordinatool_ha_api::status::Failure;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
-use coordinatool_ha_model::ocf::Recovery;
-use coordinatool_ha_model::reasons::{Exhaustion, WaitReason};
-use coordinatool_ha_model::status::Failure;
 
 use super::View;
 
@@ -79,7 +79,7 @@ impl View<'_> {
     /// Returns true if a resource's failures rule out every host of its group. The resource is still retried.
     ///
     /// This is the rule for decisions: it sets the phase
-    /// [`Failed`](coordinatool_ha_model::status::Phase::Failed), and releases the resources that wait for
+    /// [`Failed`](coordinatool_ha_api::status::Phase::Failed), and releases the resources that wait for
     /// this one. It counts unavailable hosts too, on which the resource may never have been tried.
     /// [`Self::failure_on_available_hosts`] ignores those hosts, for the alert only.
     pub(crate) fn has_failed_everywhere(&self, now: Now, group: &Group, resource: &ResourceId) -> bool {

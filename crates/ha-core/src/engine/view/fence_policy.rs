@@ -6,13 +6,13 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_ha_api::reasons::{FenceBlocker, FenceReason, FenceWait, MAX_LISTED, WidespreadOutage};
+use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_ha_model::command::{Denial, DeniedOperation};
 use coordinatool_ha_model::config::{FenceAttempts, FenceLevel, Group};
-use coordinatool_ha_model::ids::{GroupId, HostId};
-use coordinatool_ha_model::reasons::{FenceBlocker, FenceReason, FenceWait, MAX_LISTED, WidespreadOutage};
 use coordinatool_ha_model::state::FenceAction;
 use coordinatool_ha_model::state::record::FenceAttempt;
-use coordinatool_ha_model::status::{HostState, Phase};
 
 use super::View;
 

@@ -1,6 +1,6 @@
 //! Builds the status of file systems and their targets.
 
-use coordinatool_ha_model::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
+use coordinatool_ha_api::file_system::status::{FileSystemStatus, TargetState, TargetStatus};
 use coordinatool_ha_model::file_system::{FileSystem, Target};
 use coordinatool_ha_model::jobs::plan;
 

@@ -2,8 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::HostId;
 
 use super::View;
 use crate::engine::parts::resources::DefinitionId;

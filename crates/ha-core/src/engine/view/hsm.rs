@@ -5,16 +5,16 @@ use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_api::jobs::status::Control;
+use coordinatool_ha_api::reasons::{DrainProgress, WaitReason};
+use coordinatool_ha_api::status::{AlertKind, Phase};
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::command::Goal;
 use coordinatool_ha_model::config::{Config, Group};
-use coordinatool_ha_model::file_system::Role;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
 use coordinatool_ha_model::jobs::job::{Job, JobGoal};
-use coordinatool_ha_model::jobs::status::Control;
-use coordinatool_ha_model::reasons::{DrainProgress, WaitReason};
-use coordinatool_ha_model::status::{AlertKind, Phase};
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::View;
 

@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::command::Progress;
-use coordinatool_ha_model::events::EventDetail;
-use coordinatool_ha_model::ids::CommandId;
-use coordinatool_ha_model::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
+use coordinatool_ha_api::command::Progress;
+use coordinatool_ha_api::events::EventDetail;
+use coordinatool_ha_api::ids::CommandId;
+use coordinatool_ha_api::jobs::detailed_status::{DetailedJobStatus, DetailedJobsStatus};
+use coordinatool_ha_api::jobs::status::{Control, JobState, JobStatus, JobsStatus};
+use coordinatool_ha_api::reasons::JobWait;
 use coordinatool_ha_model::jobs::job::Job;
-use coordinatool_ha_model::jobs::status::{Control, JobState, JobStatus, JobsStatus};
-use coordinatool_ha_model::reasons::JobWait;
 use coordinatool_ha_model::state::EventDetails;
 
 use super::View;

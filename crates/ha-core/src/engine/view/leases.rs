@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::state::record::Watchdog;
 
 use super::View;

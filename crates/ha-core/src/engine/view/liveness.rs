@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::TaskObstacle;
+use coordinatool_ha_api::status::HostState;
 use coordinatool_ha_model::config::Settings;
-use coordinatool_ha_model::ids::HostId;
 use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
-use coordinatool_ha_model::reasons::TaskObstacle;
-use coordinatool_ha_model::status::HostState;
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;

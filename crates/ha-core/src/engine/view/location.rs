@@ -2,9 +2,9 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
-use coordinatool_ha_model::status::Phase;
 use coordinatool_ha_model::storage;
 
 use super::View;

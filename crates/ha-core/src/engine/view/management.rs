@@ -1,8 +1,8 @@
 //! Which groups and hosts the manager may act on, according to its mode and to the decisions of operators.
 
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::command::{Denial, DeniedKind};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::state::record::{GroupFlags, HostFlags};
 
 use super::View;

@@ -3,11 +3,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::status::{AlertKind, Failure};
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_model::multi_mount::Disk;
-use coordinatool_ha_model::status::{AlertKind, Failure};
 
 use super::View;
 

@@ -1,10 +1,10 @@
 //! Chooses the host for a group.
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::reasons::{MAX_LISTED, Obstacle, WaitReason};
+use coordinatool_ha_api::status::HostState;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::ids::{HostId, ResourceId};
-use coordinatool_ha_model::reasons::{MAX_LISTED, Obstacle, WaitReason};
-use coordinatool_ha_model::status::HostState;
 
 use super::View;
 use crate::engine::parts::hosts::HostEntry;

@@ -1,6 +1,6 @@
 //! Processes that are no longer configured, and may still run.
 
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::process::group_of;
 
 use super::View;

@@ -13,7 +13,7 @@
 mod tests;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::storage;
 
 use super::View;

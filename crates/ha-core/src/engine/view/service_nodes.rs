@@ -2,13 +2,13 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::alert::DetailedAlert;
+use coordinatool_ha_api::alert::DetailedAlert;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::reasons::MAX_LISTED;
+use coordinatool_ha_api::status::AlertKind;
+use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::file_system::FileSystem;
 use coordinatool_ha_model::file_system::service_nodes::ServiceNodes;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::reasons::MAX_LISTED;
-use coordinatool_ha_model::status::AlertKind;
-use coordinatool_ha_model::suggestion::SuggestedCommand;
 
 use super::View;
 

@@ -3,10 +3,10 @@
 //! A shared resource has parents in several groups. Its instance on a host is a group of its own, which each
 //! parent lists among its children.
 
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::{Group, Resource};
-use coordinatool_ha_model::ids::{HostId, ResourceId};
 use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::status::Phase;
 
 use super::View;
 use crate::engine::parts::resources::ObservedState;

@@ -3,15 +3,15 @@
 use std::collections::BTreeMap;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::config::displayed_value;
-use coordinatool_ha_model::detailed_status::DetailedStatus;
-use coordinatool_ha_model::ids::{CommandId, GroupId, HostId, ResourceId};
-use coordinatool_ha_model::protocol::Action;
-use coordinatool_ha_model::reasons::{GroupActivity, WaitReason, join};
-use coordinatool_ha_model::status::{
+use coordinatool_ha_api::detailed_status::DetailedStatus;
+use coordinatool_ha_api::ids::{CommandId, GroupId, HostId, ResourceId};
+use coordinatool_ha_api::reasons::{GroupActivity, WaitReason, join};
+use coordinatool_ha_api::status::{
     CommandStatus, GroupStatus, HostStatus, InitStatus, Phase, PowerStatus, ResourceStatus, Seen, SeenState,
 };
+use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::config::displayed_value;
+use coordinatool_ha_model::protocol::Action;
 
 use super::View;
 use crate::engine::parts::hosts::HostEntry;

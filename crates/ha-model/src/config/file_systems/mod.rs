@@ -15,6 +15,9 @@ mod zpool;
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+
 use self::target::{Placement, RawTarget};
 use self::zpool::RawPool;
 use super::groups::RawGroup;
@@ -27,9 +30,8 @@ use super::yaml::Node;
 use super::{Config, Resource, keys};
 use crate::file_system::device::DeviceName;
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
-use crate::file_system::{FileSystem, Role, Target};
+use crate::file_system::{FileSystem, Target};
 use crate::hsm::Hsm;
-use crate::ids::{HostId, ResourceId};
 use crate::storage;
 
 /// A file system as written in the file.

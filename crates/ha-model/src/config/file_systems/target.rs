@@ -2,16 +2,18 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::file_system::Role;
+use coordinatool_ha_api::file_system::zfs::pool_of;
+use coordinatool_ha_api::ids::HostId;
+
 use super::super::groups::RawGroup;
 use super::super::host::Hosts;
 use super::super::read::{Field, Location, Reader};
 use super::super::resource::{self, RawResource};
 use super::super::{Config, keys};
 use super::{format_options, mount_options};
+use crate::file_system::Target;
 use crate::file_system::names::{parse_target, plain_serial, short_name};
-use crate::file_system::zfs::pool_of;
-use crate::file_system::{Role, Target};
-use crate::ids::HostId;
 use crate::protocol::ResourceSpec;
 use crate::storage;
 

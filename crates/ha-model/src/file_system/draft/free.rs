@@ -4,14 +4,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use crate::config::Config;
-use crate::file_system::device::{Device, Signature};
-use crate::file_system::site::Site;
-use crate::ids::{HostId, StorageName};
-use crate::storage;
+use coordinatool_ha_api::file_system::device::{Device, why_not_free};
+use coordinatool_ha_api::ids::HostId;
 
-/// `ldiskfs_make_lustre` in `lustre/utils/libmount_utils_ldiskfs.c` rejects smaller devices.
-const MIN_DEVICE_BYTES: u64 = 32_384 << 10;
+use crate::config::Config;
+use crate::file_system::site::Site;
+use crate::storage;
+use crate::storage::StorageName;
 
 /// One device as each host sees it.
 type DeviceViews<'a> = Vec<(&'a HostId, &'a Device)>;
@@ -138,30 +137,6 @@ fn path_owners(config: &Config) -> PathOwners<'_> {
         owners.entry(path).or_default().push(PathOwner { name: resource.spec.id.to_string(), hosts });
     }
     owners
-}
-
-/// Returns the reason why a device cannot be formatted, based on the reports of all hosts that see it.
-pub fn why_not_free(views: &[(&HostId, &Device)]) -> Option<String> {
-    for (host, device) in views {
-        if let Some(usage) = &device.in_use {
-            return Some(format!("in use on {host} ({usage})"));
-        }
-    }
-
-    if let Some(signature) = views.iter().find_map(|(_, device)| device.signature.as_ref()) {
-        let is_unknown = signature.kind == Signature::UNKNOWN;
-        let hint = if is_unknown { " (to use it, overwrite its first MiB with zeros)" } else { "" };
-        return Some(format!("it contains {signature}{hint}"));
-    }
-
-    let size = views.first()?.1.size;
-    if views.iter().any(|(_, device)| device.size != size) {
-        return Some("devices of different sizes have the same serial".to_owned());
-    }
-    if size < MIN_DEVICE_BYTES {
-        return Some("it is too small".to_owned());
-    }
-    None
 }
 
 /// Chooses the single path for a target: the one that most hosts have, preferring a stable link to a kernel

@@ -2,15 +2,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::file_system::device::Device;
+use coordinatool_ha_api::file_system::{Draft, Role};
+use coordinatool_ha_api::ids::HostId;
+
+use super::Registered;
 use super::free::{self, FreeDevice};
 use super::pools::{self, PoolLayout};
 use super::text::Text;
-use super::{Draft, Registered};
-use crate::file_system::device::Device;
+use crate::file_system::FileSystem;
 use crate::file_system::names::{MAX_INDEX, parse_target, short_name};
 use crate::file_system::site::Site;
-use crate::file_system::{FileSystem, Role};
-use crate::ids::HostId;
 
 /// Drafts targets on the `wanted` hosts, or on all hosts if `wanted` is empty. The surveys must include
 /// signatures.

@@ -3,16 +3,17 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_ha_api::file_system::zfs::pool_of;
+use coordinatool_ha_api::file_system::{Draft, Role};
+use coordinatool_ha_api::ids::HostId;
+
+use super::Registered;
 use super::text::Text;
-use super::{Draft, Registered};
 use crate::config::{Resource, mount_options_to_copy};
-use crate::file_system::Role;
 use crate::file_system::device::MountOptions;
 use crate::file_system::names::{contains_nid, short_name};
 use crate::file_system::service_nodes::ServiceNodes;
 use crate::file_system::site::{Mount, Site};
-use crate::file_system::zfs::pool_of;
-use crate::ids::HostId;
 use crate::multi_mount::Disk;
 use crate::storage;
 

@@ -12,25 +12,10 @@ mod text;
 use std::collections::BTreeMap;
 
 pub use append::{FlowStyleError, append};
-pub use free::why_not_free;
 pub use from_devices::{from_devices, from_devices_on_zfs};
 pub use from_mounted::{from_mounted, from_mounted_with_options};
 pub use pools::{InvalidLayout, PoolLayout};
-use schemars::JsonSchema;
-use serde::{Deserialize, Serialize};
 pub use text::scalar;
 
 /// The NIDs of each target that is registered with the MGS, as returned by [`super::llog::targets`].
 pub type Registered = BTreeMap<String, Vec<String>>;
-
-/// A generated file system configuration.
-#[derive(Debug, Clone, PartialEq, Eq, Default, Serialize, Deserialize, JsonSchema)]
-#[serde(default)]
-pub struct Draft {
-    /// YAML, with comments.
-    pub text: String,
-    /// Warnings for the administrator who reviews the draft.
-    pub warnings: Vec<String>,
-    /// The file system already exists, and `text` is to be added to its file with [`append()`].
-    pub extends: bool,
-}

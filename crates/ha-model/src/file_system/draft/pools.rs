@@ -3,11 +3,12 @@
 use std::fmt;
 use std::str::FromStr;
 
+use coordinatool_ha_api::ids::HostId;
+
 use super::free::FreeDevice;
 use super::from_devices::describe;
 use super::text::{Text, scalar};
 use crate::file_system::zfs::pool::{InvalidVdevType, Redundancy, check_name};
-use crate::ids::HostId;
 
 /// `SPA_MINDEVSIZE` in OpenZFS's `include/sys/fs/zfs.h`, plus the room for the partitions of a whole disk.
 pub(super) const MIN_DISK_BYTES: u64 = 80 << 20;

@@ -1,10 +1,12 @@
 //! Tests that generate drafts from mock surveys and load them.
 
+use coordinatool_ha_api::file_system::Draft;
+use coordinatool_ha_api::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
+use coordinatool_ha_api::ids::HostId;
+
 use super::*;
 use crate::config::{Config, File, load_with};
-use crate::file_system::device::{Device, HostSurvey, MountedTarget, Signature, Survey};
 use crate::file_system::site::Site;
-use crate::ids::HostId;
 
 const MAIN: &str = "\
 hosts: [{hostname: a}, {hostname: b}, {hostname: c}]

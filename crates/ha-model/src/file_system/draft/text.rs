@@ -1,6 +1,6 @@
 //! Writes a draft as YAML.
 
-use crate::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 
 /// Formats a string as a YAML scalar, with quotes if it could be misread without them.
 pub fn scalar(text: &str) -> String {

@@ -5,11 +5,12 @@
 //! from the device's setup code.
 
 use DefaultValue::{Fixed, Uniform, Varies};
+use coordinatool_ha_api::file_system::parameter_patterns::overlap;
+use coordinatool_ha_api::file_system::parameters::Side::{Both, Client, Server};
+use coordinatool_ha_api::file_system::parameters::{Description, Side};
 
 use super::conf_param;
-use super::name::{overlap, with_devices};
-use super::status::Description;
-use super::status::Side::{self, Both, Client, Server};
+use super::name::with_devices;
 use super::value::Kind::{
     self, Bytes, Even, HsmControl, Ids, Mebibytes, Number, Pages, Percent, Quota, Switch, Text, ZeroOr,
 };

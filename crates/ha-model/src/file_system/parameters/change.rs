@@ -5,17 +5,19 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::file_system::parameter_patterns::overlap;
+use coordinatool_ha_api::file_system::parameters::{LiveValue, Method, Permanent, Setting, Side};
+use coordinatool_ha_api::ids::HostId;
+
 use super::catalog::Entry;
 use super::logs::{Logged, Logs};
 use super::name::MAX_NAME_BYTES;
-use super::status::{LiveValue, Method, Permanent, Side};
 use super::value::{self, InvalidValue, Kind};
 use super::{Parameters, catalog, conf_param, effective_setting};
 use crate::command::{Denied, DeniedKind};
 use crate::file_system::llog;
 use crate::file_system::parameters::name;
-use crate::ids::HostId;
-use crate::jobs::order::{ParameterOrder, Setting};
+use crate::jobs::order::ParameterOrder;
 
 /// A planned parameter change.
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -83,7 +85,7 @@ impl Parameters {
             .settings()
             .skip_while(|old| **old != new)
             .skip(1)
-            .filter(|old| name::overlap(name, &old.name))
+            .filter(|old| overlap(name, &old.name))
             .collect();
 
         // The servers get the value directly too, because they apply a setting of the MGS only with a delay.
@@ -117,7 +119,7 @@ impl Parameters {
         }
         for old in self.settings() {
             if !old.is_replaced_by_change_of(name)
-                && name::overlap(name, &old.name)
+                && overlap(name, &old.name)
                 && !later_settings.contains(&old)
             {
                 notes.push(format!(
@@ -139,7 +141,7 @@ impl Parameters {
 
         // Several settings can overlap `name`. Remove those that a change of `name` replaces, and keep the
         // others, such as a setting with a wider pattern.
-        let overlapping = logs.settings.iter().filter(|old| name::overlap(name, &old.setting.name));
+        let overlapping = logs.settings.iter().filter(|old| overlap(name, &old.setting.name));
         let (removed, kept): (Vec<_>, Vec<_>) =
             overlapping.partition(|old| old.setting.is_replaced_by_change_of(name));
         let kept: Vec<&Permanent> = kept.into_iter().map(|old| &old.setting).collect();

@@ -5,12 +5,15 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::file_system::parameter_patterns::{covers, overlap};
+use coordinatool_ha_api::file_system::parameters::{
+    Difference, DifferenceKind, LiveValue, ParameterChange, ParameterStatus, ParametersStatus, Permanent,
+};
+
 use super::catalog::{self, DefaultValue, Entry};
 use super::logs::Logs;
-use super::status::{Difference, DifferenceKind, LiveValue, ParameterStatus, ParametersStatus, Permanent};
 use super::{Parameters, effective_setting};
 use crate::file_system::parameters::name;
-use crate::jobs::order::ParameterChange;
 
 impl Parameters {
     /// Returns the status of the named parameters.
@@ -40,12 +43,12 @@ impl Parameters {
         let mut status = ParameterStatus {
             name: name.to_owned(),
             description: entry.map(|entry| entry.describe(&self.system)),
-            settings: self.settings().filter(|setting| name::overlap(name, &setting.name)).cloned().collect(),
+            settings: self.settings().filter(|setting| overlap(name, &setting.name)).cloned().collect(),
             values: self.values_of(name).cloned().collect(),
             changes: self
                 .changes
                 .iter()
-                .filter(|change| name::overlap(name, &change.setting.name))
+                .filter(|change| overlap(name, &change.setting.name))
                 .cloned()
                 .collect(),
             differences: Vec::new(),
@@ -117,7 +120,7 @@ fn check_removed_manually(
 ) -> Option<Difference> {
     let name = &change.setting.name;
     let value = change.setting.value.as_ref()?;
-    let is_replaced = later.iter().any(|later| name::covers(&later.setting.name, name));
+    let is_replaced = later.iter().any(|later| covers(&later.setting.name, name));
     if is_replaced || settings.iter().any(|setting| setting.is_replaced_by_change_of(name)) {
         return None;
     }

@@ -1,15 +1,16 @@
 //! Translates between the names of `lctl conf_param`, such as `scratch-OST0003.osc.max_dirty_mb`, and those
 //! of `get_param` (`mgs_write_log_param` in `lustre/mgs/mgs_llog.c`).
 
-use super::name::{covers, overlap, partial_name, with_devices};
+use coordinatool_ha_api::file_system::parameter_patterns::{
+    SQUASH_PARAMETERS, covers, overlap, partial_name,
+};
+
+use super::name::with_devices;
 use crate::file_system::llog::Assignment;
 
 /// The numeric `sys.` parameters. The only other one is `jobid_var` (`mgs_write_log_sys`).
 const SYS_NUMBERS: [&str; 7] =
     ["timeout", "ldlm_timeout", "at_min", "at_max", "at_extra", "at_early_margin", "at_history"];
-
-/// Parameters that are set for all MDTs together and copied to `llite`.
-pub(super) const SQUASH_PARAMETERS: [&str; 2] = ["root_squash", "nosquash_nids"];
 
 /// Subsystems that are set per target. Columns: the name for `conf_param`, the name for `get_param`, the
 /// target type, and the suffix that follows the target's name in device names.

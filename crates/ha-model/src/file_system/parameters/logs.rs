@@ -1,7 +1,8 @@
 //! Extracts the settings of one file system from the MGS logs.
 
+use coordinatool_ha_api::file_system::parameters::{Method, Permanent};
+
 use super::conf_param;
-use super::status::{Method, Permanent};
 use crate::file_system::llog;
 use crate::file_system::parameters::name;
 

@@ -9,7 +9,6 @@ mod comparison;
 mod conf_param;
 pub mod logs;
 mod name;
-pub mod status;
 #[cfg(test)]
 mod tests;
 mod value;
@@ -17,13 +16,13 @@ mod value;
 use std::collections::BTreeSet;
 
 pub use change::{Plan, was_removed_already};
+use coordinatool_ha_api::file_system::parameter_patterns::covers;
+use coordinatool_ha_api::file_system::parameters::{LiveValue, ParameterChange, Permanent};
+use coordinatool_ha_api::ids::HostId;
 pub use name::resolve;
 
 use self::catalog::CATALOG;
 use self::logs::Logs;
-use self::status::{LiveValue, Permanent};
-use crate::ids::HostId;
-use crate::jobs::order::ParameterChange;
 
 /// The known parameter settings, values and history of one file system.
 #[derive(Debug, Clone)]
@@ -108,7 +107,7 @@ impl Parameters {
         let mut parameters: Vec<(&str, Vec<&str>)> = Vec::new();
         for line in printed.lines() {
             if let Some((name, value)) = line.split_once('=')
-                && names.iter().any(|requested| name::covers(requested, name))
+                && names.iter().any(|requested| covers(requested, name))
             {
                 parameters.push((name, vec![value]));
             } else if let Some((_, lines)) = parameters.last_mut() {
@@ -136,7 +135,7 @@ impl Parameters {
     }
 
     fn values_of<'a>(&'a self, name: &'a str) -> impl Iterator<Item = &'a LiveValue> {
-        self.values.iter().filter(move |live| name::covers(name, &live.name))
+        self.values.iter().filter(move |live| covers(name, &live.name))
     }
 
     /// Returns the last recorded change that wrote or removed a setting.
@@ -150,21 +149,10 @@ impl Parameters {
     }
 }
 
-impl Permanent {
-    /// Returns whether setting or unsetting `name` replaces this setting. One `set_param` pattern can replace
-    /// several `conf_param` settings, because `conf_param` has one setting per target.
-    fn is_replaced_by_change_of(&self, name: &str) -> bool {
-        if self.conf_param.is_some() {
-            return name::covers(name, &self.name);
-        }
-        name == self.name || name::partial_name(name).is_some_and(|partial| partial == self.name)
-    }
-}
-
 /// Returns the setting that applies to a live value: the last one whose pattern matches.
 fn effective_setting<'a>(
     mut settings: impl DoubleEndedIterator<Item = &'a Permanent>,
     live: &LiveValue,
 ) -> Option<&'a Permanent> {
-    settings.rfind(|setting| name::covers(&setting.name, &live.name))
+    settings.rfind(|setting| covers(&setting.name, &live.name))
 }

@@ -1,8 +1,8 @@
 //! Tests of parameter comparison and change planning, based on `lctl` output.
 
-use super::status::DifferenceKind;
+use coordinatool_ha_api::file_system::parameters::{Difference, DifferenceKind, Setting};
+
 use super::*;
-use crate::jobs::order::Setting;
 
 const REAL_PARAMS: &str = include_str!("../../../../../tests/data/lustre/llog_print.params.txt");
 const LISTED: &str = "config_log: fs-OST0001\nconfig_log: fs-MDT0000\nconfig_log: fs-client\nconfig_log: fs2-client\nconfig_log: fs-sptlrpc\n";
@@ -44,7 +44,7 @@ fn site(version: logs::Version, facts: &[&str]) -> Parameters {
     known
 }
 
-fn differences(known: &Parameters) -> Vec<status::Difference> {
+fn differences(known: &Parameters) -> Vec<Difference> {
     known.status(&known.names()).parameters.into_iter().flat_map(|parameter| parameter.differences).collect()
 }
 

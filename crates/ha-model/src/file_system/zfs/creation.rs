@@ -8,13 +8,13 @@
 use std::fmt;
 use std::time::Duration;
 
+use coordinatool_ha_api::file_system::zfs::pool_key;
+use coordinatool_ha_api::ids::ResourceId;
 use serde::{Deserialize, Serialize};
 
 use super::pool::NewPool;
-use super::pool_key;
 use crate::file_system::device::DeviceName;
 use crate::file_system::format::{Format, FormatIntent, Stage};
-use crate::ids::ResourceId;
 use crate::jobs::task;
 use crate::protocol::{Action, Operation};
 

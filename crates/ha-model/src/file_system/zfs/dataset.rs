@@ -6,8 +6,11 @@
 
 use std::collections::BTreeMap;
 
-use super::{checksum, pool_key, pool_of};
-use crate::file_system::device::{DeviceName, Signature};
+use coordinatool_ha_api::file_system::device::Signature;
+use coordinatool_ha_api::file_system::zfs::{pool_key, pool_of};
+
+use super::checksum;
+use crate::file_system::device::DeviceName;
 use crate::file_system::format::{Content, Format, FormatIntent, Stage, with_sign};
 
 /// The user property that holds the intent, as `LABEL.CHECKSUM.STAGE`. The value must be short, because

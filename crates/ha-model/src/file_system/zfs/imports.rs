@@ -2,9 +2,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_ha_api::file_system::zfs::ProtectionError;
+use coordinatool_ha_api::ids::HostId;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::HostId;
 use crate::multi_mount::{DiskUsage, DiskUser};
 
 /// The arguments of the `zpool` command whose output [`parse_pools`] reads.
@@ -83,26 +84,6 @@ pub fn parse_owner(label: &str) -> Option<String> {
         return None;
     }
     DiskUser::new(field("hostname: ")?.trim_matches('\''), DiskUsage::Active).host
-}
-
-/// The reason why a pool could be imported on two hosts at the same time.
-#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error)]
-pub enum ProtectionError {
-    #[error("ZFS is not loaded on {0}; run `modprobe zfs` there")]
-    ZfsNotLoaded(HostId),
-    #[error("{0} has no hostid; run `zgenhostid` there")]
-    NoHostid(HostId),
-    #[error(
-        "{first} and {second} have the same hostid {hostid:08x}; run `zgenhostid -f` on one of them while it \
-         has no pool imported"
-    )]
-    SameHostid { first: HostId, second: HostId, hostid: u32 },
-    #[error(
-        "pool {pool} is not protected against a double import; run `zpool set multihost=on {pool}` on {host}"
-    )]
-    MultihostOff { pool: String, host: HostId },
-    #[error("{host} would import pool {pool} when it boots; run `zpool set cachefile=none {pool}` there")]
-    ImportedAtBoot { pool: String, host: HostId },
 }
 
 /// Checks that each host has a hostid of its own. Otherwise `multihost` cannot tell the hosts apart, and

@@ -11,35 +11,11 @@ pub mod dataset;
 pub mod imports;
 pub mod pool;
 
+use coordinatool_ha_api::file_system::zfs::pool_of;
+
 use crate::config::{Config, Resource};
 use crate::file_system::Target;
 use crate::storage;
-
-/// Returns the pool of a dataset, or `None` if `device` is not the name of a dataset.
-pub fn pool_of(device: &str) -> Option<&str> {
-    let (pool, _) = device.split_once('/')?;
-    let is_dataset = pool.starts_with(|first: char| first.is_ascii_alphabetic())
-        && device.bytes().all(|byte| is_name_byte(byte) || byte == b'/')
-        && device.split('/').all(|part| !["", ".", ".."].contains(&part));
-    if is_dataset { Some(pool) } else { None }
-}
-
-/// See `valid_char` in OpenZFS's `module/zcommon/zfs_namecheck.c`. Spaces are not accepted here, because
-/// Lustre's programs pass names to a shell.
-fn is_name_byte(byte: u8) -> bool {
-    byte.is_ascii_alphanumeric() || b"_-.:".contains(&byte)
-}
-
-/// Returns the key by which jobs, steps and the stored state refer to a pool. The key is used where a device
-/// would have its serial, so its format must not change.
-pub fn pool_key(pool: &str) -> String {
-    format!("pool {pool}")
-}
-
-/// The inverse of [`pool_key`].
-pub fn pool_in_key(key: &str) -> Option<&str> {
-    key.strip_prefix("pool ")
-}
 
 /// Returns a short checksum of a command line, for a ZFS property that records how something was created.
 fn checksum(arguments: &[String]) -> String {

@@ -4,11 +4,12 @@ use std::collections::BTreeMap;
 use std::fmt;
 use std::str::FromStr;
 
+use coordinatool_ha_api::file_system::zfs::is_name_byte;
+use coordinatool_ha_api::ids::HostId;
 use serde::{Deserialize, Serialize};
 
-use super::{checksum, is_name_byte};
+use super::checksum;
 use crate::file_system::device::DeviceName;
-use crate::ids::HostId;
 
 /// An entry of `zpools`. Its resource and its group have the pool's name.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]

@@ -1,9 +1,10 @@
 //! Finishes a batch after its files have lost their names: starts its quarantine, or deletes its files.
 
+use coordinatool_policy_api::file::Amount;
+
 use super::survivors::{self, FileOutcome, Removals, files_with, unreturned_files};
 use super::{PurgeContext, allocated_amount, fids_of_files, records};
 use crate::Fid;
-use crate::file::Amount;
 use crate::ports::{Credentials, Error, PurgeEvent, Removal, Result};
 use crate::purge::batch::{BatchState, PurgedFile, QuarantineBatch};
 

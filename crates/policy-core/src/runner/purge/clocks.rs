@@ -3,17 +3,18 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::time::{Timestamp, Uptime};
 
 use super::settings_and_ports;
 use crate::ports::Result;
 use crate::runner::Context;
-use crate::time::{MAX_CLOCK_STEP, Timestamp, Uptime};
+use crate::time::MAX_CLOCK_STEP;
 
 const READ_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval while the rule waits for somebody to correct a clock.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Gives [`crate::purge::PurgeState::uptime`] at any moment. The stored value can be a minute older.
+/// Gives [`coordinatool_policy_api::purge::PurgeState::uptime`] at any moment. The stored value can be a minute older.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::runner) struct RuleClock {
     pub uptime_at_start: Uptime,

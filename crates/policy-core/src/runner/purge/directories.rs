@@ -6,6 +6,8 @@
 
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
+use coordinatool_policy_api::time::Timestamp;
+
 use super::{PurgeContext, RunKind, with_names};
 use crate::condition::FileView;
 use crate::decision::Verdict;
@@ -13,7 +15,6 @@ use crate::ports::{Credentials, Examined, Lookup, PurgeEvent, Removal, Result};
 use crate::purge::EmptyDirectories;
 use crate::purge::batch::PurgedFile;
 use crate::runner::selection::{Candidate, file_limit};
-use crate::time::Timestamp;
 use crate::{Fid, Step};
 
 const BATCH_DIRECTORIES: usize = 128;

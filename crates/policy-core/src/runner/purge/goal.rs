@@ -1,13 +1,15 @@
 //! How much a run must purge, and how it ends.
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::purge::PurgeState;
+use coordinatool_policy_api::rule::RunEnd;
 
 use super::{PurgeContext, RunKind};
-use crate::documents::RunEnd;
-use crate::file::{Amount, Attributes};
+use crate::file::Attributes;
 use crate::ports::{PurgePorts, Result};
+use crate::purge::Purge;
 use crate::purge::batch::{self, BatchState};
-use crate::purge::{Purge, PurgeState};
 use crate::runner::Progress;
 use crate::runner::freed_space_wait::FreedSpaceWait;
 use crate::runner::space_to_free::SpaceToFree;

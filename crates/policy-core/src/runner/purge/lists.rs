@@ -1,13 +1,15 @@
 //! The stage that publishes the lists. A notice period starts only after its list is durable.
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::time::Timestamp;
+
 use super::{PurgeContext, markers};
 use crate::documents;
-use crate::file::{Amount, Entry};
+use crate::file::Entry;
 use crate::paths::Paths;
 use crate::ports::{Draft, Error, Lookup, Needs, Result, Transaction};
 use crate::purge::notifications::Announcement;
 use crate::purge::{Notice, Publication};
-use crate::time::Timestamp;
 use crate::{Fid, Step};
 
 /// Rewrites the list of each owner whose notices have changed.

@@ -4,9 +4,10 @@
 //! A *marker* is a unique number next to the rule's lists. The engine replaces it before each such change,
 //! and stores the new one in the index first. An index that does not have all present markers is outdated.
 
+use coordinatool_policy_api::file::Amount;
+
 use super::{PurgeContext, RunKind};
 use crate::documents;
-use crate::file::Amount;
 use crate::ports::{Result, Transaction};
 use crate::purge::PurgeBookkeeping;
 

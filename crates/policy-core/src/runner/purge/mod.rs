@@ -16,6 +16,10 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::purge::PurgeState;
+use coordinatool_policy_api::rule::RunEnd;
+use coordinatool_policy_api::time::Uptime;
 
 pub(super) use self::clocks::{MdsClock, RuleClock};
 use self::directories::Directories;
@@ -27,12 +31,10 @@ use self::sweep::Sweep;
 use super::results::StepResults;
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress};
-use crate::documents::{self, RunEnd};
-use crate::file::Amount;
+use crate::documents;
 use crate::ports::{Credentials, Error, Examined, Lookup, Needs, PurgePorts, Removal, Result, Transaction};
 use crate::purge::batch::{BatchState, Name, PurgedFile, QuarantineBatch};
-use crate::purge::{Notice, Purge, PurgeBookkeeping, PurgeState};
-use crate::time::Uptime;
+use crate::purge::{Notice, Purge, PurgeBookkeeping};
 use crate::{Fid, Step};
 
 /// No name is removed later than this after the start of its file's check.

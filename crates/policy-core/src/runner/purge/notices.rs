@@ -2,9 +2,11 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::file::Amount;
+
 use super::{PurgeContext, RunKind};
 use crate::decision::Verdict;
-use crate::file::{Amount, Row};
+use crate::file::Row;
 use crate::paths::Paths;
 use crate::ports::{Examined, Lookup, Place, Result};
 use crate::purge::Notice;

@@ -2,6 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::purge::QuarantineProblem;
+
 use super::{PurgeContext, fids_of_files, records};
 use crate::condition::{FileView, Truth};
 use crate::deleted::{CopyState, Deleted};
@@ -9,7 +11,6 @@ use crate::file::{Attributes, Xattr};
 use crate::ports::{
     DirectoryPath, Error, Examined, Linking, Lookup, Needs, Place, PurgeEvent, Removal, Result,
 };
-use crate::purge::QuarantineProblem;
 use crate::purge::batch::{self, BatchState, DataOnMdt, Name, PurgedFile, QuarantineBatch};
 use crate::{Fid, paths};
 

@@ -3,13 +3,14 @@
 
 use std::time::Duration;
 
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::purge::QuarantineProblem;
+
 use super::goal::Goal;
 use super::survivors::{self, FileOutcome, files_with, unreturned_files};
 use super::{PurgeContext, allocated_amount, batches, markers, records};
 use crate::Step;
-use crate::file::Amount;
 use crate::ports::{Error, Result, Transaction};
-use crate::purge::QuarantineProblem;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
 
 /// No file leaves an interrupted batch for this long after the batch was first seen. Its engine may still be

@@ -1,7 +1,9 @@
 //! Compares a valid policy file with the mounted file system.
 
+use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::config::{ChangelogUser, Config};
-use coordinatool_policy_core::documents::{self, Cursor, MdtIndex};
+use coordinatool_policy_core::documents;
+use coordinatool_policy_core::documents::Cursor;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{FileSystem, Result};
 use coordinatool_policy_core::protections;

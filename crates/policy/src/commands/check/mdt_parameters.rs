@@ -1,10 +1,10 @@
 //! Checks the parameters of an MDT on which the policy depends. `lctl` can read them only on the MDT's
 //! server.
 
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::probe::{ChangelogFault, MissingRecords};
 use coordinatool_policy_core::config::Config;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::policy::{Action, MdtSetting};
-use coordinatool_policy_core::probe::{ChangelogFault, MissingRecords};
 
 use super::Findings;
 use super::lctl::{LctlTimeout, get_param};

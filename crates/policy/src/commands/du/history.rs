@@ -3,10 +3,11 @@
 use coordinatool_cli_common::console::print;
 use coordinatool_cli_common::du::{DuReportOptions, Grouping};
 use coordinatool_cli_common::table::columns;
+use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::config::Accounts;
-use coordinatool_policy_core::survey::history::{DailySum, DailyUsage};
-use coordinatool_policy_core::survey::report::OwnerKind;
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::survey::history::load_day;
 use serde::Serialize;
 
 use super::render::{ALLOCATED, FILES, SIZE, key_column};
@@ -50,7 +51,7 @@ pub(super) fn print_days(site: &Site, options: &DuReportOptions, json: bool) -> 
     let mut names = Names::default();
     let mut has_rows = false;
     for day in DailyUsage::kept_days(site.now) {
-        let Some(usage) = DailyUsage::load(&site.index, selection.kind(), day)? else { continue };
+        let Some(usage) = load_day(&site.index, selection.kind(), day)? else { continue };
         let date = date(usage.time);
         let rows = selection.rows(&usage, &mut names);
         if rows.is_empty() {

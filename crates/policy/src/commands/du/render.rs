@@ -6,9 +6,9 @@ use std::path::Path;
 
 use coordinatool_cli_common::du::{DuReportOptions, Grouping};
 use coordinatool_cli_common::text::{count, span};
-use coordinatool_policy_core::file::Amount;
-use coordinatool_policy_core::survey::totals::{AGE_DAYS, LargeFile, SIZE_BYTES, Totals};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::survey::totals::{AGE_DAYS, LargeFile, SIZE_BYTES, Totals};
+use coordinatool_policy_api::time::Timestamp;
 use serde::Serialize;
 use serde_json::json;
 

@@ -2,7 +2,7 @@
 
 use coordinatool_cli_common::table::Table;
 use coordinatool_cli_common::text::size;
-use coordinatool_policy_core::spreadsheet::without_formulas;
+use coordinatool_policy_api::spreadsheet::without_formulas;
 
 /// The title of a column in a table, and in CSV.
 pub(super) type Column = (&'static str, &'static str);

@@ -8,14 +8,16 @@ use std::path::Path;
 
 use coordinatool_cli_common::du::{DuReportOptions, Grouping};
 use coordinatool_cli_common::text::shown;
+use coordinatool_policy_api::survey::profiles::OwnerTotals;
+use coordinatool_policy_api::survey::totals::{
+    AGE_DAYS, LargeFile, SIZE_BYTES, Totals, age_class_name, size_class_name,
+};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::paths;
-use coordinatool_policy_core::survey::report::{self as survey, OwnerTotals};
-use coordinatool_policy_core::survey::totals::{
-    AGE_DAYS, LargeFile, LargestFiles, SIZE_BYTES, Totals, age_class, age_class_name, size_class,
-    size_class_name,
-};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::survey::report as survey;
+use coordinatool_policy_core::survey::totals;
+use coordinatool_policy_core::survey::totals::{LargestFiles, age_class, size_class};
 
 use super::render::{Content, Report};
 use crate::commands::output::Names;
@@ -85,12 +87,15 @@ impl<'a> Summation<'a> {
             return;
         }
 
-        let totals =
-            if file.deleted.is_some() { Totals::of_deleted(attributes) } else { Totals::of(attributes) };
+        let totals = if file.deleted.is_some() {
+            totals::of_deleted_file(attributes)
+        } else {
+            totals::of_file(attributes)
+        };
         if self.options.largest.is_none() {
             self.add_to_row(self.key_of(file), &totals);
         } else if self.largest.has_room_for(file.fid, attributes.size) {
-            let large = LargeFile::new(file.fid, attributes, file.path);
+            let large = totals::large_file(file.fid, attributes, file.path);
             self.largest.add(LargeFile { allocated_bytes: totals.allocated_bytes(), ..large });
         }
     }

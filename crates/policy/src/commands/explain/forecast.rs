@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::decision::{Decider, Verdict};
 use coordinatool_policy_core::file::Attributes;
-use coordinatool_policy_core::time::Timestamp;
 
 /// Returns the present verdict. If the file will become due later, for whatever reason, returns
 /// [`Verdict::NotBefore`] with the earliest such time. `decide` returns the verdict at the time `now` of its

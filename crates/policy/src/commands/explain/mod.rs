@@ -9,15 +9,15 @@ use coordinatool_cli_common::console::say;
 use coordinatool_cli_common::policy::ExplainOptions;
 use coordinatool_cli_common::table::Table;
 use coordinatool_cli_common::text::{one_line, shown, size, span};
+use coordinatool_policy_api::rule::{Mode, RuleState};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
 use coordinatool_policy_core::deleted::{Deleted, Evidence};
-use coordinatool_policy_core::documents::{Mode, RuleState};
 use coordinatool_policy_core::file::{Attributes, Details};
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup};
 use coordinatool_policy_core::purge::undelete::is_in_quarantine;
-use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 
 use self::forecast::forecast;

@@ -1,7 +1,7 @@
 //! The files of a rule's next run. Like a run, this consults Lustre where the index cannot decide.
 
+use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
-use coordinatool_policy_core::file::Amount;
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, PAGE_ROWS};

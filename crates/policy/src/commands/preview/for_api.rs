@@ -1,11 +1,11 @@
 //! The preview of a loaded rule, for the engine's API.
 
+use coordinatool_policy_api::replies::{MAX_LISTED_FILES, NamedFile, RulePreview};
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::documents::Cursors;
 use coordinatool_policy_core::paths::Paths;
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::replies::{MAX_LISTED_FILES, NamedFile, RulePreview};
-use coordinatool_policy_core::status::IndexStatus;
+use coordinatool_policy_core::status::index_status;
 
 use super::{Preview, path_of};
 use crate::commands::Result;
@@ -20,8 +20,7 @@ pub(crate) fn preview_rule(config: Config, rule: &Rule) -> coordinatool_base::er
 
 fn count(site: &Site, rule: &Rule) -> Result<RulePreview> {
     let mdts: Vec<_> = setup::changelog_users(&site.config, &site.lustre)?.into_keys().collect();
-    let complete =
-        IndexStatus::new(site.indexer()?, &Cursors::load(&site.index, &mdts)?, &site.index)?.complete;
+    let complete = index_status(site.indexer()?, &Cursors::load(&site.index, &mdts)?, &site.index)?.complete;
 
     let (mut preview, selected) = Preview::new(site, rule)?;
     let mut paths = Paths::default();

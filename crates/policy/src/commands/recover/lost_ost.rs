@@ -2,9 +2,9 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::FileType;
-use coordinatool_policy_core::layout::OstIndex;
 use coordinatool_policy_core::ports::{FileSystem, Target};
 use coordinatool_policy_core::recover::lost_ost::Replacer;
 use coordinatool_system::parallel;

@@ -1,9 +1,10 @@
 //! Recreates one deleted file that is not a directory, or predicts the result.
 
 use coordinatool_cli_common::policy::UndeleteOptions;
+use coordinatool_policy_api::file::HsmState;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
-use coordinatool_policy_core::file::{FileType, HsmState};
+use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::policy::MdtSetting;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
 use coordinatool_policy_core::purge::undelete::FromQuarantine;

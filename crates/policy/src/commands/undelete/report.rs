@@ -6,8 +6,9 @@ use coordinatool_cli_common::console::{print_error, say};
 use coordinatool_cli_common::policy::UndeleteOptions;
 use coordinatool_cli_common::progress::Bar;
 use coordinatool_cli_common::text::count;
+use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_core::deleted::{Accuracy, Deleted};
-use coordinatool_policy_core::file::{Amount, FileType};
+use coordinatool_policy_core::file::FileType;
 use serde::Serialize;
 use serde_json::json;
 

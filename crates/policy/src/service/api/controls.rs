@@ -3,7 +3,8 @@
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_base::config::suggest::did_you_mean;
 use coordinatool_http::envelope::Problem;
-use coordinatool_policy_core::documents::{Controls, Mode};
+use coordinatool_policy_api::rule::Mode;
+use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::policy::{Policy, Rule};
 use schemars::JsonSchema;
 use serde::Serialize;

@@ -7,11 +7,11 @@ use axum::http::header;
 use axum::response::IntoResponse;
 use coordinatool_base::prometheus::Kind::{Counter, Gauge};
 use coordinatool_base::prometheus::{CONTENT_TYPE, Page};
-use coordinatool_policy_core::alerts::{Severity, StatusAlert};
-use coordinatool_policy_core::documents::{Mode, RunReport};
-use coordinatool_policy_core::purge::PurgeState;
-use coordinatool_policy_core::status::{CatalogStatus, IndexStatus, RuleStatus, Status};
-use coordinatool_policy_core::survey::Headline;
+use coordinatool_policy_api::alerts::{Severity, StatusAlert};
+use coordinatool_policy_api::purge::PurgeState;
+use coordinatool_policy_api::rule::{Mode, RunReport};
+use coordinatool_policy_api::status::{CatalogStatus, IndexStatus, RuleStatus, Status};
+use coordinatool_policy_api::survey::usage::Headline;
 
 use crate::service::engine::Engine;
 use crate::service::status::gather;

@@ -19,14 +19,15 @@ use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http::document::{Operation, act, document, read};
 use coordinatool_http::envelope::{self, Problem, no_such_verb, success};
 use coordinatool_http::{body, serve};
+use coordinatool_policy_api::replies::{RulePreview, UndeleteResult};
+use coordinatool_policy_api::status::Status;
+use coordinatool_policy_api::survey::history::DailyUsage;
+use coordinatool_policy_api::survey::profiles::Profiles;
+use coordinatool_policy_api::survey::totals::LargeFile;
+use coordinatool_policy_api::survey::usage::Usage;
 use coordinatool_policy_core::documents::{self, Controls};
 use coordinatool_policy_core::ports::{Error, Transaction};
-use coordinatool_policy_core::replies::{RulePreview, UndeleteResult};
-use coordinatool_policy_core::status::Status;
-use coordinatool_policy_core::survey::Usage;
-use coordinatool_policy_core::survey::history::DailyUsage;
-use coordinatool_policy_core::survey::report::Profiles;
-use coordinatool_policy_core::survey::totals::LargeFile;
+use coordinatool_policy_core::survey::load_usage;
 use schemars::JsonSchema;
 use serde::Deserialize;
 
@@ -117,7 +118,7 @@ async fn status(State(engine): State<Arc<Engine>>) -> Response {
 }
 
 async fn usage(State(engine): State<Arc<Engine>>) -> ApiResult {
-    let usage = engine.queries.run(active_term(&engine)?, |term| Usage::load(&term.index)).await;
+    let usage = engine.queries.run(active_term(&engine)?, |term| load_usage(&term.index)).await;
     Ok(success(StatusCode::OK, usage.map_err(|error| Problem::new(ErrorKind::Internal, error))?))
 }
 

@@ -10,9 +10,9 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, success};
+use coordinatool_policy_api::replies::RulePreview;
 use coordinatool_policy_core::config::Config;
 use coordinatool_policy_core::policy::Rule;
-use coordinatool_policy_core::replies::RulePreview;
 use tokio::sync::Mutex;
 use tokio::task::{JoinHandle, spawn_blocking};
 

@@ -9,10 +9,12 @@ use axum::http::StatusCode;
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http::body;
 use coordinatool_http::envelope::{Problem, success};
+use coordinatool_policy_api::survey::history::DailyUsage;
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::ports::{self, Clock, Index};
-use coordinatool_policy_core::survey::history::DailyUsage;
-use coordinatool_policy_core::survey::report::{OwnerKind, Report};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_core::survey::history::load_day;
+use coordinatool_policy_core::survey::report::Report;
 use serde::{Deserialize, Serialize};
 
 use super::{ApiResult, active_term};
@@ -55,7 +57,7 @@ fn load_history(index: &dyn Index, query: &HistoryQuery, now: Timestamp) -> port
     let mut listed = Vec::from_iter(query.id);
     let mut days = Vec::new();
     for day in DailyUsage::kept_days(now).rev() {
-        let Some(mut usage) = DailyUsage::load(index, kind, day)? else { continue };
+        let Some(mut usage) = load_day(index, kind, day)? else { continue };
         if listed.is_empty() {
             listed.extend(usage.owners.iter().take(CHARTED_OWNERS).map(|owner| owner.id));
         }

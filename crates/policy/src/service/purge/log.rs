@@ -7,9 +7,9 @@ use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{DirBuilderExt, OpenOptionsExt};
 use std::path::{Path, PathBuf};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::ports::{Clock, Error, PurgeEvent, PurgeLog, Result};
 use coordinatool_policy_core::purge::batch::PurgedFile;
-use coordinatool_policy_core::time::Timestamp;
 use serde::Serialize;
 
 use super::local_time;

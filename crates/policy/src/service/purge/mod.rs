@@ -9,7 +9,7 @@ pub(super) use self::log::DeletionLog;
 pub(super) use self::notifier::Notifier;
 
 use coordinatool_cli_common::text::moment;
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::time::Timestamp;
 
 fn local_time(time: Timestamp) -> String {
     moment(time.0.saturating_mul(1_000_000_000))

@@ -2,8 +2,9 @@
 
 use std::time::Duration;
 
+use coordinatool_alert::receiver::{NotifyWay, Parameter};
 use coordinatool_cli_common::text::{count, size};
-use coordinatool_notify::{Letter, NotifyWay, Parameter};
+use coordinatool_notify::Letter;
 use coordinatool_policy_core::ports::{Actions, Clock, Error, Result};
 use coordinatool_policy_core::purge::Notify;
 use coordinatool_policy_core::purge::notifications::{Announcement, Unsent};

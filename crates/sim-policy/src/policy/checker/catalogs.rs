@@ -2,11 +2,11 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::catalog::{Catalog, CatalogEntry, CatalogError, CatalogId, Manifest, Tree};
 use coordinatool_policy_core::file::{Attributes, Entry};
 use coordinatool_policy_core::ports::{Queue, Transaction};
-use coordinatool_policy_core::time::Timestamp;
 
 use super::Watch;
 use crate::policy::Check;

@@ -1,7 +1,7 @@
 //! The state that the site must reach after the faults have stopped.
 
+use coordinatool_policy_api::rule::RuleState;
 use coordinatool_policy_core::deleted::CopyState;
-use coordinatool_policy_core::documents::RuleState;
 use coordinatool_policy_core::file::{Attributes, Entry};
 
 use super::deletions::KeepReason;

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
 use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::Transaction;
-use coordinatool_policy_core::time::{RecordTime, Timestamp};
+use coordinatool_policy_core::time::RecordTime;
 
 use crate::policy::Check;
 use crate::policy::namespace::{EXCLUDED, Inode};

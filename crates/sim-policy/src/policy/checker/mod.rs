@@ -16,9 +16,9 @@ mod undelete;
 use std::collections::{BTreeMap, BTreeSet};
 use std::rc::Rc;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::policy::Action;
 use coordinatool_policy_core::ports::{Load, Record};
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_policy_core::{Fid, Step};
 
 use self::actions::Inspection;

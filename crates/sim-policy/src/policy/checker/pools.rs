@@ -1,7 +1,7 @@
 //! The rules for dropping mirrors by watermark, and for emptying an OST.
 
+use coordinatool_policy_api::rule::RuleState;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::RuleState;
 use coordinatool_policy_core::layout::{Mirror, Ost};
 use coordinatool_policy_core::ports::Operation;
 

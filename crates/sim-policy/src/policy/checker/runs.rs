@@ -1,7 +1,7 @@
 //! The rules for whole runs: dry runs, pauses, caps, clock jumps, back-pressure and watermarks.
 
+use coordinatool_policy_api::rule::{RuleState, RunEnd};
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::documents::{RuleState, RunEnd};
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::policy::{Action, Limits, Watermark};
 use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};

@@ -4,15 +4,15 @@
 use std::cell::{RefCell, RefMut};
 use std::collections::BTreeMap;
 
+use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::catalog::CatalogEntry;
-use coordinatool_policy_core::documents::MdtIndex;
 use coordinatool_policy_core::file::{Attributes, Entry, FileType};
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{
     Creation, DefaultLayouts, DirectoryInfo, Error, Result, Target, TargetDirectory,
 };
-use coordinatool_policy_core::time::Timestamp;
 use coordinatool_sim_common::rng::Rng;
 
 pub const ROOT: usize = 0;

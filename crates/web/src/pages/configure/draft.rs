@@ -1,7 +1,7 @@
 //! Shows a draft of a file for `ha.d`. An administrator must install it, because the web UI cannot send
 //! configuration text to a manager.
 
-use coordinatool_ha_model::file_system::draft::Draft;
+use coordinatool_ha_api::file_system::Draft;
 use maud::{Markup, html};
 
 use super::{Cluster, page_with_tabs, query_time_note};

@@ -2,10 +2,10 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_ha_model::file_system::status::TargetState::{New, Retiring, Running, Stopped, Unknown};
-use coordinatool_ha_model::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
-use coordinatool_ha_model::file_system::{Role, migration};
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::file_system::status::TargetState::{New, Retiring, Running, Stopped, Unknown};
+use coordinatool_ha_api::file_system::status::{FileSystemStatus, Listing, TargetState, TargetStatus};
+use coordinatool_ha_api::file_system::{Role, migration};
+use coordinatool_ha_api::ids::HostId;
 use maud::{Markup, html};
 
 use super::{Cluster, PageError, draft, incomplete_data_warnings, new_file_system, page_with_tabs};

@@ -8,7 +8,7 @@ pub(crate) mod parameters;
 pub(crate) mod servers;
 pub(crate) mod volumes;
 
-use coordinatool_ha_model::detailed_status::DetailedStatus;
+use coordinatool_ha_api::detailed_status::DetailedStatus;
 use maud::{Markup, html};
 
 use super::parts::{badge, query_error, selector_links, stale_warning};

@@ -1,8 +1,8 @@
 //! The form in which an administrator chooses the disks of a new file system. It leads to the confirmation
 //! page of the action `create`.
 
-use coordinatool_ha_model::file_system::device::Surveys;
-use coordinatool_ha_model::file_system::status::Listing;
+use coordinatool_ha_api::file_system::device::Surveys;
+use coordinatool_ha_api::file_system::status::Listing;
 use maud::{Markup, html};
 
 use super::volumes::{DEVICE_QUERY, silent_host_warnings};

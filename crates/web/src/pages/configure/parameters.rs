@@ -1,9 +1,7 @@
 //! The parameters of a file system: the settings on the MGS, the current values on the servers, and their
 //! differences.
 
-use coordinatool_ha_model::file_system::parameters::status::{
-    Method, ParameterStatus, ParametersStatus, Side,
-};
+use coordinatool_ha_api::file_system::parameters::{Method, ParameterStatus, ParametersStatus, Side};
 use maud::{Markup, html};
 
 use super::file_systems::link_to;

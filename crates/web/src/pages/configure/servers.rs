@@ -2,9 +2,9 @@
 
 use std::collections::HashMap;
 
-use coordinatool_ha_model::file_system::device::{HostSurvey, Surveys};
-use coordinatool_ha_model::file_system::status::Listing;
-use coordinatool_ha_model::status::{HostState, HostStatus};
+use coordinatool_ha_api::file_system::device::{HostSurvey, Surveys};
+use coordinatool_ha_api::file_system::status::Listing;
+use coordinatool_ha_api::status::{HostState, HostStatus};
 use maud::html;
 
 use super::{Cluster, page_with_tabs, query_time_note};

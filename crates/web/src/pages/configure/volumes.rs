@@ -1,8 +1,7 @@
 //! The Volumes tab: the servers' block devices, and which of them are free.
 
-use coordinatool_ha_model::file_system::device::Surveys;
-use coordinatool_ha_model::file_system::draft::why_not_free;
-use coordinatool_ha_model::file_system::status::Listing;
+use coordinatool_ha_api::file_system::device::{Surveys, why_not_free};
+use coordinatool_ha_api::file_system::status::Listing;
 use maud::{Markup, html};
 
 use super::{Cluster, draft, incomplete_data_warnings, new_file_system, page_with_tabs, query_time_note};

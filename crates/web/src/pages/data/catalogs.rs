@@ -1,7 +1,7 @@
 //! The table of catalogs, with one row per destination of the archive. A catalog describes the whole
 //! namespace, so that a lost file system can be rebuilt.
 
-use coordinatool_policy_core::status::{CatalogStatus, Status};
+use coordinatool_policy_api::status::{CatalogStatus, Status};
 use maud::Markup;
 
 use super::size;

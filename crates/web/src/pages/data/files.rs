@@ -1,9 +1,9 @@
 //! The pages that list files: the largest files, and the files that a policy rule would select.
 
-use coordinatool_policy_core::documents::Mode;
-use coordinatool_policy_core::replies::RulePreview;
-use coordinatool_policy_core::survey::report::OwnerKind;
-use coordinatool_policy_core::survey::totals::LargeFile;
+use coordinatool_policy_api::replies::RulePreview;
+use coordinatool_policy_api::rule::Mode;
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::survey::totals::LargeFile;
 use maud::{Markup, html};
 
 use super::{back_button, number, share_cell, time};

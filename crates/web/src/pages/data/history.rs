@@ -1,6 +1,6 @@
 //! A year of daily usage by user, group or project, as a chart and a table.
 
-use coordinatool_policy_core::survey::history::{DailySum, DailyUsage};
+use coordinatool_policy_api::survey::history::{DailySum, DailyUsage};
 use maud::{Markup, html};
 
 use super::{back_button, unix_time};

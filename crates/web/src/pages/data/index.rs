@@ -1,6 +1,6 @@
 //! Renders the state of the policy engine's file index, and of the changelogs and engines that maintain it.
 
-use coordinatool_policy_core::status::{IndexStatus, Status};
+use coordinatool_policy_api::status::{IndexStatus, Status};
 use maud::{Markup, html};
 
 use super::{count, size, time};

@@ -11,10 +11,10 @@ mod usage;
 
 use std::collections::BTreeSet;
 
-use coordinatool_policy_core::file::Amount;
-use coordinatool_policy_core::status::Status;
-use coordinatool_policy_core::survey::{Headline, Unarchived};
-use coordinatool_policy_core::time::Timestamp;
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::status::Status;
+use coordinatool_policy_api::survey::usage::{Headline, Unarchived};
+use coordinatool_policy_api::time::Timestamp;
 use maud::{Markup, html};
 
 use super::cell::Cell;

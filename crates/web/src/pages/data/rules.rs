@@ -2,9 +2,9 @@
 
 use std::cmp::Reverse;
 
-use coordinatool_policy_core::documents::{Mode, RunEnd, RunReport};
-use coordinatool_policy_core::file::Amount;
-use coordinatool_policy_core::status::{RuleStatus, Status};
+use coordinatool_policy_api::file::Amount;
+use coordinatool_policy_api::rule::{Mode, RunEnd, RunReport};
+use coordinatool_policy_api::status::{RuleStatus, Status};
 use maud::{Markup, html};
 
 use super::{count, files, size, time, unix_time};

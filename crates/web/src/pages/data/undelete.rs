@@ -1,6 +1,6 @@
 //! The pages before and after the action `undelete`.
 
-use coordinatool_policy_core::replies::UndeleteResult;
+use coordinatool_policy_api::replies::UndeleteResult;
 use maud::html;
 
 use super::back_button;

@@ -1,9 +1,9 @@
 //! The tables of usage by HSM state, age, size, user, group and project.
 
-use coordinatool_policy_core::file::HsmState;
-use coordinatool_policy_core::survey::report::OwnerKind;
-use coordinatool_policy_core::survey::totals::{age_class_name, size_class_name};
-use coordinatool_policy_core::survey::{Owners, Tally, Usage};
+use coordinatool_policy_api::file::HsmState;
+use coordinatool_policy_api::survey::profiles::OwnerKind;
+use coordinatool_policy_api::survey::totals::{age_class_name, size_class_name};
+use coordinatool_policy_api::survey::usage::{Owners, Tally, Usage};
 use maud::{Markup, html};
 
 use super::share_cell;

@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 
 use super::Fencing;
 

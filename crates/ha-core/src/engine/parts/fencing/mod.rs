@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::{CallId, HostId};
 
 use self::unfencing::UnfencingNeed;
 
 pub(crate) use checks::{DeviceCheck, DeviceSlot};
+use coordinatool_ha_api::ids::{CallId, HostId};
 pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
     RunActivity, RunConditions,

@@ -6,12 +6,12 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::events::Event;
+use coordinatool_ha_api::ids::{CallId, CommandId, FenceId, HostId};
+use coordinatool_ha_api::reasons::FenceReason;
+use coordinatool_ha_api::status::PowerStatus;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Step, Verdict};
-use coordinatool_ha_model::ids::{CallId, CommandId, FenceId, HostId};
-use coordinatool_ha_model::reasons::FenceReason;
-use coordinatool_ha_model::state::Event;
-use coordinatool_ha_model::status::PowerStatus;
 
 use super::{CallOrigin, Fencing, RunNumber, Unfencing};
 use crate::power_change::PowerChange;

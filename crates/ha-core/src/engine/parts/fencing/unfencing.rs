@@ -3,9 +3,9 @@
 use std::collections::BTreeMap;
 use std::sync::Arc;
 
+use coordinatool_ha_api::ids::BootId;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
 use coordinatool_ha_model::fencing::DeviceAnswer;
-use coordinatool_ha_model::ids::BootId;
 
 use super::Fencing;
 

@@ -3,8 +3,8 @@
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_ha_api::ids::{BootId, HostId, LinkId};
 use coordinatool_ha_model::config::Settings;
-use coordinatool_ha_model::ids::{BootId, HostId, LinkId};
 
 use super::{AgentFacts, HostEntry, Hosts, LinkStage, OffEvidence, Rejection};
 use crate::engine::event::ConnectError;

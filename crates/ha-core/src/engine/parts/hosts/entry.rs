@@ -5,11 +5,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_api::ids::{AgentRun, BootId, CommandId, LinkId};
+use coordinatool_ha_api::reasons::FenceReason;
+use coordinatool_ha_api::status::{HostState, Isolation};
 use coordinatool_ha_model::config::Host;
-use coordinatool_ha_model::ids::{AgentRun, BootId, CommandId, LinkId};
-use coordinatool_ha_model::protocol::{Isolation, Welcome};
-use coordinatool_ha_model::reasons::FenceReason;
-use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_model::protocol::Welcome;
 
 use super::Departure;
 use crate::engine::parts::fencing::PowerOutcome;

@@ -4,8 +4,8 @@ use std::fmt;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_model::ids::HostId;
-use coordinatool_ha_model::status::HostState;
+use coordinatool_ha_api::ids::HostId;
+use coordinatool_ha_api::status::HostState;
 
 use super::{Hosts, OffEvidence, Rejection};
 

@@ -15,9 +15,9 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_model::config::{Host, Settings};
-use coordinatool_ha_model::ids::{HostId, LinkId};
 use coordinatool_ha_model::state::record::CandidateHost;
 
+use coordinatool_ha_api::ids::{HostId, LinkId};
 pub(crate) use entry::{
     AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection, Silence,
 };

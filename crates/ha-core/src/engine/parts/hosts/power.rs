@@ -3,7 +3,7 @@
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{BootId, CommandId, HostId};
+use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
 
 use super::{BOOT_TIMEOUT, Hosts, MustFence, OffEvidence, OffProof, Silence};
 use crate::engine::parts::fencing::PowerOutcome;

@@ -1,7 +1,7 @@
 //! Transitions of an orderly shutdown.
 
 use coordinatool_base::time::Mono;
-use coordinatool_ha_model::ids::HostId;
+use coordinatool_ha_api::ids::HostId;
 
 use super::{BOOT_TIMEOUT, Hosts};
 

@@ -6,9 +6,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
-use coordinatool_ha_model::ids::{HostId, Identity, StorageName};
+use coordinatool_ha_api::ids::{HostId, Identity};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::ResourceSpec;
+use coordinatool_ha_model::storage::StorageName;
 
 use super::{Definition, DefinitionId, Resources, StateOnHost};
 

@@ -4,10 +4,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
-use coordinatool_ha_model::ids::{HostId, Identity, OperationId, StorageName};
-use coordinatool_ha_model::ocf::{Monitored, Recovery};
+use coordinatool_ha_api::ids::{HostId, Identity, OperationId};
+use coordinatool_ha_api::ocf::{Monitored, Recovery};
 use coordinatool_ha_model::process::group_of;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
+use coordinatool_ha_model::storage::StorageName;
 
 /// After this many failed stops of a resource on a host, the manager sends no further stop.
 pub(crate) const MAX_FAILED_STOPS: u32 = 2;

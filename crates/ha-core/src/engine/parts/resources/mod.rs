@@ -15,9 +15,10 @@ mod observations;
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Deref;
 
-use coordinatool_ha_model::ids::{HostId, Identity, OperationId, ResourceId, StorageName};
 use rustc_hash::FxHashMap;
 
+use coordinatool_ha_api::ids::{HostId, Identity, OperationId, ResourceId};
+use coordinatool_ha_model::storage::StorageName;
 pub(crate) use knowledge::{Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, Reprobe, StateOnHost};
 pub(crate) use observations::Observation;
 

@@ -8,7 +8,7 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_model::ids::{HostId, Identity, OperationId};
+use coordinatool_ha_api::ids::{HostId, Identity, OperationId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;

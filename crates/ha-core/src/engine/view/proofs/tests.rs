@@ -5,9 +5,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_api::ids::{Epoch, HostId, ManagerId, ManagerRun, OperationId};
+use coordinatool_ha_api::ocf::Recovery;
 use coordinatool_ha_model::config::{Config, Etcd, Host, Resource};
-use coordinatool_ha_model::ids::{Epoch, HostId, ManagerId, ManagerRun, OperationId};
-use coordinatool_ha_model::ocf::Recovery;
 use coordinatool_ha_model::protocol::{Action, ResourceSpec};
 use coordinatool_ha_model::state::State;
 

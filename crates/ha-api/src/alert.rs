@@ -1,13 +1,13 @@
 //! The manager's alerts in the form that all services have in common.
 
-use std::collections::BTreeMap;
 use std::ops::Deref;
 
-use coordinatool_base::alert::{self as common, AlertId};
+use coordinatool_alert::notices::{NotifiedAlert, OpenAlert};
+use coordinatool_alert::{self as common, AlertId, Severity};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::status::{Alert, AlertKind, Severity};
+use crate::status::{Alert, AlertKind};
 use crate::suggestion::SuggestedCommand;
 
 const NANOSECONDS_PER_MILLISECOND: i64 = 1_000_000;
@@ -24,6 +24,7 @@ pub struct DetailedAlert {
     #[serde(flatten)]
     pub common: CommonAlert,
     /// The severity of the alert, in the form that older clients read.
+    #[schemars(with = "ReleasedSeverity")]
     pub severity: Severity,
     /// The affected host, group or resource, or `cluster`.
     pub object: String,
@@ -31,6 +32,18 @@ pub struct DetailedAlert {
     pub command: Option<String>,
     /// When the problem began, in nanoseconds since the Unix epoch.
     pub since: i64,
+}
+
+// The field `severity` has the same values as `level`, but a schema of its own in the OpenAPI document.
+/// How urgent an alert is.
+#[derive(JsonSchema)]
+#[serde(rename_all = "snake_case")]
+#[expect(dead_code, reason = "only its schema is used")]
+enum ReleasedSeverity {
+    /// A service is down, or its state is unknown.
+    Critical,
+    /// A problem that may cause an outage later.
+    Warning,
 }
 
 impl DetailedAlert {
@@ -70,14 +83,7 @@ impl DetailedAlert {
     /// Adds a number to the id of each alert that has the same id as an earlier alert, so that no alert hides
     /// another.
     pub fn make_ids_unique(alerts: &mut [Self]) {
-        let mut counts: BTreeMap<AlertId, usize> = BTreeMap::new();
-        for alert in alerts {
-            let count = counts.entry(alert.id.clone()).or_default();
-            *count += 1;
-            if *count > 1 {
-                alert.common.id = alert.id.clone().with_detail(&format!("#{count}"));
-            }
-        }
+        AlertId::make_unique(alerts.iter_mut().map(|alert| &mut alert.common.id));
     }
 
     /// Sorts alerts in the same order as values of [`Alert`]: the most urgent first, then by object and text.
@@ -104,9 +110,9 @@ impl From<Alert> for DetailedAlert {
         let subject = if object == Self::CLUSTER { String::new() } else { object.clone() };
 
         let common = CommonAlert {
-            id: AlertId::new(kind.as_str(), &subject),
+            id: AlertId::new(kind.name(), &subject),
             kind,
-            severity: severity.into(),
+            severity,
             subject,
             started_ms: since / NANOSECONDS_PER_MILLISECOND,
             text,
@@ -123,11 +129,30 @@ impl From<DetailedAlert> for Alert {
     }
 }
 
-impl From<Severity> for common::Severity {
-    fn from(severity: Severity) -> Self {
-        match severity {
-            Severity::Critical => Self::Critical,
-            Severity::Warning => Self::Warning,
+impl From<&DetailedAlert> for OpenAlert {
+    fn from(alert: &DetailedAlert) -> Self {
+        let content = NotifiedAlert {
+            severity: alert.severity,
+            object: alert.object.clone(),
+            text: alert.text.clone(),
+            command: alert.command.clone(),
+            since: alert.since,
+            kind: if alert.kind == AlertKind::Unknown { None } else { Some(alert.kind.name()) },
+        };
+        Self { id: alert.id.clone(), content }
+    }
+}
+
+impl From<NotifiedAlert> for Alert {
+    fn from(alert: NotifiedAlert) -> Self {
+        let NotifiedAlert { severity, object, text, command, since, kind } = alert;
+        Self {
+            severity,
+            object,
+            text,
+            command,
+            since,
+            kind: kind.map(AlertKind::from_name).unwrap_or_default(),
         }
     }
 }

@@ -10,9 +10,28 @@ use std::time::Duration;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-use crate::ids::CommandId;
+use crate::ids::{CommandId, HostId};
 use crate::reasons::{FenceReason, JobFailure};
-use crate::state::Event;
+
+/// The number of events that are kept.
+pub const EVENTS: usize = 10_000;
+
+/// An entry in the event history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Event {
+    /// Wall-clock time in nanoseconds.
+    pub at: i64,
+    /// The name of the event's kind. Programs use [`Event::kind`].
+    pub event: String,
+    /// The host, group, resource, or `cluster`.
+    pub object: String,
+    /// The host on which the event happened, unless that host is `object`.
+    pub host: Option<HostId>,
+    /// The initiator: an operator, or `manager`.
+    pub by: String,
+    /// Details and the reason.
+    pub comment: Option<String>,
+}
 
 /// Defines the enum and its names from one table.
 macro_rules! event_kinds {

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_alert::Severity;
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -9,7 +10,6 @@ pub use super::alert_kind::AlertKind;
 use super::command::Progress;
 use super::ids::{CommandId, Epoch, GroupId, HostId, ResourceId};
 use super::ocf::Recovery;
-use super::protocol::Isolation;
 
 /// A snapshot of the cluster. Wall-clock times are nanoseconds since the Unix epoch.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
@@ -84,6 +84,17 @@ pub struct HostStatus {
     pub fencing: String,
     /// Whether a hardware watchdog resets the host when it loses contact with the manager.
     pub self_protected: bool,
+}
+
+/// How an agent finds all processes of an operation.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Isolation {
+    /// A cgroup for each operation.
+    Cgroup,
+    /// Without cgroups, the agent uses process groups and scans the environments of all processes. This
+    /// method can miss a child process.
+    Scan,
 }
 
 /// The state of a host, as the manager sees it.
@@ -315,17 +326,6 @@ impl Alert {
     pub fn with_command(self, command: impl Into<Option<String>>) -> Self {
         Self { command: command.into(), ..self }
     }
-}
-
-/// How urgent an alert is.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize, JsonSchema)]
-#[serde(rename_all = "snake_case")]
-#[schemars(rename = "ReleasedSeverity")]
-pub enum Severity {
-    /// A service is down, or its state is unknown.
-    Critical,
-    /// A problem that may cause an outage later.
-    Warning,
 }
 
 /// The status of an operator's command.

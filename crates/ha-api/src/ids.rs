@@ -1,18 +1,19 @@
 //! Identifiers. Each kind has its own type, so that they cannot be mixed up.
 
 use std::fmt;
-use std::sync::Arc;
 
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-macro_rules! name {
+#[macro_export]
+macro_rules! name_id {
     ($(#[$doc:meta])* $name:ident) => {
         $(#[$doc])*
-        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize, JsonSchema)]
+        #[derive(Clone, PartialEq, Eq, PartialOrd, Ord, Hash)]
+        #[derive(serde::Serialize, serde::Deserialize, schemars::JsonSchema)]
         #[serde(transparent)]
         #[schemars(inline)]
-        pub struct $name(Arc<str>);
+        pub struct $name(std::sync::Arc<str>);
 
         impl $name {
             /// Returns the name as a string.
@@ -39,43 +40,38 @@ macro_rules! name {
             }
         }
 
-        impl fmt::Display for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        impl std::fmt::Display for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 f.pad(&self.0)
             }
         }
 
-        impl fmt::Debug for $name {
-            fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        impl std::fmt::Debug for $name {
+            fn fmt(&self, f: &mut std::fmt::Formatter<'_>) -> std::fmt::Result {
                 write!(f, "{:?}", &*self.0)
             }
         }
     };
 }
 
-name! {
+name_id! {
     /// A server that runs an agent, named by its `hostname` in the configuration without the port.
     HostId
 }
-name! {
+name_id! {
     /// A resource, named by its `name` in the configuration.
     ResourceId
 }
-name! {
+name_id! {
     /// A resource group, named after its root resource (as HALO does).
     GroupId
 }
-name! {
+name_id! {
     /// Identifies a resource independently of its name, by its kind and the parameters that make it unique
-    /// (see [`crate::config::Resource::identity`]). Two names with the same identity are the same device.
+    /// (see `Resource::identity`). Two names with the same identity are the same device.
     Identity
 }
-name! {
-    /// The name of the storage that a resource uses, such as `pool tank` or `device /dev/sdb`. This is the
-    /// name on the resource's hosts, and it does not depend on the resource's kind.
-    StorageName
-}
-name! {
+name_id! {
     /// One boot of a host's kernel (`/proc/sys/kernel/random/boot_id`).
     BootId
 }

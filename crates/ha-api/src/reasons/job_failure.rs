@@ -6,8 +6,7 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{GroupActivity, UNKNOWN_REASON, join};
-use crate::file_system::zfs::imports::ProtectionError;
-use crate::file_system::zfs::{pool_key, pool_of};
+use crate::file_system::zfs::{ProtectionError, pool_key, pool_of};
 use crate::ids::{HostId, ResourceId};
 use crate::jobs::status::StepEnd;
 

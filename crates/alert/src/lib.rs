@@ -6,7 +6,20 @@
 //! For compatibility, a service adds the fields of its older alert format to the same JSON object. One of
 //! them is `severity`, whose values differ between the services. The common severity is therefore called
 //! `level` in JSON.
+//!
+//! [`alert_kinds!`] declares the kinds of a service. [`notices`] decides when a [`receiver`] is notified. The
+//! crate is pure: `coordinatool-notify` delivers the notifications.
+//!
+//! This crate is internal to coordinatool. Its interface can change in any version.
 
+#![forbid(unsafe_code)]
+#![warn(unreachable_pub)]
+
+mod kinds;
+pub mod notices;
+pub mod receiver;
+
+use std::collections::BTreeMap;
 use std::fmt;
 
 use schemars::JsonSchema;
@@ -44,6 +57,18 @@ impl AlertId {
     #[must_use]
     pub fn with_detail(self, detail: &str) -> Self {
         Self(format!("{}/{detail}", self.0))
+    }
+
+    /// Adds a number to each id that equals an earlier one, so that no alert hides another.
+    pub fn make_unique<'a>(ids: impl Iterator<Item = &'a mut Self>) {
+        let mut counts: BTreeMap<Self, usize> = BTreeMap::new();
+        for id in ids {
+            let count = counts.entry(id.clone()).or_default();
+            *count += 1;
+            if *count > 1 {
+                *id = id.clone().with_detail(&format!("#{count}"));
+            }
+        }
     }
 
     pub fn as_str(&self) -> &str {

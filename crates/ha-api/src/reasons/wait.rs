@@ -7,8 +7,8 @@ use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
 use super::{FenceWait, Obstacle, UNKNOWN_REASON, describe_obstacles, join, write_instruction};
-use crate::hsm::running_requests;
 use crate::ids::{GroupId, HostId, ResourceId};
+use crate::reasons::running_requests;
 use crate::status::Failure;
 use crate::suggestion::SuggestedCommand;
 

@@ -4,7 +4,7 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Deserializer, Serialize, Serializer};
 
-use crate::documents::RunEnd;
+use crate::rule::RunEnd;
 
 #[derive(Serialize, Deserialize, JsonSchema)]
 pub(crate) struct Fields {
@@ -49,7 +49,7 @@ mod tests {
     use serde_json::{Value, json};
 
     use super::*;
-    use crate::documents::RunReport;
+    use crate::rule::RunReport;
 
     #[test]
     fn the_field_end_has_only_released_values_and_nothing_is_lost() {

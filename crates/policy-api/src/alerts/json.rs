@@ -1,7 +1,7 @@
 //! An alert in the status. Its JSON object has the fields of the common alert type, and also the fields that
 //! older engines sent.
 
-use coordinatool_base::alert::{AlertId, Severity as Level};
+use coordinatool_alert::{AlertId, Severity as Level};
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 

@@ -39,3 +39,8 @@ fn write_instruction(f: &mut fmt::Formatter<'_>, command: Option<&SuggestedComma
         None => Ok(()),
     }
 }
+
+/// Formats a number of running HSM requests for a message.
+pub fn running_requests(count: u64) -> String {
+    if count == 1 { "1 running request".to_owned() } else { format!("{count} running requests") }
+}

@@ -3,9 +3,8 @@
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
-pub use crate::file_system::llog::Method;
+use super::parameter_patterns::{covers, partial_name};
 use crate::ids::HostId;
-use crate::jobs::order::ParameterChange;
 
 /// The response to `GET file-systems/{name}/parameters`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
@@ -56,7 +55,7 @@ impl ParameterStatus {
     /// Returns the initial value for an edit form: the last setting that covers the whole name, else the
     /// value that all servers share, else the default. A value that only some targets have is not used.
     pub fn present(&self) -> Option<&str> {
-        let whole = self.settings.iter().rfind(|setting| super::name::covers(&setting.name, &self.name));
+        let whole = self.settings.iter().rfind(|setting| covers(&setting.name, &self.name));
         match (whole, self.live().as_slice()) {
             (Some(setting), _) => Some(&setting.value),
             (None, &[value]) => Some(value),
@@ -105,6 +104,17 @@ pub struct Permanent {
     pub conf_param: Option<String>,
 }
 
+impl Permanent {
+    /// Returns whether setting or unsetting `name` replaces this setting. One `set_param` pattern can replace
+    /// several `conf_param` settings, because `conf_param` has one setting per target.
+    pub fn is_replaced_by_change_of(&self, name: &str) -> bool {
+        if self.conf_param.is_some() {
+            return covers(name, &self.name);
+        }
+        name == self.name || partial_name(name).is_some_and(|partial| partial == self.name)
+    }
+}
+
 /// The current value of a parameter on one server.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
 pub struct LiveValue {
@@ -138,4 +148,39 @@ pub enum DifferenceKind {
     /// The MGS logs have no setting for the parameter, and a server's value differs from the default or from
     /// the values of other servers.
     ChangedByHand,
+}
+
+/// The two commands that set a parameter permanently.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[serde(rename_all = "snake_case")]
+pub enum Method {
+    /// `lctl set_param -P`.
+    SetParam,
+    /// `lctl conf_param`.
+    ConfParam,
+}
+
+/// A parameter and its new value.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct Setting {
+    /// The name for `lctl set_param`.
+    pub name: String,
+    /// `None` unsets the parameter.
+    pub value: Option<String>,
+    /// The value that the servers had before the parameter was set on the MGS. `None` if that value was not
+    /// observed, or if it differed between servers.
+    pub before: Option<String>,
+}
+
+/// A parameter change in the history.
+#[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+pub struct ParameterChange {
+    #[serde(flatten)]
+    pub setting: Setting,
+    /// The operator who made the change.
+    pub by: String,
+    /// The reason that the operator gave.
+    pub reason: Option<String>,
+    /// Wall-clock time in nanoseconds.
+    pub at: i64,
 }
