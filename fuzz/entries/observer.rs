@@ -1,7 +1,6 @@
 //! Fuzzes the parsers of the observer and the web UI. Job and client names in Lustre's statistics are
 //! untrusted input.
 
-use coordinatool_observer::component::Component;
 use coordinatool_observer::formats::{
     block_stat, changelog, histogram, job_id, job_stats, multipath, network, nrs, quota, recovery, stats,
     zpool,
@@ -10,6 +9,7 @@ use coordinatool_observer::logs::entry::{Entry, MAX_TEXT_BYTES, Stream};
 use coordinatool_observer::metrics::{Family, Metrics};
 use coordinatool_observer::plugins;
 use coordinatool_observer::ranking::{Baseline, Ranker};
+use coordinatool_observer_api::storage::Component;
 use coordinatool_web::activity::ranking::Selection;
 use coordinatool_web::activity::record::Record;
 use coordinatool_web::config::Config;
@@ -72,7 +72,7 @@ pub fn statistics(data: &[u8]) {
         add(&[("name", "sent")], sent);
     }
     add(&[("name", "active")], nrs::requests(&text).active);
-    recovery::Recovery::parse(&text).measure("ost", &text, &mut Metrics::default());
+    recovery::measure(&recovery::parse(&text), "ost", &text, &mut Metrics::default());
 
     let written = metrics.text();
     let lines = written.split_terminator('\n').filter(|line| !line.starts_with('#'));

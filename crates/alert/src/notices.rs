@@ -160,7 +160,8 @@ impl NoticeQueue {
         }
     }
 
-    /// Takes all alerts that are open now. Returns a message if one is due. `sender` names the cluster or host.
+    /// Takes all alerts that are open now. Returns a message if one is due. `sender` names the cluster or
+    /// host.
     pub fn poll(&mut self, now: Now, sender: &str, alerts: &[OpenAlert]) -> Option<NoticeMessage> {
         if self.in_delivery.is_some() {
             return None;

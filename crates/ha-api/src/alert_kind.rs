@@ -21,8 +21,8 @@ alert_kinds! {
         EtcdWarning = "etcd_warning", Warning;
         /// No standby manager is running.
         NoStandby = "no_standby", Warning;
-        /// A standby manager cannot load the configuration, lacks a fence agent or a secret, or cannot reach a
-        /// host that the leader reaches.
+        /// A standby manager cannot load the configuration, lacks a fence agent or a secret, or cannot reach
+        /// a host that the leader reaches.
         StandbyNotReady = "standby_not_ready", Warning;
         /// Part of the stored state could not be read.
         StateDamaged = "state_damaged", Warning;
@@ -64,8 +64,8 @@ alert_kinds! {
         GroupFrozen = "group_frozen", Critical;
         /// A disk of the group refused a start, because another host is using it.
         DiskInUse = "disk_in_use", Critical;
-        /// A shared target has no multi-mount protection, or a host lacks the unique hostid that ZFS needs for
-        /// it.
+        /// A shared target has no multi-mount protection, or a host lacks the unique hostid that ZFS needs
+        /// for it.
         DiskUnprotected = "disk_unprotected", Warning;
         /// A resource of the group failed too often.
         GroupFailed = "group_failed", Critical;

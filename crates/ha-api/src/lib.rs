@@ -1,5 +1,5 @@
-//! The JSON types of the HA manager's API. The manager writes them. The command line and the web UI read them,
-//! and need neither the configuration nor the engine for that.
+//! The JSON types of the HA manager's API. The manager writes them. The command line and the web UI read
+//! them, and need neither the configuration nor the engine for that.
 //!
 //! Fields may be added but never changed. The manager also stores some of these types, such as
 //! [`events::Event`], and sends some to its agents.

@@ -12,6 +12,7 @@ use std::time::{Duration, Instant};
 
 use clap::ValueEnum;
 use coordinatool_base::error::{Context, Result};
+use coordinatool_observer_api::source_name;
 use parking_lot::Mutex;
 use rustix::fs::{FlockOperation, flock};
 use rustix::process::{Pid, Signal, kill_process_group, set_parent_process_death_signal};
@@ -154,8 +155,8 @@ impl Origin {
         match self {
             Self::Source(source) => source.name().to_owned(),
             Self::Plugin(name) => plugins::source(name),
-            Self::Kernel => "kernel".to_owned(),
-            Self::Probe => probe::SOURCE.to_owned(),
+            Self::Kernel => source_name::KERNEL.to_owned(),
+            Self::Probe => source_name::PROBE.to_owned(),
         }
     }
 

@@ -1,12 +1,13 @@
 //! The HTTP server. It serves metrics from the latest stored readings and never waits for a source.
 
-use std::collections::BTreeMap;
 use std::convert::Infallible;
 use std::io;
-use std::sync::Arc;
 use std::time::{Duration, Instant};
 
 use coordinatool_base::prometheus;
+use coordinatool_observer_api::logs::PATH as LOGS_PATH;
+use coordinatool_observer_api::report;
+use coordinatool_observer_api::report::{ObserverReport, SourceReport};
 use coordinatool_system::accept;
 use coordinatool_tls::pki::{Endpoint, Role};
 use http_body_util::{Either, Full};
@@ -16,13 +17,11 @@ use hyper::server::conn::http1;
 use hyper::service::service_fn;
 use hyper::{Method, Request, Response, StatusCode, Version};
 use hyper_util::rt::{TokioIo, TokioTimer};
-use serde::Serialize;
-use serde_json::value::RawValue;
 use tokio::io::{AsyncRead, AsyncWrite};
 use tokio::net::{TcpListener, TcpStream};
 
 use crate::hsm_stream::{self, HsmStreams, ListingBody, StreamError};
-use crate::logs::{self, Cursor, Logs};
+use crate::logs::{Cursor, Logs};
 use crate::metrics::{Family, Metrics, merge};
 use crate::options::{LogAccess, Options};
 use crate::reader::Readings;
@@ -196,7 +195,7 @@ async fn route(
     let response = if access == Access::HsmLists {
         let text = "Forbidden. A certificate with the role server may only read the HSM lists.\n";
         plain(StatusCode::FORBIDDEN, text.into())
-    } else if path == logs::PATH && request.method() == Method::GET {
+    } else if path == LOGS_PATH && request.method() == Method::GET {
         content.logs.respond(request.uri().query(), role).await
     } else {
         respond(request, &content.readings)
@@ -262,7 +261,7 @@ fn respond<B>(request: &Request<B>, readings: &Readings) -> Response<Full<Bytes>
     }
     match request.uri().path() {
         "/metrics" => response(StatusCode::OK, prometheus::CONTENT_TYPE, metrics(readings)),
-        "/api/v1/observer" => response(StatusCode::OK, "application/json", facts(readings)),
+        report::PATH => response(StatusCode::OK, "application/json", facts(readings)),
         "/" => plain(StatusCode::OK, "/metrics\n/api/v1/observer\n/api/v1/logs\n".into()),
         _ => plain(
             StatusCode::NOT_FOUND,
@@ -313,7 +312,7 @@ fn facts(readings: &Readings) -> String {
         let found = state.found;
         let report = SourceReport {
             age_seconds: found.as_ref().map(|found| now.duration_since(found.since).as_secs_f64()),
-            uptime_ms: found.as_ref().map(|found| found.uptime.as_millis()),
+            uptime_ms: found.as_ref().map(|found| found.uptime.as_millis().try_into().unwrap_or(u64::MAX)),
             took_seconds: found.as_ref().map(|found| found.took.as_secs_f64()),
             reading_seconds: state.reading.map(|since| now.duration_since(since).as_secs_f64()),
             problem: state.problem,
@@ -321,32 +320,9 @@ fn facts(readings: &Readings) -> String {
         };
         (source.name(), report)
     });
-    let sources: BTreeMap<String, SourceReport> = sources.collect();
-    let all = ObserverReport { version: env!("CARGO_PKG_VERSION"), sources };
+    let all =
+        ObserverReport { version: Some(env!("CARGO_PKG_VERSION").to_owned()), sources: sources.collect() };
     serde_json::to_string(&all).unwrap_or_default()
-}
-
-#[derive(Serialize)]
-struct ObserverReport {
-    version: &'static str,
-    sources: BTreeMap<String, SourceReport>,
-}
-
-/// The JSON representation of one source.
-#[derive(Serialize)]
-struct SourceReport {
-    /// Age of `facts`.
-    age_seconds: Option<f64>,
-    /// When `facts` was read, on the monotonic clock. Clients compute rates from the difference of two
-    /// values.
-    uptime_ms: Option<u128>,
-    /// Duration of the reading that produced `facts`.
-    took_seconds: Option<f64>,
-    /// How long the current reader process has been running, if there is one.
-    reading_seconds: Option<f64>,
-    /// The error of the last reading, if it failed completely.
-    problem: Option<String>,
-    facts: Option<Arc<RawValue>>,
 }
 
 #[cfg(test)]

@@ -1,11 +1,13 @@
 //! The state of one service on one host.
 
-use std::collections::BTreeMap;
 use std::time::SystemTime;
 
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_http_client::ErrorResponse;
+use coordinatool_observer_api::report;
+use coordinatool_observer_api::report::ObserverReport;
 use coordinatool_policy_api::status::Status as PolicyStatus;
+use serde::de::IgnoredAny;
 use serde::{Deserialize, Serialize};
 use serde_json::Value;
 
@@ -59,7 +61,7 @@ impl Kind {
             Self::HsmDaemon | Self::Mover => "/api/v1/hsm/status",
             Self::PolicyEngine => "/api/v1/policy/status",
             Self::HaManager | Self::Agent => "/api/v1/ha/status",
-            Self::Observer => "/api/v1/observer",
+            Self::Observer => report::PATH,
             Self::WebUi => "/login",
         }
     }
@@ -107,17 +109,6 @@ struct Envelope {
     response: Value,
 }
 
-#[derive(Deserialize)]
-struct ObserverReport {
-    version: Option<String>,
-    sources: BTreeMap<String, SourceReport>,
-}
-
-#[derive(Deserialize)]
-struct SourceReport {
-    problem: Option<String>,
-}
-
 pub(super) async fn query_all(client: &Client, kind: Kind, endpoints: Vec<Endpoint>) -> Vec<Instance> {
     let query = |client: Client, endpoint: Endpoint| async move {
         let response = client.get(&endpoint, kind.path()).await;
@@ -162,7 +153,7 @@ impl Instance {
         }
     }
 
-    fn read_observer(&mut self, report: ObserverReport) -> State {
+    fn read_observer(&mut self, report: ObserverReport<IgnoredAny>) -> State {
         self.version = report.version;
         let mut sources = report.sources.into_iter();
         match sources.find_map(|(name, source)| Some((name, source.problem?))) {

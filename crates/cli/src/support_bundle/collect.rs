@@ -10,10 +10,11 @@ use coordinatool_base::error::Result;
 use coordinatool_cli_common::services;
 use coordinatool_cli_common::text::one_line;
 use coordinatool_config::{CONF_ENV, DEFAULT_PATH};
+use coordinatool_observer_api::logs;
+use coordinatool_observer_api::logs::LogPage;
 use coordinatool_policy_core::config as policy;
 use coordinatool_system::files::read_whole;
 use coordinatool_system::program::{self, Keep, RunError};
-use serde::Deserialize;
 use serde_json::Value;
 
 use super::configuration;
@@ -27,8 +28,6 @@ const MAX_OUTPUT_BYTES: usize = 64 << 20;
 const MAX_FILE_BYTES: u64 = 16 << 20;
 const MAX_SECRET_FILE_BYTES: u64 = 64 << 10;
 const MAX_JOURNAL_LINES: &str = "50000";
-/// An observer keeps 10,000 lines, and returns this many at a time.
-const LOG_PAGE_LINES: usize = 500;
 const MAX_LOG_PAGES: usize = 25;
 
 const PROGRAMS: [&str; 6] = [
@@ -286,37 +285,22 @@ fn name_in_archive(path: &Path) -> String {
     format!("{}/{}", directory.to_string_lossy(), path.file_name().unwrap_or_default().to_string_lossy())
 }
 
-/// The response of an observer to `GET /api/v1/logs`.
-#[derive(Deserialize)]
-struct LogPage {
-    lines: Vec<LogLine>,
-    cursor: String,
-    now_us: i64,
-}
-
-#[derive(Deserialize)]
-struct LogLine {
-    time_us: i64,
-    source: String,
-    text: String,
-}
-
 async fn observer_log(client: &Client, endpoint: &Endpoint, since: Duration) -> Result<String, FetchError> {
     let mut text = String::new();
-    let mut path = "/api/v1/logs".to_owned();
+    let mut path = logs::PATH.to_owned();
     for _ in 0..MAX_LOG_PAGES {
         let page: LogPage = serde_json::from_slice(client.get(endpoint, &path).await?.successful_body()?)?;
-        let oldest_us = page.now_us.saturating_sub(since.as_micros().try_into().unwrap_or(i64::MAX));
+        let oldest_us = page.now_us.saturating_sub(since.as_micros().try_into().unwrap_or(u64::MAX));
         for line in page.lines.iter().filter(|line| line.time_us >= oldest_us) {
-            let time = jiff::Timestamp::from_microsecond(line.time_us).unwrap_or_default();
+            let time = jiff::Timestamp::from_microsecond(line.time_us.cast_signed()).unwrap_or_default();
             text += &format!("{time} {}: {}\n", line.source, line.text);
         }
 
         // Stop after a page that is not full. Another query would block until the observer has a new line.
-        if page.lines.len() < LOG_PAGE_LINES {
+        if page.lines.len() < logs::MAX_PAGE_LINES {
             break;
         }
-        path = format!("/api/v1/logs?after={}", page.cursor);
+        path = format!("{}?after={}", logs::PATH, page.cursor);
     }
     Ok(text)
 }

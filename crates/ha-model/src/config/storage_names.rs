@@ -1,8 +1,8 @@
 //! The name of the storage behind a resource, independent of the resource's kind and other parameters.
 //!
-//! An [`Identity`](coordinatool_ha_api::ids::Identity) is exact: equal identities are one resource. A [`StorageName`] is
-//! broader. It links a removed definition to its replacement even if the kind has changed, or if the device
-//! is named by a plain word.
+//! An [`Identity`](coordinatool_ha_api::ids::Identity) is exact: equal identities are one resource. A
+//! [`StorageName`] is broader. It links a removed definition to its replacement even if the kind has changed,
+//! or if the device is named by a plain word.
 
 use std::collections::{BTreeMap, BTreeSet};
 

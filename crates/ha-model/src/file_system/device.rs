@@ -20,7 +20,7 @@ pub type MountOptions = BTreeMap<String, String>;
 /// Identifies a device in a job step. The step runs only if the device at `path` has this `serial`.
 #[derive(Debug, Clone, PartialEq, Eq, Serialize, Deserialize)]
 pub struct DeviceName {
-    /// See [`Device::serial`].
+    /// See `Device::serial`.
     pub serial: String,
     pub path: String,
 }

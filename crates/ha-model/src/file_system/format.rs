@@ -171,7 +171,7 @@ pub struct Content {
     pub has_unknown_data: bool,
     /// `tunefs.lustre` finds Lustre's `CONFIGS/mountdata`.
     pub has_mountdata: bool,
-    /// See [`super::device::Device::in_use`].
+    /// See `Device::in_use`.
     pub in_use: Option<String>,
     /// The device is mounted on [`Format::mountpoint`].
     pub is_mounted: bool,

@@ -6,24 +6,7 @@
 //! cl1   10 (327)
 //! ```
 
-use serde::Serialize;
-
-/// The state of an MDT's changelog.
-#[derive(Debug, Serialize)]
-pub struct Changelog {
-    /// Index of the latest record.
-    pub current_index: Option<u64>,
-    pub users: Vec<User>,
-}
-
-/// A registered consumer. The MDT keeps a record until all consumers have cleared it.
-#[derive(Debug, Serialize)]
-pub struct User {
-    pub id: String,
-    /// Index of the last record that this user has cleared.
-    pub index: u64,
-    pub idle_seconds: Option<u64>,
-}
+use coordinatool_observer_api::targets::{Changelog, ChangelogUser};
 
 /// Parses the whole file.
 pub fn parse(text: &str) -> Changelog {
@@ -35,9 +18,9 @@ pub fn parse(text: &str) -> Changelog {
     Changelog { current_index, users: text.lines().filter_map(user).collect() }
 }
 
-fn user(line: &str) -> Option<User> {
+fn user(line: &str) -> Option<ChangelogUser> {
     let mut words = line.split_ascii_whitespace();
-    Some(User {
+    Some(ChangelogUser {
         id: words.next().filter(|id| id.starts_with("cl"))?.to_owned(),
         index: words.next()?.parse().ok()?,
         idle_seconds: words.next().and_then(|idle| idle.trim_matches(['(', ')']).parse().ok()),

@@ -3,25 +3,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
-
-/// An LNet interface of this host, as reported by `lnetctl net show -v 4`.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Interface {
-    pub nid: String,
-    /// `up` or `down`.
-    pub status: String,
-    /// Messages sent.
-    pub send_count: Option<u64>,
-    /// Messages received.
-    pub recv_count: Option<u64>,
-    /// Messages dropped.
-    pub drop_count: Option<u64>,
-    /// Failed sends: the sum of the error counters under `health stats`.
-    pub error_count: Option<u64>,
-    /// LNet health value; 1000 means fully healthy.
-    pub health: Option<u64>,
-}
+use coordinatool_observer_api::network::{Interface, Route};
 
 /// Parses the output of `lnetctl net show -v 4`.
 pub fn interfaces(text: &str) -> Vec<Interface> {
@@ -34,39 +16,10 @@ pub fn interfaces(text: &str) -> Vec<Interface> {
         if name == "nid" {
             interfaces.push(Interface { nid: value.to_owned(), ..Interface::default() });
         } else if let Some(interface) = interfaces.last_mut() {
-            interface.set_field(name, value);
+            set_field(interface, name, value);
         }
     }
     interfaces
-}
-
-impl Interface {
-    fn set_field(&mut self, name: &str, value: &str) {
-        let number = value.parse::<u64>().ok();
-        match name {
-            "status" => value.clone_into(&mut self.status),
-            "send_count" => self.send_count = number,
-            "recv_count" => self.recv_count = number,
-            "drop_count" => self.drop_count = number,
-            "health value" => self.health = number,
-            "interrupts" | "dropped" | "aborted" | "no route" | "timeouts" | "error" => {
-                if let Some(errors) = number {
-                    self.error_count = Some(self.error_count.unwrap_or(0).saturating_add(errors));
-                }
-            }
-            _ => {}
-        }
-    }
-}
-
-/// A route of this host to another LNet network.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Route {
-    pub net: String,
-    /// The NID of the router.
-    pub gateway: String,
-    /// `up` or `down`.
-    pub state: String,
 }
 
 /// Parses the output of `lnetctl route show -v` (`lustre_lnet_show_route`,
@@ -103,6 +56,23 @@ pub fn tcp_segments(snmp: &str) -> Option<[u64; 2]> {
     let names = lines.next()?.split_ascii_whitespace();
     let counters: BTreeMap<_, _> = names.zip(lines.next()?.split_ascii_whitespace()).collect();
     Some([counters.get("OutSegs")?.parse().ok()?, counters.get("RetransSegs")?.parse().ok()?])
+}
+
+fn set_field(interface: &mut Interface, name: &str, value: &str) {
+    let number = value.parse::<u64>().ok();
+    match name {
+        "status" => value.clone_into(&mut interface.status),
+        "send_count" => interface.send_count = number,
+        "recv_count" => interface.recv_count = number,
+        "drop_count" => interface.drop_count = number,
+        "health value" => interface.health = number,
+        "interrupts" | "dropped" | "aborted" | "no route" | "timeouts" | "error" => {
+            if let Some(errors) = number {
+                interface.error_count = Some(interface.error_count.unwrap_or(0).saturating_add(errors));
+            }
+        }
+        _ => {}
+    }
 }
 
 #[cfg(test)]

@@ -1,7 +1,7 @@
 //! Parses `recovery_status`, the progress of client recovery on a target (`lprocfs_recovery_status_seq_show`,
 //! lustre/obdclass/lprocfs_status_server.c).
 
-use serde::Serialize;
+use coordinatool_observer_api::targets::Recovery;
 
 use crate::metrics::{Family, Metrics};
 
@@ -23,117 +23,80 @@ static EVICTED: Family =
 static TOTAL: Family =
     Family::gauge("recovery_status_total_clients", "Clients that were connected before recovery started");
 
-/// The recovery status of a target. Lustre prints different fields in each state, so most are optional.
-#[derive(Debug, Clone, Default, PartialEq, Eq, Serialize)]
-pub struct Recovery {
-    /// `INACTIVE`, `WAITING`, `WAITING_FOR_CLIENTS`, `RECOVERING` or `COMPLETE`.
-    pub status: String,
-    /// The Unix time at which the first client reconnected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub started_at: Option<u64>,
-    /// Duration of the completed recovery, in seconds.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub duration: Option<u64>,
-    /// Seconds until recovery times out.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub time_remaining: Option<u64>,
-    /// Clients that have reconnected.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub connected_clients: Option<u64>,
-    /// Clients that have completed recovery.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub completed_clients: Option<u64>,
-    /// Clients that were evicted.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub evicted_clients: Option<u64>,
-    /// Clients that were connected before recovery started.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub total_clients: Option<u64>,
-    /// The indexes of the MDTs whose update logs this MDT still needs, such as `0002`. They can include its
-    /// own (`lod_show_update_logs_retrievers`, lustre/lod/lod_dev.c).
-    #[serde(skip_serializing_if = "Vec::is_empty")]
-    pub awaited_mdts: Vec<String>,
-    /// Seconds for which the MDT has waited for `awaited_mdts`.
-    #[serde(skip_serializing_if = "Option::is_none")]
-    pub time_waited: Option<u64>,
-}
-
 fn is_mdt_index(word: &str) -> bool {
     word.len() == 4 && word.bytes().all(|byte| byte.is_ascii_hexdigit())
 }
 
-impl Recovery {
-    /// Parses the contents of a `recovery_status` file. Ignores unknown lines. A number that is missing or
-    /// invalid is `None`.
-    pub fn parse(text: &str) -> Self {
-        let mut found = Self::default();
-        for line in text.lines() {
-            let Some((name, value)) = line.split_once(':') else { continue };
-            let value = value.trim();
+/// Parses the contents of a `recovery_status` file. Ignores unknown lines. A number that is missing or
+/// invalid is `None`.
+pub fn parse(text: &str) -> Recovery {
+    let mut found = Recovery::default();
+    for line in text.lines() {
+        let Some((name, value)) = line.split_once(':') else { continue };
+        let value = value.trim();
 
-            // A count of clients can have the form `3/10`, where 10 is the total.
-            let (number, total) = value.split_once('/').unwrap_or((value, ""));
-            let number = number.trim().parse().ok();
+        // A count of clients can have the form `3/10`, where 10 is the total.
+        let (number, total) = value.split_once('/').unwrap_or((value, ""));
+        let number = number.trim().parse().ok();
 
-            match name.trim() {
-                "status" => value.clone_into(&mut found.status),
-                "recovery_start" => found.started_at = number,
-                "recovery_duration" => found.duration = number,
-                "time_remaining" => found.time_remaining = number,
-                "connected_clients" => found.connected_clients = number,
-                "completed_clients" => found.completed_clients = number,
-                "evicted_clients" => found.evicted_clients = number,
-                "time_waited" => found.time_waited = number,
-                "non-ready MDTs" => {
-                    let indexes = value.split(' ').filter(|word| is_mdt_index(word));
-                    found.awaited_mdts = indexes.map(str::to_owned).collect();
-                }
-                _ => {}
+        match name.trim() {
+            "status" => value.clone_into(&mut found.status),
+            "recovery_start" => found.started_at = number,
+            "recovery_duration" => found.duration = number,
+            "time_remaining" => found.time_remaining = number,
+            "connected_clients" => found.connected_clients = number,
+            "completed_clients" => found.completed_clients = number,
+            "evicted_clients" => found.evicted_clients = number,
+            "time_waited" => found.time_waited = number,
+            "non-ready MDTs" => {
+                let indexes = value.split(' ').filter(|word| is_mdt_index(word));
+                found.awaited_mdts = indexes.map(str::to_owned).collect();
             }
-
-            if name.ends_with("_clients") {
-                found.total_clients = total.trim().parse().ok().or(found.total_clients);
-            }
+            _ => {}
         }
-        found
-    }
 
-    /// Removes `started_at` and `time_waited` if they count from the boot of the server. Until the first
-    /// client has connected, Lustre reports the boot as the start of the wait for other MDTs.
-    pub fn without_times_since_boot(self, uptime_seconds: u64) -> Self {
-        const TOLERANCE_SECONDS: u64 = 5;
-        if self.time_waited.is_some_and(|waited| waited.abs_diff(uptime_seconds) <= TOLERANCE_SECONDS) {
-            return Self { started_at: None, time_waited: None, ..self };
-        }
-        self
-    }
-
-    /// Adds the recovery metrics of `target` to `metrics`.
-    pub fn measure(&self, component: &str, target: &str, metrics: &mut Metrics) {
-        let labels = [("kind", &*component.to_ascii_uppercase()), ("target", target)];
-        let values = [
-            (&STATUS, Some(self.code())),
-            (&DURATION, self.duration),
-            (&REMAINING, self.time_remaining),
-            (&CONNECTED, self.connected_clients),
-            (&COMPLETED, self.completed_clients),
-            (&EVICTED, self.evicted_clients),
-            // Like lustrefs-exporter, omit the total once recovery is complete.
-            (&TOTAL, self.connected_clients.and(self.total_clients)),
-        ];
-        for (family, value) in values {
-            if let Some(value) = value {
-                metrics.add(family, &labels, value);
-            }
+        if name.ends_with("_clients") {
+            found.total_clients = total.trim().parse().ok().or(found.total_clients);
         }
     }
+    found
+}
 
-    /// Returns the number that lustrefs-exporter uses for the status.
-    fn code(&self) -> u64 {
-        let known = ["COMPLETE", "INACTIVE", "WAITING", "WAITING_FOR_CLIENTS", "RECOVERING"];
-        let at = known.iter().position(|status| *status == self.status).unwrap_or(known.len());
-        at as u64
+/// Removes `started_at` and `time_waited` if they count from the boot of the server. Until the first
+/// client has connected, Lustre reports the boot as the start of the wait for other MDTs.
+pub fn without_times_since_boot(recovery: Recovery, uptime_seconds: u64) -> Recovery {
+    const TOLERANCE_SECONDS: u64 = 5;
+    if recovery.time_waited.is_some_and(|waited| waited.abs_diff(uptime_seconds) <= TOLERANCE_SECONDS) {
+        return Recovery { started_at: None, time_waited: None, ..recovery };
     }
+    recovery
+}
+
+/// Adds the recovery metrics of `target` to `metrics`.
+pub fn measure(recovery: &Recovery, component: &str, target: &str, metrics: &mut Metrics) {
+    let labels = [("kind", &*component.to_ascii_uppercase()), ("target", target)];
+    let values = [
+        (&STATUS, Some(code(recovery))),
+        (&DURATION, recovery.duration),
+        (&REMAINING, recovery.time_remaining),
+        (&CONNECTED, recovery.connected_clients),
+        (&COMPLETED, recovery.completed_clients),
+        (&EVICTED, recovery.evicted_clients),
+        // Like lustrefs-exporter, omit the total once recovery is complete.
+        (&TOTAL, recovery.connected_clients.and(recovery.total_clients)),
+    ];
+    for (family, value) in values {
+        if let Some(value) = value {
+            metrics.add(family, &labels, value);
+        }
+    }
+}
+
+/// Returns the number that lustrefs-exporter uses for the status.
+fn code(recovery: &Recovery) -> u64 {
+    let known = ["COMPLETE", "INACTIVE", "WAITING", "WAITING_FOR_CLIENTS", "RECOVERING"];
+    let at = known.iter().position(|status| *status == recovery.status).unwrap_or(known.len());
+    at as u64
 }
 
 #[cfg(test)]
@@ -143,11 +106,11 @@ mod tests {
     #[test]
     fn a_wait_for_other_mdts_counts_from_the_first_client() {
         let text = "status: WAITING\nnon-ready MDTs:  0000 000a\nrecovery_start: 17\ntime_waited: 7200\n";
-        assert_eq!(Recovery::parse(text).awaited_mdts, ["0000", "000a"]);
+        assert_eq!(parse(text).awaited_mdts, ["0000", "000a"]);
         for (uptime, waited) in [(9000, Some(7200)), (7201, None)] {
-            assert_eq!(Recovery::parse(text).without_times_since_boot(uptime).time_waited, waited);
+            assert_eq!(without_times_since_boot(parse(text), uptime).time_waited, waited);
         }
-        assert!(Recovery::parse("non-ready MDTs: unknown (not enough RAM)").awaited_mdts.is_empty());
+        assert!(parse("non-ready MDTs: unknown (not enough RAM)").awaited_mdts.is_empty());
     }
 
     #[test]
@@ -166,11 +129,11 @@ mod tests {
             started_at: Some(1_620_920_843),
             ..Recovery::default()
         };
-        assert_eq!(Recovery::parse(text), expected);
-        assert_eq!(expected.code(), 4);
-        let complete = Recovery::parse("status: COMPLETE\nrecovery_duration: 150\ncompleted_clients: 4/8\n");
-        assert_eq!((complete.code(), complete.duration, complete.total_clients), (0, Some(150), Some(8)));
-        assert_eq!(Recovery::parse("status: WAITING_FOR_CLIENTS").code(), 3);
-        assert_eq!(Recovery::parse("status: ABORTED").code(), 5);
+        assert_eq!(parse(text), expected);
+        assert_eq!(code(&expected), 4);
+        let complete = parse("status: COMPLETE\nrecovery_duration: 150\ncompleted_clients: 4/8\n");
+        assert_eq!((code(&complete), complete.duration, complete.total_clients), (0, Some(150), Some(8)));
+        assert_eq!(code(&parse("status: WAITING_FOR_CLIENTS")), 3);
+        assert_eq!(code(&parse("status: ABORTED")), 5);
     }
 }

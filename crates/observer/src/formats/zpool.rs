@@ -3,7 +3,7 @@
 
 use std::collections::HashSet;
 
-use crate::component::{Component, Health};
+use coordinatool_observer_api::storage::{Component, ComponentState};
 
 /// The names of the columns READ, WRITE and CKSUM.
 const ERROR_COUNTERS: [&str; 3] = ["read_errors", "write_errors", "checksum_errors"];
@@ -123,7 +123,7 @@ fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str])
     let remark = &rest[count_errors(&mut vdev, rest)..];
     let health = match health(state) {
         // A pool works without cache devices and spares, and ZFS reports it as healthy when they fail.
-        Health::Failed if matches!(class, Some("cache" | "spares")) => Health::Degraded,
+        ComponentState::Failed if matches!(class, Some("cache" | "spares")) => ComponentState::Degraded,
         health => health,
     };
     vdev.set_state(health, [&[state], remark].concat().join(" "));
@@ -138,8 +138,8 @@ fn vdev(pool: &str, class: Option<&str>, path: &str, state: &str, rest: &[&str])
 
 /// Marks a component as degraded, unless its state already shows a problem.
 fn degrade(component: &mut Component, problem: String) {
-    if component.state == Some(Health::Ok) {
-        component.set_state(Health::Degraded, problem);
+    if component.state == Some(ComponentState::Ok) {
+        component.set_state(ComponentState::Degraded, problem);
     }
 }
 
@@ -156,11 +156,11 @@ fn describe_errors(vdev: &Component) -> Option<String> {
 
 /// Maps a ZFS state to a health. The names are those of `zpool_state_to_name` (lib/libzfs/libzfs_pool.c),
 /// plus `AVAIL` and `INUSE` for spares.
-fn health(state: &str) -> Health {
+fn health(state: &str) -> ComponentState {
     match state {
-        "ONLINE" | "AVAIL" | "INUSE" => Health::Ok,
-        "DEGRADED" => Health::Degraded,
-        _ => Health::Failed,
+        "ONLINE" | "AVAIL" | "INUSE" => ComponentState::Ok,
+        "DEGRADED" => ComponentState::Degraded,
+        _ => ComponentState::Failed,
     }
 }
 
@@ -232,7 +232,10 @@ errors: 2 data errors, use '-v' for a list
         let status = STATUS.replace("SUSPENDED", "ONLINE");
         let found = components(&status, |_| None);
         let pool = found.iter().find(|component| component.id == "zfs:ost1").unwrap();
-        assert_eq!((pool.state, pool.statistics["data_errors"].as_u64()), (Some(Health::Degraded), Some(2)));
+        assert_eq!(
+            (pool.state, pool.statistics["data_errors"].as_u64()),
+            (Some(ComponentState::Degraded), Some(2))
+        );
     }
 
     #[test]

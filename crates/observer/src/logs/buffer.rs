@@ -3,11 +3,12 @@
 use std::collections::{BTreeMap, VecDeque};
 use std::fmt;
 
-use super::entry::{Line, Stream};
+use coordinatool_observer_api::logs::{Line, MAX_PAGE_LINES};
+
+use super::entry::Stream;
 use super::limiter::Limiter;
 
 const MAX_LINES: usize = 10_000;
-const MAX_BATCH_LINES: usize = 500;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Cursor {
@@ -85,7 +86,7 @@ impl Buffer {
         let cursor = cursor.filter(|cursor| cursor.started_us == self.end.started_us);
         let wanted = cursor.map_or(oldest, |cursor| cursor.position);
         let start = wanted.clamp(oldest, self.end.position);
-        let lines: Vec<_> = self.lines.range((start - oldest) as usize..).take(MAX_BATCH_LINES).collect();
+        let lines: Vec<_> = self.lines.range((start - oldest) as usize..).take(MAX_PAGE_LINES).collect();
         let cursor = Cursor { position: start + lines.len() as u64, ..self.end };
         Batch { lines, cursor, missed: oldest.saturating_sub(wanted) }
     }
@@ -93,8 +94,9 @@ impl Buffer {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_observer_api::logs::Severity;
+
     use super::*;
-    use crate::logs::entry::Severity;
 
     #[test]
     fn a_cursor_continues_and_reports_missed_lines() {

@@ -3,7 +3,8 @@
 
 use std::borrow::Cow;
 
-use serde::{Deserialize, Serialize};
+use coordinatool_observer_api::logs::{Line, Severity};
+use serde::Deserialize;
 
 /// Longer messages are cut. The kernel has about the same limit.
 pub const MAX_TEXT_BYTES: usize = 1024;
@@ -36,24 +37,6 @@ const KERNEL_PREFIXES: [(&str, &[&str]); 4] = [
 pub enum Stream {
     Kernel,
     Daemons,
-}
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "lowercase")]
-pub enum Severity {
-    Info,
-    Warning,
-    Error,
-}
-
-#[derive(Debug, Clone, PartialEq, Eq, Serialize)]
-pub struct Line {
-    /// Unix time in microseconds.
-    pub time_us: u64,
-    /// `lustre`, `lnet`, `storage`, `kernel`, or the name of a systemd service.
-    pub source: String,
-    pub severity: Severity,
-    pub text: String,
 }
 
 #[derive(Debug, Deserialize)]

@@ -5,7 +5,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use coordinatool_observer_api::kernel::{KernelFault, KernelFaultKind as FaultKind};
 
 /// A fault from which the kernel can recover is reported for this long after its last message.
 const REPORT_SECONDS: u64 = 300;
@@ -14,39 +14,6 @@ const MAX_NAME_BYTES: usize = 64;
 /// The priorities of syslog(3).
 const LOG_ALERT: u8 = 1;
 pub(super) const LOG_WARNING: u8 = 4;
-
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum FaultKind {
-    Lbug,
-    ZfsPanic,
-    KernelBug,
-    HardwareError,
-    Lockup,
-    OutOfMemory,
-    HungThreads,
-    NetworkAdapter,
-    /// The data of a read or write has changed between the client and the server.
-    BadChecksum,
-    DiskError,
-    LdiskfsError,
-    CatalogFull,
-    ChangelogFailed,
-    /// A target of this host has evicted a client that did not release a lock.
-    LockEviction,
-    /// A target has evicted this host.
-    Evicted,
-    /// Any other message with the priority `emerg` or `alert`.
-    Emergency,
-}
-
-impl FaultKind {
-    /// Returns whether the fault lasts until the reboot. The thread that hits such a fault never continues,
-    /// and keeps its locks (`lbug_with_loc` in libcfs, `spl_panic` in OpenZFS).
-    fn lasts_until_reboot(self) -> bool {
-        matches!(self, Self::Lbug | Self::ZfsPanic | Self::KernelBug)
-    }
-}
 
 /// The kind of fault, the start of its message, and a phrase that the message also contains. The start is
 /// checked because messages can contain names that users have chosen, such as job ids and file names.
@@ -99,7 +66,7 @@ const OTHER_MESSAGES: &[Pattern] = &[
     (FaultKind::DiskError, "", " error, dev "),
 ];
 
-#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord, Serialize)]
+#[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub(super) struct Fault {
     kind: FaultKind,
     target: Option<String>,
@@ -215,18 +182,6 @@ struct Occurrence {
 #[derive(Debug, Default)]
 pub(super) struct Faults(BTreeMap<Fault, Occurrence>);
 
-/// The JSON of a fault.
-#[derive(Debug, Serialize)]
-pub(super) struct FaultReport<'a> {
-    #[serde(flatten)]
-    fault: &'a Fault,
-    /// The time since the first message. Unlike a Unix time, it does not depend on this host's clock being
-    /// right.
-    age_seconds: u64,
-    /// The time since the last message.
-    quiet_seconds: u64,
-}
-
 impl Faults {
     pub(super) fn add(&mut self, fault: Fault, at: u64) {
         self.0.retain(|fault, occurrence| is_current(fault, *occurrence, at));
@@ -238,7 +193,7 @@ impl Faults {
 
     /// Adds a fault from an earlier part of this boot, if it is of a kind that lasts until the reboot.
     pub(super) fn add_if_permanent(&mut self, fault: Fault, at: u64) {
-        if !fault.kind.lasts_until_reboot() {
+        if !lasts_until_reboot(fault.kind) {
             return;
         }
         match self.0.get_mut(&fault) {
@@ -254,11 +209,13 @@ impl Faults {
         }
     }
 
-    pub(super) fn current(&self, now: u64) -> Vec<FaultReport<'_>> {
+    pub(super) fn current(&self, now: u64) -> Vec<KernelFault> {
         let current = self.0.iter().filter(|(fault, occurrence)| is_current(fault, **occurrence, now));
         current
-            .map(|(fault, occurrence)| FaultReport {
-                fault,
+            .map(|(fault, occurrence)| KernelFault {
+                kind: fault.kind,
+                target: fault.target.clone(),
+                device: fault.device.clone(),
                 age_seconds: now.saturating_sub(occurrence.first),
                 quiet_seconds: now.saturating_sub(occurrence.last),
             })
@@ -267,7 +224,13 @@ impl Faults {
 }
 
 fn is_current(fault: &Fault, occurrence: Occurrence, now: u64) -> bool {
-    fault.kind.lasts_until_reboot() || now.abs_diff(occurrence.last) < REPORT_SECONDS
+    lasts_until_reboot(fault.kind) || now.abs_diff(occurrence.last) < REPORT_SECONDS
+}
+
+/// Returns whether the fault lasts until the reboot. The thread that hits such a fault never continues,
+/// and keeps its locks (`lbug_with_loc` in libcfs, `spl_panic` in OpenZFS).
+fn lasts_until_reboot(kind: FaultKind) -> bool {
+    matches!(kind, FaultKind::Lbug | FaultKind::ZfsPanic | FaultKind::KernelBug)
 }
 
 #[cfg(test)]

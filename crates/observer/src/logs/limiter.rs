@@ -4,7 +4,9 @@
 
 use std::collections::HashMap;
 
-use super::entry::{Line, cut};
+use coordinatool_observer_api::logs::Line;
+
+use super::entry::cut;
 
 const WINDOW_US: u64 = 10_000_000;
 const MAX_LINES_PER_WINDOW: usize = 500;
@@ -70,8 +72,9 @@ impl Limiter {
 
 #[cfg(test)]
 mod tests {
+    use coordinatool_observer_api::logs::Severity;
+
     use super::*;
-    use crate::logs::entry::Severity;
 
     fn line(text: String) -> Line {
         Line { time_us: 5, source: "lustre".into(), severity: Severity::Error, text }

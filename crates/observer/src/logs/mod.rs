@@ -14,23 +14,22 @@ use std::collections::BTreeMap;
 use std::path::Path;
 use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
-use serde::Serialize;
+use coordinatool_observer_api::kernel::Kernel;
+use coordinatool_observer_api::logs::{Line, LogPage, MICROS_PER_SECOND};
 use serde_json::json;
 use serde_json::value::to_raw_value;
 use tokio::sync::watch;
 
 use self::buffer::Buffer;
 pub use self::buffer::Cursor;
-use self::entry::{Line, Stream};
+use self::entry::Stream;
 use self::faults::{Fault, Faults};
 use self::recurring::{MessageKind, RecurringMessages};
 use crate::reader::{Origin, ReadError, Readings};
 
-pub const PATH: &str = "/api/v1/logs";
 /// How long a request with a cursor waits for new lines. The web UI gives up after 8 s.
 const MAX_WAIT: Duration = Duration::from_secs(5);
 pub(crate) const FAULT_REPORT_PERIOD: Duration = Duration::from_secs(2);
-const MICROS_PER_SECOND: u64 = 1_000_000;
 
 /// A handle to the collected lines.
 #[derive(Debug, Clone)]
@@ -44,15 +43,6 @@ struct Collected {
     problems: BTreeMap<Stream, String>,
     /// The journal has delivered a kernel message since the observer started.
     has_kernel_log: bool,
-}
-
-#[derive(Serialize)]
-struct Response<'a> {
-    lines: Vec<&'a Line>,
-    cursor: String,
-    missed: u64,
-    now_us: u64,
-    problems: Vec<&'a String>,
 }
 
 impl Logs {
@@ -86,12 +76,12 @@ impl Logs {
         self.0.send_if_modified(|collected| collected.buffer.report_dropped(now_us()));
         let collected = self.0.borrow();
         let batch = collected.buffer.after(cursor);
-        let response = Response {
-            lines: batch.lines,
+        let response = LogPage {
+            lines: batch.lines.into_iter().cloned().collect(),
             cursor: batch.cursor.to_string(),
             missed: batch.missed,
             now_us: now_us(),
-            problems: collected.problems.values().collect(),
+            problems: collected.problems.values().cloned().collect(),
         };
         serde_json::to_string(&response).unwrap_or_default()
     }
@@ -116,9 +106,11 @@ impl Logs {
         let recurring = collected.recurring.current(now);
         match problem {
             Some(problem) if collected.has_kernel_log => {
-                json!({"faults": faults, "recurring": recurring, "unavailable": null, "problems": [problem]})
+                let mut facts = json!(Kernel { faults, recurring, unavailable: None });
+                facts["problems"] = json!([problem]);
+                facts
             }
-            _ => json!({"faults": faults, "recurring": recurring, "unavailable": problem}),
+            _ => json!(Kernel { faults, recurring, unavailable: problem.cloned() }),
         }
     }
 

@@ -4,7 +4,7 @@
 
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use coordinatool_observer_api::kernel::RecurringMessage;
 
 use super::faults::{LOG_WARNING, first_target, lustre_message};
 
@@ -77,15 +77,6 @@ impl Series {
     }
 }
 
-/// The JSON of a series of repeated messages. The times are relative to now, as they are in the JSON of a
-/// fault.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-pub(super) struct SeriesReport<'a> {
-    target: Option<&'a str>,
-    age_seconds: u64,
-    quiet_seconds: u64,
-}
-
 #[derive(Debug, Default)]
 pub(super) struct RecurringMessages(BTreeMap<MessageKind, Series>);
 
@@ -104,11 +95,11 @@ impl RecurringMessages {
         }
     }
 
-    pub(super) fn current(&self, now: u64) -> Vec<SeriesReport<'_>> {
+    pub(super) fn current(&self, now: u64) -> Vec<RecurringMessage> {
         let current = self.0.iter().filter(|(_, series)| series.is_notable() && !series.has_ended(now));
         current
-            .map(|(kind, series)| SeriesReport {
-                target: kind.target.as_deref(),
+            .map(|(kind, series)| RecurringMessage {
+                target: kind.target.clone(),
                 age_seconds: now.saturating_sub(series.first),
                 quiet_seconds: now.saturating_sub(series.last),
             })

@@ -9,12 +9,15 @@ use std::process::ExitStatus;
 use std::time::Duration;
 use std::{fs, io};
 
+use coordinatool_observer_api::source_name::PLUGIN_PREFIX;
+use coordinatool_observer_api::storage::ComponentList;
 use coordinatool_system::plugin::{check_permissions, is_plugin, not_started};
 use coordinatool_system::program;
 use coordinatool_system::program::{Keep, Output, RunError, Running};
 use serde_json::json;
 
 use self::output::OutputError;
+use crate::component;
 use crate::metrics::Metrics;
 use crate::sources::Reading;
 
@@ -51,7 +54,7 @@ pub enum Failure {
 
 /// Returns the source name for the plugin `name`.
 pub fn source(name: &str) -> String {
-    format!("plugin:{name}")
+    format!("{PLUGIN_PREFIX}{name}")
 }
 
 /// Returns the names of the plugins in a directory. The result is empty if the directory does not exist.
@@ -86,8 +89,8 @@ pub async fn query(path: &Path, deadline: Duration) -> Result<Reading, PluginErr
     let components = output::parse(&run(path, deadline).await?)?;
     let source = source(&path.file_name().unwrap_or_default().to_string_lossy());
     let mut metrics = Metrics::default();
-    components.iter().for_each(|component| component.measure(&source, &mut metrics));
-    Ok(Reading { facts: json!({ "components": components }), metrics })
+    components.iter().for_each(|component| component::measure(component, &source, &mut metrics));
+    Ok(Reading { facts: json!(ComponentList { components }), metrics })
 }
 
 /// Sends the request `list` to a plugin, and returns its standard output.

@@ -1,11 +1,11 @@
 //! Parses and validates a plugin's output. Inconsistent output is rejected as a whole.
 
-use std::collections::HashMap;
+use std::collections::{BTreeMap, HashMap};
 
+use coordinatool_base::wwid::plain_wwid;
+use coordinatool_observer_api::storage::Component;
 use serde::Deserialize;
-use serde_json::Value;
-
-use crate::component::{Component, plain_wwid};
+use serde_json::{Number, Value};
 
 /// Maximum number of components in one output.
 const MAX_COMPONENTS: usize = 20_000;
@@ -59,7 +59,27 @@ fn shortened(text: &str) -> String {
 #[derive(Deserialize)]
 #[serde(expecting = "an object with `components`")]
 struct PluginOutput {
-    components: Vec<Component>,
+    components: Vec<ListedComponent>,
+}
+
+/// A component in a plugin's output. It is read more strictly than a [`Component`] from an observer: `id` and
+/// `kind` are required, and each statistic must be a number.
+#[derive(Deserialize)]
+#[serde(expecting = "an object with `id` and `kind`")]
+struct ListedComponent {
+    id: String,
+    kind: String,
+    #[serde(default)]
+    statistics: BTreeMap<String, Number>,
+    #[serde(flatten)]
+    other_fields: Component,
+}
+
+impl From<ListedComponent> for Component {
+    fn from(ListedComponent { id, kind, statistics, other_fields }: ListedComponent) -> Self {
+        let statistics = statistics.into_iter().map(|(name, number)| (name, number.into())).collect();
+        Self { id, kind, statistics, ..other_fields }
+    }
 }
 
 /// Parses a plugin's output and returns the components with normalized WWIDs.
@@ -69,11 +89,12 @@ struct PluginOutput {
 pub fn parse(output: &[u8]) -> Result<Vec<Component>, OutputError> {
     let output = output.strip_prefix("\u{feff}".as_bytes()).unwrap_or(output);
     // Strings that come from device firmware are not always valid UTF-8.
-    let PluginOutput { mut components } = serde_json::from_str(&String::from_utf8_lossy(output))?;
+    let PluginOutput { components } = serde_json::from_str(&String::from_utf8_lossy(output))?;
     if components.len() > MAX_COMPONENTS {
         return Err(OutputError::TooManyComponents(components.len()));
     }
 
+    let mut components: Vec<_> = components.into_iter().map(Component::from).collect();
     for (number, component) in (1..).zip(&mut components) {
         component.attributes.retain(|_, value| !value.is_null());
         if let Err(source) = check(component).and_then(|()| normalize_wwid(component)) {

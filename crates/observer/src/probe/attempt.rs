@@ -6,10 +6,10 @@ use std::os::unix::fs::FileExt;
 use std::path::{Path, PathBuf};
 use std::time::Instant;
 
+use coordinatool_observer_api::probe::{ProbeStep, ProbeTiming};
 use parking_lot::Mutex;
 use rustix::fs::{AtFlags, FileType, Mode, OFlags};
 use rustix::io::Errno;
-use serde::Serialize;
 
 use super::directory::{self, Hazard};
 use super::targets::{Target, TargetKind};
@@ -26,56 +26,27 @@ const TEMPORARY_FILE: &str = "temporary";
 /// could exceed `TasksMax` of the systemd unit.
 static CREATION: Mutex<()> = Mutex::new(());
 
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(super) enum Step {
-    /// Sends `statfs`. The target replies from memory, so this tests the network and the service threads.
-    Request,
-    /// Opens or closes the probe's file. This needs an MDT, so a failure here is no evidence against an OST.
-    Open,
-    /// Creates the probe's file. A failure here usually means that the directory is not set up correctly.
-    Create,
-    /// Writes to the target, and waits until the change is on its disks. On an OST, it also reads the data.
-    Write,
-}
-
-impl Step {
-    /// Returns whether a failure of this step is evidence against the probed target itself.
-    pub(super) fn tests_target(self) -> bool {
-        matches!(self, Self::Request | Self::Write)
-    }
-}
-
 /// Lets another thread see where an attempt hangs, and since when.
 #[derive(Debug)]
-pub(super) struct CurrentStep(Mutex<(Step, Instant)>);
+pub(super) struct CurrentStep(Mutex<(ProbeStep, Instant)>);
 
 impl CurrentStep {
     pub(super) fn new() -> Self {
-        Self(Mutex::new((Step::Request, Instant::now())))
+        Self(Mutex::new((ProbeStep::Request, Instant::now())))
     }
 
-    pub(super) fn begin(&self, step: Step) {
+    pub(super) fn begin(&self, step: ProbeStep) {
         *self.0.lock() = (step, Instant::now());
     }
 
     /// Returns the step and its start.
-    pub(super) fn get(&self) -> (Step, Instant) {
+    pub(super) fn get(&self) -> (ProbeStep, Instant) {
         *self.0.lock()
     }
 
     fn elapsed_seconds(&self) -> f64 {
         self.get().1.elapsed().as_secs_f64()
     }
-}
-
-/// The durations of a successful attempt.
-#[derive(Debug, Clone, Copy, Default, Serialize)]
-pub(super) struct Timing {
-    pub request_seconds: f64,
-    /// The time to open and to close the probe's file, without the time to create it.
-    pub open_seconds: f64,
-    pub write_seconds: f64,
 }
 
 #[derive(Debug, thiserror::Error)]
@@ -98,18 +69,18 @@ pub(super) enum AttemptError {
 }
 
 /// Probes a target. `step` always has the step in progress, and after an error the one that failed.
-pub(super) fn run(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
+pub(super) fn run(target: &Target, step: &CurrentStep) -> Result<ProbeTiming, AttemptError> {
     let result = run_steps(target, step);
     // A wrong setup of the probe's directory is no evidence against the target, so it counts as a failure of
     // `Step::Create`, whichever step has found it.
     if matches!(result, Err(AttemptError::Refused { .. } | AttemptError::Directory { .. })) {
-        step.begin(Step::Create);
+        step.begin(ProbeStep::Create);
     }
     result
 }
 
-fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
-    step.begin(Step::Request);
+fn run_steps(target: &Target, step: &CurrentStep) -> Result<ProbeTiming, AttemptError> {
+    step.begin(ProbeStep::Request);
     request_status(target)?;
     let request_seconds = step.elapsed_seconds();
 
@@ -120,7 +91,7 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
     let open_seconds = step.elapsed_seconds();
 
     // `check_entry` counts as part of the write step, because `fstat` asks a file's OST for the size.
-    step.begin(Step::Write);
+    step.begin(ProbeStep::Write);
     directory::check_entry(&file.metadata()?).map_err(|hazard| hazard.at(&path))?;
     match target.kind {
         TargetKind::Mdt => create_and_delete(&file)?,
@@ -128,9 +99,9 @@ fn run_steps(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError
     }
     let write_seconds = step.elapsed_seconds();
 
-    step.begin(Step::Open);
+    step.begin(ProbeStep::Open);
     drop(file);
-    Ok(Timing { request_seconds, open_seconds: open_seconds + step.elapsed_seconds(), write_seconds })
+    Ok(ProbeTiming { request_seconds, open_seconds: open_seconds + step.elapsed_seconds(), write_seconds })
 }
 
 fn request_status(target: &Target) -> Result<(), AttemptError> {
@@ -143,15 +114,16 @@ fn request_status(target: &Target) -> Result<(), AttemptError> {
     }
 }
 
-/// Opens the probe's directory on an MDT, or its file on an OST. After a success, `step` is [`Step::Open`].
+/// Opens the probe's directory on an MDT, or its file on an OST. After a success, `step` is
+/// [`ProbeStep::Open`].
 fn open_or_create(path: &Path, target: &Target, step: &CurrentStep) -> Result<File, AttemptError> {
-    step.begin(Step::Open);
+    step.begin(ProbeStep::Open);
     let parent = directory::open_or_create(&target.directory)?;
     let file = match open(&parent, target) {
         Err(Errno::NOENT) => {
-            step.begin(Step::Create);
+            step.begin(ProbeStep::Create);
             create(path, target)?;
-            step.begin(Step::Open);
+            step.begin(ProbeStep::Open);
             open(&parent, target)
         }
         result => result,
@@ -161,7 +133,7 @@ fn open_or_create(path: &Path, target: &Target, step: &CurrentStep) -> Result<Fi
     // When an administrator empties an OST, the probe's file is migrated too. Delete such a file, because the
     // probe would otherwise test the wrong OST.
     if target.kind == TargetKind::Ost && ost_of(&file).is_some_and(|index| index != target.index) {
-        step.begin(Step::Create);
+        step.begin(ProbeStep::Create);
         rustix::fs::unlinkat(&parent, &target.name, AtFlags::empty()).map_err(io::Error::from)?;
         return Err(AttemptError::Migrated);
     }
@@ -295,11 +267,11 @@ mod tests {
 
         for (status_file, directory, name, failed_step) in [
             ("status", "", "directory", None),
-            ("missing", "", "directory", Some(Step::Request)),
-            ("status", "", &too_long, Some(Step::Open)),
-            ("status", "", "link", Some(Step::Create)),
-            ("status", "link", "inner", Some(Step::Create)),
-            ("status", "missing/host", "directory", Some(Step::Create)),
+            ("missing", "", "directory", Some(ProbeStep::Request)),
+            ("status", "", &too_long, Some(ProbeStep::Open)),
+            ("status", "", "link", Some(ProbeStep::Create)),
+            ("status", "link", "inner", Some(ProbeStep::Create)),
+            ("status", "missing/host", "directory", Some(ProbeStep::Create)),
         ] {
             let target = Target {
                 name: name.to_owned(),

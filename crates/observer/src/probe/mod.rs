@@ -14,17 +14,18 @@ use std::path::Path;
 use std::time::{Duration, Instant};
 
 use coordinatool_base::error::Result;
+use coordinatool_observer_api::probe::{Probe, ProbeResult};
+use coordinatool_observer_api::source_name;
 use serde_json::json;
 use tokio::io::{AsyncBufReadExt, BufReader};
 use tokio::process::Child;
 
-use self::schedule::{Schedule, TargetReport};
+use self::schedule::Schedule;
 use crate::metrics::{Family, Metrics};
 use crate::options::Options;
 use crate::parameters::Parameters;
 use crate::reader::{self, Origin, ReadError, Readings};
 
-pub(crate) const SOURCE: &str = "probe";
 /// The pause between the end of one attempt on a target and the start of the next.
 pub(crate) const PERIOD: Duration = Duration::from_secs(10);
 
@@ -87,7 +88,7 @@ async fn follow(mut child: Child, readings: &Readings) -> ReadError {
 /// # Errors
 /// Fails if the probe process of a previous observer still exists, or when standard output is closed.
 pub fn run(options: &Options) -> Result {
-    let _lock = reader::become_reader(SOURCE, options.run_dir.as_deref())?;
+    let _lock = reader::become_reader(source_name::PROBE, options.run_dir.as_deref())?;
     let mut schedule = Schedule::new(period(options), Duration::from_secs(options.deadline), attempt::run);
     loop {
         // File systems can be mounted, and targets added, at any time.
@@ -97,13 +98,14 @@ pub fn run(options: &Options) -> Result {
 
         schedule.run_until(Instant::now() + period(options) / 2);
 
-        let reports = schedule.reports();
-        let facts = json!({ "targets": reports, "problems": parameters.problems() });
-        writeln!(io::stdout(), "{}", json!([facts, metrics(&reports).text()]))?;
+        let probe = Probe { targets: schedule.reports() };
+        let mut facts = json!(probe);
+        facts["problems"] = parameters.problems().into();
+        writeln!(io::stdout(), "{}", json!([facts, metrics(&probe.targets).text()]))?;
     }
 }
 
-fn metrics(reports: &[TargetReport]) -> Metrics {
+fn metrics(reports: &[ProbeResult]) -> Metrics {
     let mut metrics = Metrics::default();
     for report in reports {
         let target = ("target", report.target.as_str());

@@ -5,51 +5,24 @@ use std::sync::Arc;
 use std::sync::mpsc::{Receiver, Sender, channel};
 use std::time::{Duration, Instant};
 
-use serde::Serialize;
+use coordinatool_observer_api::probe::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
 
-use super::attempt::{AttemptError, CurrentStep, Step, Timing};
+use super::attempt::{AttemptError, CurrentStep};
 use super::targets::Target;
 
 /// Half of `TasksMax` in the systemd unit, so that hung attempts leave room for the other sources.
 const MAX_THREADS: usize = 32;
 
-type Attempt = fn(&Target, &CurrentStep) -> Result<Timing, AttemptError>;
+type Attempt = fn(&Target, &CurrentStep) -> Result<ProbeTiming, AttemptError>;
 /// The name of a target, and the result of an attempt on it.
-type Completion = (String, Result<Timing, AttemptError>);
-
-/// The JSON of one target. Until the first attempt has ended, it has neither `timing` nor `failure`.
-#[derive(Debug, Serialize)]
-pub(super) struct TargetReport {
-    pub target: String,
-    /// The number of completed attempts, which tells a new result from a repeated one.
-    attempts: u64,
-    /// The time since the last attempt ended.
-    age_seconds: Option<u64>,
-    pub timing: Option<Timing>,
-    pub failure: Option<Failure>,
-}
-
-#[derive(Debug, Clone, Serialize)]
-pub(super) struct Failure {
-    step: Step,
-    error: String,
-    /// How long the target has been failing: from the start of the first attempt in the current run of
-    /// failures, to the latest evidence of failure.
-    lasted_seconds: u64,
-}
-
-impl Failure {
-    fn new(step: Step, error: String, since: Instant) -> Self {
-        Self { step, error, lasted_seconds: since.elapsed().as_secs() }
-    }
-}
+type Completion = (String, Result<ProbeTiming, AttemptError>);
 
 #[derive(Default)]
 struct Progress {
     running: Option<Arc<CurrentStep>>,
     attempts: u64,
     ended: Option<Instant>,
-    last_result: Option<Result<Timing, Failure>>,
+    last_result: Option<Result<ProbeTiming, ProbeFailure>>,
     /// The start of the first of the consecutive failures that end with `last_result`.
     failing_since: Option<Instant>,
 }
@@ -132,14 +105,14 @@ impl Schedule {
         thread.ok().map(|_| running)
     }
 
-    pub(super) fn reports(&self) -> Vec<TargetReport> {
+    pub(super) fn reports(&self) -> Vec<ProbeResult> {
         let report = |target: &Target| Some(self.progress.get(&target.name)?.report(target, self.time_limit));
         self.targets.iter().filter_map(report).collect()
     }
 }
 
 impl Progress {
-    fn complete(&mut self, result: Result<Timing, AttemptError>) {
+    fn complete(&mut self, result: Result<ProbeTiming, AttemptError>) {
         let Some(running) = self.running.take() else { return };
         self.attempts += 1;
         self.ended = Some(Instant::now());
@@ -147,13 +120,13 @@ impl Progress {
         let (step, began) = running.get();
         let since = self.start_of_failures(step, began);
         self.failing_since = Some(since);
-        self.last_result = Some(result.map_err(|error| Failure::new(step, error.to_string(), since)));
+        self.last_result = Some(result.map_err(|error| failure_since(step, error.to_string(), since)));
     }
 
     /// Returns the time since which the target has been failing, assuming that `step`, which started at
     /// `began`, fails. Earlier failures count only if they are of the same kind. For example, a wait for an
     /// MDT does not count against an OST.
-    fn start_of_failures(&self, step: Step, began: Instant) -> Instant {
+    fn start_of_failures(&self, step: ProbeStep, began: Instant) -> Instant {
         match (&self.last_result, self.failing_since) {
             (Some(Err(last)), Some(since)) if last.step.tests_target() == step.tests_target() => since,
             _ => began,
@@ -161,15 +134,15 @@ impl Progress {
     }
 
     /// A step that has exceeded the time limit counts as failed while it is still running.
-    fn report(&self, target: &Target, time_limit: Duration) -> TargetReport {
+    fn report(&self, target: &Target, time_limit: Duration) -> ProbeResult {
         let result = match self.running.as_ref().map(|running| running.get()) {
             Some((step, began)) if began.elapsed() >= time_limit => {
                 let error = format!("no response for {} s", began.elapsed().as_secs());
-                Some(Err(Failure::new(step, error, self.start_of_failures(step, began))))
+                Some(Err(failure_since(step, error, self.start_of_failures(step, began))))
             }
             _ => self.last_result.clone(),
         };
-        TargetReport {
+        ProbeResult {
             target: target.name.clone(),
             attempts: self.attempts,
             age_seconds: self.ended.map(|ended| ended.elapsed().as_secs()),
@@ -179,17 +152,21 @@ impl Progress {
     }
 }
 
+fn failure_since(step: ProbeStep, error: String, since: Instant) -> ProbeFailure {
+    ProbeFailure { step, error, lasted_seconds: since.elapsed().as_secs() }
+}
+
 #[cfg(test)]
 mod tests {
     use super::super::targets::TargetKind;
     use super::*;
 
-    fn attempt(target: &Target, step: &CurrentStep) -> Result<Timing, AttemptError> {
+    fn attempt(target: &Target, step: &CurrentStep) -> Result<ProbeTiming, AttemptError> {
         match target.index {
-            0 => Ok(Timing::default()),
+            0 => Ok(ProbeTiming::default()),
             1 => Err(AttemptError::NotConnected),
             _ => loop {
-                step.begin(Step::Write);
+                step.begin(ProbeStep::Write);
                 std::thread::park();
             },
         }
@@ -199,10 +176,10 @@ mod tests {
     fn a_wait_for_an_mdt_does_not_count_against_an_ost() {
         let earlier = Instant::now();
         let later = earlier + Duration::from_secs(100);
-        for (last_step, expected) in [(Step::Request, earlier), (Step::Open, later)] {
-            let last_result = Some(Err(Failure::new(last_step, String::new(), earlier)));
+        for (last_step, expected) in [(ProbeStep::Request, earlier), (ProbeStep::Open, later)] {
+            let last_result = Some(Err(failure_since(last_step, String::new(), earlier)));
             let progress = Progress { last_result, failing_since: Some(earlier), ..Progress::default() };
-            assert_eq!(progress.start_of_failures(Step::Write, later), expected);
+            assert_eq!(progress.start_of_failures(ProbeStep::Write, later), expected);
         }
     }
 
@@ -223,7 +200,9 @@ mod tests {
             schedule.run_until(Instant::now() + Duration::from_millis(20));
             let reports = schedule.reports();
             let failed_steps = reports.iter().map(|report| Some(report.failure.as_ref()?.step));
-            if failed_steps.eq([Some(Step::Write), Some(Step::Request), None]) && reports[2].attempts > 2 {
+            if failed_steps.eq([Some(ProbeStep::Write), Some(ProbeStep::Request), None])
+                && reports[2].attempts > 2
+            {
                 assert_eq!(reports[0].attempts, 0);
                 break;
             }

@@ -4,9 +4,12 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
+use coordinatool_observer_api::network::ConnectionOwner;
+use coordinatool_observer_api::storage::Mount;
+
 use crate::parameters::Parameters;
-use crate::sources::connections::{self, Owner};
-use crate::sources::storage::{Mount, lustre_mounts};
+use crate::sources::connections;
+use crate::sources::storage::lustre_mounts;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum TargetKind {
@@ -52,7 +55,7 @@ pub(super) fn find<'a>(
 
     // A file system that is mounted twice has two connections to each target.
     let mut targets = BTreeMap::new();
-    for connection in connections::of(parameters, Owner::Client) {
+    for connection in connections::of(parameters, ConnectionOwner::Client) {
         if !connection.is_deactivated()
             && let Some((file_system, kind, index)) = parse_name(&connection.target)
             && let Some(directory) = directory_of_file_system.get(file_system)

@@ -1,6 +1,8 @@
 //! The counters of a job or client, and the rates between two readings of them.
 
-use serde_json::{Map, Value, json};
+use std::collections::BTreeMap;
+
+use coordinatool_observer_api::activity::{ActorTotals, RateSummary};
 
 use crate::formats::job_stats::Operation;
 
@@ -63,13 +65,13 @@ impl Counts {
         self.0[READ_BYTES].saturating_add(self.0[WRITE_BYTES])
     }
 
-    pub(crate) fn to_json(self, id: &str) -> Value {
-        json!({
-            "id": id,
-            "operations": self.operations(),
-            "read_bytes": self.0[READ_BYTES],
-            "write_bytes": self.0[WRITE_BYTES],
-        })
+    pub(crate) fn totals(self, id: &str) -> ActorTotals {
+        ActorTotals {
+            id: id.to_owned(),
+            operations: self.operations(),
+            read_bytes: self.0[READ_BYTES],
+            write_bytes: self.0[WRITE_BYTES],
+        }
     }
 }
 
@@ -91,13 +93,13 @@ impl Rates {
     }
 
     /// Returns the operations, the bytes read and the bytes written.
-    pub(crate) fn summary(&self) -> [f64; 3] {
+    pub(crate) fn summary(&self) -> RateSummary {
         [self.operations(), self.0[READ_BYTES], self.0[WRITE_BYTES]].map(rounded)
     }
 
-    pub(crate) fn by_operation(&self) -> Map<String, Value> {
+    pub(crate) fn by_operation(&self) -> BTreeMap<String, f64> {
         let used = OPERATIONS.into_iter().zip(self.0).filter(|(_, rate)| *rate > 0.0);
-        used.map(|(name, rate)| (name.to_owned(), rounded(rate).into())).collect()
+        used.map(|(name, rate)| (name.to_owned(), rounded(rate))).collect()
     }
 }
 

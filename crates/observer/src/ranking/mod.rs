@@ -16,13 +16,12 @@ use std::time::Duration;
 
 pub use baseline::Baseline;
 use baseline::TargetBaseline;
+use coordinatool_observer_api::activity::{ActorRates, CurrentRates, MAX_BUSIEST_PER_TARGET, TargetActivity};
 use counts::{Counts, Rates};
-use serde_json::{Value, json};
 use top::Sums;
 
 use crate::formats::job_id::{HostField, UserField};
 use crate::formats::job_stats::Entry;
-use crate::sources::MAX_BUSIEST_PER_TARGET;
 
 const MAX_RATES_PER_TARGET: usize = 20;
 const MAX_RATES_PER_FILE_SYSTEM: usize = 100;
@@ -66,23 +65,17 @@ struct TargetSums {
 }
 
 impl TargetSums {
-    /// Returns the JSON of a target's rates over the last `seconds`.
-    fn to_json(&self, busiest: &[(Entry, Rates)], seconds: f32) -> Value {
+    /// Returns a target's rates over the last `seconds`.
+    fn rates(&self, busiest: &[(Entry, Rates)], seconds: f32) -> CurrentRates {
         let active = busiest.iter().filter(|(_, rates)| rates.operations() > 0.0).take(MAX_RATES_PER_TARGET);
         let users = self.users.top(MAX_RATES_PER_TARGET);
-        let mut rates = json!({
-            "seconds": seconds,
-            "total": self.total.summary(),
-            "top": active.map(|(entry, rates)| row(&entry.id, rates)).collect::<Value>(),
-            "users": users.map(|(id, rates)| row(id, rates)).collect::<Value>(),
-        });
-
-        let whole_jobs: Vec<_> =
-            self.whole_jobs.top(MAX_RATES_PER_TARGET).map(|(id, rates)| row(id, rates)).collect();
-        if !whole_jobs.is_empty() {
-            rates["whole_jobs"] = whole_jobs.into();
+        CurrentRates {
+            seconds: Some(seconds.into()),
+            total: self.total.summary(),
+            top: active.map(|(entry, rates)| row(&entry.id, rates)).collect(),
+            users: users.map(|(id, rates)| row(id, rates)).collect(),
+            whole_jobs: self.whole_jobs.top(MAX_RATES_PER_TARGET).map(|(id, rates)| row(id, rates)).collect(),
         }
-        rates
     }
 }
 
@@ -94,8 +87,7 @@ pub struct RankedTarget {
     pub entry_count: usize,
     /// Whether the target has more entries than the next reading can compute rates for.
     pub exceeds_limit: bool,
-    /// The JSON of the target.
-    pub facts: Value,
+    pub facts: TargetActivity,
 }
 
 impl Ranker {
@@ -162,11 +154,15 @@ impl Ranker {
 
         // The first reading of a target has totals, but no rates.
         let busiest = candidates.take_busiest();
-        let totals = busiest.iter().map(|(entry, _)| Counts::of(&entry.operations).to_json(&entry.id));
-        let mut facts = json!({ "target": target, "busiest": totals.collect::<Value>() });
+        let totals = busiest.iter().map(|(entry, _)| Counts::of(&entry.operations).totals(&entry.id));
+        let mut facts = TargetActivity {
+            target: target.to_owned(),
+            busiest: totals.collect(),
+            ..TargetActivity::default()
+        };
         if let Some(interval) = interval {
             self.file_system.get_or_insert_default().total.add(&sums.total);
-            facts["current"] = sums.to_json(&busiest, interval.seconds);
+            facts.current = Some(sums.rates(&busiest, interval.seconds));
         }
 
         let exceeds_limit = next.is_truncated;
@@ -197,7 +193,7 @@ impl Ranker {
 
     /// Returns the JSON of the rates, summed over the targets that were ranked since the last call. Returns
     /// `None` if none of these targets has rates.
-    pub fn finish_file_system(&mut self) -> Option<Value> {
+    pub fn finish_file_system(&mut self) -> Option<CurrentRates> {
         let sums = self.file_system.take()?;
         let top = sums
             .ids
@@ -205,11 +201,12 @@ impl Ranker {
             .map(|(id, rates)| detailed_row(id, rates, self.user_field.and_then(|field| field.user(id))));
         let users =
             sums.users.top(MAX_RATES_PER_FILE_SYSTEM).map(|(id, rates)| detailed_row(id, rates, None));
-        Some(json!({
-            "total": sums.total.summary(),
-            "top": top.collect::<Value>(),
-            "users": users.collect::<Value>(),
-        }))
+        Some(CurrentRates {
+            total: sums.total.summary(),
+            top: top.collect(),
+            users: users.collect(),
+            ..CurrentRates::default()
+        })
     }
 
     /// Returns the baseline for the next reading.
@@ -218,17 +215,12 @@ impl Ranker {
     }
 }
 
-fn row(id: &str, rates: &Rates) -> Value {
-    json!({ "id": id, "rates": rates.summary() })
+fn row(id: &str, rates: &Rates) -> ActorRates {
+    ActorRates { id: id.to_owned(), rates: rates.summary(), ..ActorRates::default() }
 }
 
-fn detailed_row(id: &str, rates: &Rates, user: Option<&str>) -> Value {
-    let mut row = row(id, rates);
-    row["by_operation"] = rates.by_operation().into();
-    if let Some(user) = user {
-        row["user"] = user.into();
-    }
-    row
+fn detailed_row(id: &str, rates: &Rates, user: Option<&str>) -> ActorRates {
+    ActorRates { user: user.map(str::to_owned), by_operation: Some(rates.by_operation()), ..row(id, rates) }
 }
 
 /// The time since the previous reading of a target, and the counters at that reading.

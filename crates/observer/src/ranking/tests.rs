@@ -1,3 +1,5 @@
+use serde_json::json;
+
 use super::*;
 use crate::formats::{job_id, job_stats};
 
@@ -17,7 +19,7 @@ fn rank(ranker: &mut Ranker, seconds: u64, text: &str) -> RankedTarget {
 /// Ranks two readings that are ten seconds apart.
 fn compare(before: &str, after: &str) -> RankedTarget {
     let mut first = Ranker::new(Baseline::default(), None);
-    assert!(rank(&mut first, 100, before).facts["current"].is_null());
+    assert!(rank(&mut first, 100, before).facts.current.is_none());
     assert_eq!(first.finish_file_system(), None);
     rank(&mut Ranker::new(first.finish(), UserField::of(job_id::DEFAULT_FORMAT)), 110, after)
 }
@@ -39,7 +41,11 @@ fn rates_have_no_false_spikes() {
         ("same id twice", plain(10) + &plain(900), plain(30) + &plain(930), Some(5.0)),
         ("one of the two expired", timed(10, 1, 1) + &timed(900, 2, 700), timed(950, 2, 710), Some(5.0)),
     ] {
-        assert_eq!(compare(&before, &after).facts["current"]["top"][0]["rates"][0].as_f64(), rate, "{case}");
+        assert_eq!(
+            json!(compare(&before, &after).facts)["current"]["top"][0]["rates"][0].as_f64(),
+            rate,
+            "{case}"
+        );
     }
 }
 
@@ -75,7 +81,7 @@ fn entries_beyond_the_limit_are_reported_and_have_no_rate() {
     let mut first = Ranker { free_baseline_bytes: 1, ..Ranker::new(Baseline::default(), None) };
     assert!(rank(&mut first, 100, &(job("a", 10, 0) + &job("b", 900, 0))).exceeds_limit);
     let ranked = rank(&mut Ranker::new(first.finish(), None), 110, &(job("a", 20, 0) + &job("b", 900, 0)));
-    assert_eq!(ranked.facts["current"]["top"], json!([{"id": "a", "rates": [1.0, 0.0, 0.0]}]));
+    assert_eq!(json!(ranked.facts)["current"]["top"], json!([{"id": "a", "rates": [1.0, 0.0, 0.0]}]));
 }
 
 #[test]

@@ -3,23 +3,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_observer_api::targets::{Flags, Pools, Restriction, RestrictionReason};
 use rustix::io::Errno;
-use serde::Serialize;
 
 use crate::parameters::Parameters;
-
-/// The flags that a target reports about itself, as in `lfs df -v`. A flag is `None` if it is unreadable or
-/// this Lustre version lacks it.
-#[derive(Debug, Serialize)]
-pub(crate) struct Flags {
-    degraded: Option<bool>,
-    no_create: Option<bool>,
-    /// Set by an operator.
-    read_only: Option<bool>,
-    /// The backing file system is read-only, usually after an I/O error.
-    disk_read_only: Option<bool>,
-    flash: Option<bool>,
-}
 
 /// Reads the flags from the parameter directories of a target's service and backing device.
 pub(crate) fn flags(parameters: &Parameters, service: &str, disk: &str) -> Flags {
@@ -35,32 +22,6 @@ pub(crate) fn flags(parameters: &Parameters, service: &str, disk: &str) -> Flags
     }
 }
 
-/// A target on which an MDT of this server creates no objects.
-#[derive(Debug, Serialize)]
-pub(crate) struct Restriction {
-    target: String,
-    /// The MDT's device for the target, such as `testfs0-OST0001-osc-MDT0000`.
-    osp: String,
-    reason: Reason,
-}
-
-impl Restriction {
-    /// Returns the name of the MDT that has this restriction.
-    fn mdt(&self) -> Option<String> {
-        let (file_system, _) = self.target.rsplit_once('-')?;
-        let (_, mdt) = self.osp.rsplit_once('-')?;
-        Some(format!("{file_system}-{mdt}"))
-    }
-}
-
-#[derive(Debug, Serialize)]
-#[serde(rename_all = "snake_case")]
-enum Reason {
-    Deactivated,
-    NoCreate,
-    NoSpace,
-}
-
 /// Returns the restriction of the device `osp`, if it has one.
 pub(crate) fn restriction(
     parameters: &Parameters,
@@ -71,9 +32,9 @@ pub(crate) fn restriction(
     // Only the devices for OSTs have `max_create_count` and `prealloc_status` (lustre/osp/lproc_osp.c).
     let status = || parameters.text(&format!("osp/{osp}/prealloc_status"))?.trim().parse::<i32>().ok();
     let reason = match (active, max_create_count) {
-        (Some(0), _) => Reason::Deactivated,
-        (_, Some(0)) => Reason::NoCreate,
-        (_, Some(_)) if status() == Some(-Errno::NOSPC.raw_os_error()) => Reason::NoSpace,
+        (Some(0), _) => RestrictionReason::Deactivated,
+        (_, Some(0)) => RestrictionReason::NoCreate,
+        (_, Some(_)) if status() == Some(-Errno::NOSPC.raw_os_error()) => RestrictionReason::NoSpace,
         _ => return None,
     };
     Some(Restriction { target: osp.rsplitn(3, '-').nth(2)?.to_owned(), osp: osp.to_owned(), reason })
@@ -101,11 +62,11 @@ pub(crate) fn retain_of_running_mdts(parameters: &Parameters, restrictions: &mut
         };
     }
 
-    restrictions.retain(|restriction| restriction.mdt().is_none_or(|mdt| running.contains(mdt.as_str())));
+    restrictions.retain(|restriction| mdt_of(restriction).is_none_or(|mdt| running.contains(mdt.as_str())));
 }
 
 /// Returns the OSTs of each pool that an MDT of this server knows, by `FSNAME.POOL`.
-pub(crate) fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
+pub(crate) fn pools(parameters: &Parameters) -> Pools {
     let mut pools = BTreeMap::new();
     for device in parameters.names("lod") {
         let Some((file_system, _)) = device.rsplit_once("-MDT") else { continue };
@@ -116,6 +77,13 @@ pub(crate) fn pools(parameters: &Parameters) -> BTreeMap<String, Vec<String>> {
         }
     }
     pools
+}
+
+/// Returns the name of the MDT that has this restriction.
+fn mdt_of(restriction: &Restriction) -> Option<String> {
+    let (file_system, _) = restriction.target.rsplit_once('-')?;
+    let (_, mdt) = restriction.osp.rsplit_once('-')?;
+    Some(format!("{file_system}-{mdt}"))
 }
 
 #[cfg(test)]

@@ -3,6 +3,7 @@
 use std::convert::Infallible;
 use std::time::Duration;
 
+use coordinatool_observer_api::activity::{ConnectedClients, TargetActivity};
 use serde_json::Value;
 
 use super::ranked::{self, Target};
@@ -31,7 +32,7 @@ pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &m
     })
 }
 
-/// Ranks the clients of one target, and returns the target's JSON. Only the busiest clients get metrics.
+/// Ranks the clients of one target, and returns the target's facts. Only the busiest clients get metrics.
 /// Connected clients are counted only on an MDT.
 fn read_target(
     parameters: &Parameters,
@@ -39,7 +40,7 @@ fn read_target(
     ranker: &mut Ranker,
     now: Duration,
     metrics: &mut Metrics,
-) -> Value {
+) -> TargetActivity {
     let Target { name, component, directory } = target;
     let exports = format!("{directory}/exports");
     let nids = parameters.names(&exports);
@@ -71,7 +72,7 @@ fn read_target(
         }
     }
 
-    ranked.facts["clients"] = connected.into();
+    ranked.facts.connected = Some(ConnectedClients { clients: connected });
     ranked.facts
 }
 

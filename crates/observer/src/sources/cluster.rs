@@ -1,7 +1,7 @@
 //! The `cluster` source: Pacemaker's cluster status, from `crm_mon`. The observer never changes the cluster.
 
+use coordinatool_observer_api::cluster::{Pacemaker, PacemakerHost, PacemakerResource};
 use roxmltree::{Document, Node};
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::command::{CommandError, is_installed, output_of};
@@ -10,29 +10,6 @@ use crate::parameters::Parameters;
 /// Exit codes of `crm_mon` while Pacemaker is stopped: `CRM_EX_DISCONNECT` from version 2.0 on, `ENOTCONN`
 /// before.
 const NOT_RUNNING: [i32; 2] = [102, 107];
-
-/// A Pacemaker node.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Host {
-    name: String,
-    online: bool,
-    standby: bool,
-    maintenance: bool,
-    /// The node is unresponsive but not confirmed to be down, so Pacemaker will fence it.
-    unclean: bool,
-}
-
-/// A Pacemaker resource.
-#[derive(Debug, PartialEq, Eq, Serialize)]
-struct Resource {
-    id: String,
-    agent: String,
-    role: String,
-    active: bool,
-    managed: bool,
-    failed: bool,
-    hosts: Vec<String>,
-}
 
 /// Returns the cluster status, or an empty object if Pacemaker is not installed or not running. Pacemaker
 /// often stays installed after a migration.
@@ -67,14 +44,15 @@ fn is_stopped(error: &CommandError) -> bool {
 fn parse(text: &str) -> Result<Value, roxmltree::Error> {
     // The root element is `crm_mon` (up to Pacemaker 2.0) or `pacemaker-result`. Both have the same children.
     let document = Document::parse(text)?;
-    let hosts: Vec<Host> = elements(&document, "nodes", "node").map(host).collect();
-    let resources: Vec<Resource> = elements(&document, "resources", "resource").map(resource).collect();
+    let hosts: Vec<PacemakerHost> = elements(&document, "nodes", "node").map(host).collect();
+    let resources: Vec<PacemakerResource> =
+        elements(&document, "resources", "resource").map(resource).collect();
     let mut options = elements(&document, "summary", "cluster_options");
-    Ok(json!({
-        "hosts": hosts,
-        "resources": resources,
-        "maintenance": options.any(|options| flag(options, "maintenance-mode")),
-        "failed_actions": elements(&document, "failures", "failure").count(),
+    Ok(json!(Pacemaker {
+        hosts,
+        resources,
+        maintenance: options.any(|options| flag(options, "maintenance-mode")),
+        failed_actions: elements(&document, "failures", "failure").count(),
     }))
 }
 
@@ -96,8 +74,8 @@ fn flag(node: Node<'_, '_>, name: &str) -> bool {
     node.attribute(name) == Some("true")
 }
 
-fn host(node: Node<'_, '_>) -> Host {
-    Host {
+fn host(node: Node<'_, '_>) -> PacemakerHost {
+    PacemakerHost {
         name: text(node, "name"),
         online: flag(node, "online"),
         standby: flag(node, "standby"),
@@ -106,9 +84,9 @@ fn host(node: Node<'_, '_>) -> Host {
     }
 }
 
-fn resource(node: Node<'_, '_>) -> Resource {
+fn resource(node: Node<'_, '_>) -> PacemakerResource {
     let hosts = node.children().filter(|child| child.has_tag_name("node"));
-    Resource {
+    PacemakerResource {
         id: text(node, "id"),
         agent: text(node, "resource_agent"),
         role: text(node, "role"),

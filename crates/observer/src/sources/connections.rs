@@ -1,27 +1,16 @@
 //! The connections from this host's client mounts and MDTs to targets. Reading their state sends no request.
 
-use serde::Serialize;
+use coordinatool_observer_api::network;
+use coordinatool_observer_api::network::{ConnectionOwner, DEACTIVATED};
 
 use crate::parameters::Parameters;
 
-const DEACTIVATED: &str = "DEACTIVATED";
-
-/// The local end of a connection.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize)]
-#[serde(rename_all = "snake_case")]
-pub(crate) enum Owner {
-    Client,
-    Mdt,
-}
-
-#[derive(Debug, Serialize)]
+#[derive(Debug)]
 pub(crate) struct Connection {
     pub target: String,
-    owner: Owner,
+    owner: ConnectionOwner,
     /// The parameter directory, such as `osc/testfs-OST0000-osc-ffff8f2c`.
-    #[serde(skip)]
     pub device: String,
-    /// A name from `ptlrpc_import_state_name` (lustre/include/lustre_import.h), or `DEACTIVATED`.
     state: String,
 }
 
@@ -33,28 +22,30 @@ impl Connection {
 
 /// Returns the connections that cannot carry requests. A client closes an unused connection (`IDLE`), and
 /// opens it again on demand.
-pub(crate) fn unusable(parameters: &Parameters) -> Vec<Connection> {
-    let mut connections = of(parameters, Owner::Mdt);
+pub(crate) fn unusable(parameters: &Parameters) -> Vec<network::Connection> {
+    let mut connections = of(parameters, ConnectionOwner::Mdt);
     // Leave out the deactivated connections of MDTs, because the `targets` source reports them as
     // restrictions.
     connections.retain(|connection| !connection.is_deactivated());
 
-    connections.extend(of(parameters, Owner::Client));
+    connections.extend(of(parameters, ConnectionOwner::Client));
     connections.retain(|connection| !["FULL", "IDLE"].contains(&connection.state.as_str()));
-    connections
+
+    let reported = |Connection { target, owner, state, .. }| network::Connection { target, owner, state };
+    connections.into_iter().map(reported).collect()
 }
 
-pub(crate) fn of(parameters: &Parameters, owner: Owner) -> Vec<Connection> {
+pub(crate) fn of(parameters: &Parameters, owner: ConnectionOwner) -> Vec<Connection> {
     let state_files = match owner {
-        Owner::Client => [("mdc", "mds_server_uuid"), ("osc", "ost_server_uuid")],
-        Owner::Mdt => [("osp", "mdt_server_uuid"), ("osp", "ost_server_uuid")],
+        ConnectionOwner::Client => [("mdc", "mds_server_uuid"), ("osc", "ost_server_uuid")],
+        ConnectionOwner::Mdt => [("osp", "mdt_server_uuid"), ("osp", "ost_server_uuid")],
     };
 
     let mut connections = Vec::new();
     for (directory, file) in state_files {
         for name in parameters.names(directory) {
             // Skip the connections of MDTs, which older Lustre versions also list under `osc`.
-            if owner == Owner::Client && name.contains("-osc-MDT") {
+            if owner == ConnectionOwner::Client && name.contains("-osc-MDT") {
                 continue;
             }
             let device = format!("{directory}/{name}");
@@ -84,10 +75,10 @@ mod tests {
         for (file, state, expected) in [
             ("osc/a-OST0000-osc-ff/ost_server_uuid", "FULL", None),
             ("osc/a-OST0000-osc-ff/ost_server_uuid", "IDLE", None),
-            ("osc/a-OST0000-osc-ff/ost_server_uuid", "FULL\tDEACTIVATED", Some(Owner::Client)),
-            ("mdc/a-MDT0000-mdc-ff/mds_server_uuid", "CONNECTING", Some(Owner::Client)),
+            ("osc/a-OST0000-osc-ff/ost_server_uuid", "FULL\tDEACTIVATED", Some(ConnectionOwner::Client)),
+            ("mdc/a-MDT0000-mdc-ff/mds_server_uuid", "CONNECTING", Some(ConnectionOwner::Client)),
             ("osc/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN", None),
-            ("osp/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN", Some(Owner::Mdt)),
+            ("osp/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN", Some(ConnectionOwner::Mdt)),
             ("osp/a-OST0000-osc-MDT0000/ost_server_uuid", "DISCONN\tDEACTIVATED", None),
         ] {
             let root = tempfile::tempdir().unwrap();

@@ -8,49 +8,33 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::{Path, PathBuf};
 
-use serde::Serialize;
+use coordinatool_observer_api::disks::{Disk, Disks, PoolActivity};
 use serde_json::{Value, json};
 
-use crate::formats::block_stat::{self, BlockStat};
+use crate::formats::block_stat;
 use crate::formats::txgs;
 use crate::parameters::Parameters;
-
-#[derive(Debug, Serialize)]
-struct Disk {
-    #[serde(flatten)]
-    counters: BlockStat,
-    journal_blocked: Option<bool>,
-}
-
-/// The pool of a ZFS target. Unlike `zpool`, its files in `/proc` are readable while the pool hangs.
-#[derive(Debug, Serialize)]
-struct Pool {
-    name: String,
-    /// As in `zpool list` (`spa_state_to_name`, module/zfs/spa_misc.c of OpenZFS).
-    state: Option<String>,
-    syncing_txg: Option<u64>,
-}
 
 /// Returns the JSON of this source. It has no metrics, because node_exporter exports the same counters.
 pub(crate) fn read(parameters: &Parameters, root: &Path) -> Value {
     let targets = parameters.names("osd-ldiskfs");
     let disks: BTreeMap<_, _> =
-        targets.iter().filter_map(|target| Some((target, disk(parameters, root, target)?))).collect();
+        targets.iter().filter_map(|target| Some((target.clone(), disk(parameters, root, target)?))).collect();
 
     let targets = parameters.names("osd-zfs");
     let pools: BTreeMap<_, _> =
-        targets.iter().filter_map(|target| Some((target, pool(parameters, root, target)?))).collect();
+        targets.iter().filter_map(|target| Some((target.clone(), pool(parameters, root, target)?))).collect();
     // Only `zpool` can tell which devices belong to a pool. The `storage` source has that list.
     let devices = if pools.is_empty() { BTreeMap::new() } else { used_devices(parameters, root) };
 
-    json!({ "disks": disks, "pools": pools, "devices": devices })
+    json!(Disks { disks, pools, devices })
 }
 
-fn pool(parameters: &Parameters, root: &Path, target: &str) -> Option<Pool> {
+fn pool(parameters: &Parameters, root: &Path, target: &str) -> Option<PoolActivity> {
     let dataset = parameters.text(&format!("osd-zfs/{target}/mntdev"))?;
     let name = dataset.trim().split('/').next()?;
     let directory = root.join("proc/spl/kstat/zfs").join(name);
-    Some(Pool {
+    Some(PoolActivity {
         name: name.to_owned(),
         state: text(parameters, &directory.join("state")).map(|state| state.trim().to_owned()),
         syncing_txg: text(parameters, &directory.join("txgs")).and_then(|text| txgs::syncing(&text)),
@@ -58,7 +42,7 @@ fn pool(parameters: &Parameters, root: &Path, target: &str) -> Option<Pool> {
 }
 
 /// Returns the counters of all block devices and partitions that have had I/O, by kernel name.
-fn used_devices(parameters: &Parameters, root: &Path) -> BTreeMap<String, BlockStat> {
+fn used_devices(parameters: &Parameters, root: &Path) -> BTreeMap<String, Disk> {
     let mut devices = BTreeMap::new();
     for directory in paths_in(parameters, &root.join("sys/class/block")) {
         if let Some(counters) =
@@ -85,7 +69,7 @@ fn disk(parameters: &Parameters, root: &Path, target: &str) -> Option<Disk> {
     let device = parameters.text(&format!("osd-ldiskfs/{target}/mntdev"))?;
     let name = kernel_name(parameters, root, device.trim())?;
     let stat = text(parameters, &root.join(format!("sys/class/block/{name}/stat")))?;
-    Some(Disk { counters: block_stat::parse(&stat)?, journal_blocked: is_journal_blocked(root, &name) })
+    Some(Disk { journal_blocked: is_journal_blocked(root, &name), ..block_stat::parse(&stat)? })
 }
 
 /// Returns a name such as `dm-3` for a path such as `/dev/mapper/ost0`.

@@ -4,6 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::Path;
 
+use coordinatool_observer_api::host::{Health, Host};
 use serde_json::{Value, json};
 
 use crate::formats::{nrs, stats};
@@ -84,14 +85,14 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     let health = health(parameters, metrics);
     let version = parameters.text("version").map(|text| version(&text).to_owned());
 
-    json!({
-        "version": version,
-        "health": health,
-        "queue_waits": queue_waits,
-        "rate_limited": rate_limited_services(parameters),
-        "load": proc_file(root, "loadavg").split(' ').next().and_then(|load| load.parse::<f64>().ok()),
-        "cpu_ticks": cpu_ticks(&proc_file(root, "stat")),
-        "memory_used": memory_used(&proc_file(root, "meminfo")),
+    json!(Host {
+        version,
+        health,
+        load: proc_file(root, "loadavg").split(' ').next().and_then(|load| load.parse().ok()),
+        cpu_ticks: cpu_ticks(&proc_file(root, "stat")),
+        memory_used: memory_used(&proc_file(root, "meminfo")),
+        queue_waits: queue_waits.into_iter().map(|(service, waits)| (service.to_owned(), waits)).collect(),
+        rate_limited: rate_limited_services(parameters).into_iter().map(str::to_owned).collect(),
     })
 }
 
@@ -184,7 +185,7 @@ pub(super) fn version(text: &str) -> &str {
 }
 
 /// Reads `health_check`, whose last line is `healthy`, `LBUG` or `NOT HEALTHY`.
-fn health(parameters: &Parameters, metrics: &mut Metrics) -> Option<Value> {
+fn health(parameters: &Parameters, metrics: &mut Metrics) -> Option<Health> {
     let text = parameters.text("health_check")?;
     let state = text.trim().lines().last()?.trim();
     metrics.add(&HEALTHY, &[], u64::from(state == "healthy"));
@@ -197,7 +198,10 @@ fn health(parameters: &Parameters, metrics: &mut Metrics) -> Option<Value> {
     for target in &unhealthy {
         metrics.add(&HEALTHY, &[("target", target)], 0);
     }
-    Some(json!({ "state": state, "unhealthy_targets": unhealthy }))
+    Some(Health {
+        state: state.to_owned(),
+        unhealthy_targets: unhealthy.into_iter().map(str::to_owned).collect(),
+    })
 }
 
 /// Returns the target in a line such as `device testfs0-OST0001-osd reported unhealthy`.
@@ -240,7 +244,7 @@ mod tests {
 
             let mut metrics = Metrics::default();
             let found = health(&Parameters::below(root.path()), &mut metrics);
-            assert_eq!(found, Some(json!({ "state": state, "unhealthy_targets": unhealthy })));
+            assert_eq!(json!(found), json!({ "state": state, "unhealthy_targets": unhealthy }));
             assert!(metrics.text().ends_with(series), "{sysfs}");
         }
     }

@@ -47,7 +47,7 @@ pub(crate) fn read(parameters: &Parameters, baseline: &mut Baseline, metrics: &m
         for job in &ranked.busiest {
             add(job, target.component, name, metrics);
         }
-        ranked.facts["jobs"] = ranked.entry_count.into();
+        ranked.facts.jobs = Some(ranked.entry_count as u64);
         Some(ranked.facts)
     })
 }

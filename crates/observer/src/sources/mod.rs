@@ -21,14 +21,12 @@ use std::path::Path;
 use std::time::Duration;
 
 use clap::ValueEnum;
+use coordinatool_observer_api::source_name;
 use serde_json::Value;
 
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
 use crate::ranking::Baseline;
-
-/// Number of jobs, and of clients, that are reported per target. A server can have tens of thousands.
-pub const MAX_BUSIEST_PER_TARGET: usize = 100;
 
 /// A group of data that is read by one process. A source that hangs does not delay the others.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Hash, ValueEnum)]
@@ -78,15 +76,15 @@ impl Source {
     /// Returns the name used on the command line, in the JSON and in metric labels.
     pub fn name(self) -> &'static str {
         match self {
-            Self::Host => "host",
-            Self::Targets => "targets",
-            Self::Disks => "disks",
-            Self::Clients => "clients",
-            Self::Jobs => "jobs",
-            Self::Usage => "usage",
-            Self::Network => "network",
-            Self::Storage => "storage",
-            Self::Cluster => "cluster",
+            Self::Host => source_name::HOST,
+            Self::Targets => source_name::TARGETS,
+            Self::Disks => source_name::DISKS,
+            Self::Clients => source_name::CLIENTS,
+            Self::Jobs => source_name::JOBS,
+            Self::Usage => source_name::USAGE,
+            Self::Network => source_name::NETWORK,
+            Self::Storage => source_name::STORAGE,
+            Self::Cluster => source_name::CLUSTER,
         }
     }
 

@@ -4,11 +4,12 @@
 use std::fs;
 use std::path::Path;
 
+use coordinatool_observer_api::network::{Interface, Network, Route};
 use serde_json::{Value, json};
 
 use super::command::{is_installed, output_of};
 use super::connections;
-use crate::formats::network::{Interface, Route, interfaces, numbers, routes, tcp_segments};
+use crate::formats::network::{interfaces, numbers, routes, tcp_segments};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 
@@ -45,12 +46,9 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     }
 
     add_global_metrics(parameters, metrics);
-    json!({
-        "interfaces": interfaces,
-        "routes": read_routes(parameters),
-        "disconnected": disconnected,
-        "tcp_segments": read_tcp_segments(root, &interfaces),
-    })
+    let routes = read_routes(parameters);
+    let tcp_segments = read_tcp_segments(root, &interfaces);
+    json!(Network { interfaces, routes, disconnected, tcp_segments })
 }
 
 /// The counters cover all TCP traffic of the host, so they say nothing about an LNet that does not use TCP.

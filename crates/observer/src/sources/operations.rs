@@ -1,6 +1,6 @@
 //! Operation and I/O metrics of targets, their backing devices and this host's client mounts.
 
-use serde::Serialize;
+use coordinatool_observer_api::targets::BulkIo;
 
 use crate::formats::{histogram, stats};
 use crate::metrics::{Family, Metrics};
@@ -172,36 +172,6 @@ fn start(text: &str, component: &str, target: &str, metrics: &mut Metrics) {
     }
 }
 
-/// The JSON representation of `brw_stats`. A bucket is its upper bound, its reads and its writes.
-#[derive(Debug, Default, Serialize)]
-pub(crate) struct BulkIo {
-    request_pages: Vec<[u64; 3]>,
-    disk_bytes: Vec<[u64; 3]>,
-    /// An estimate of the total time that writes have waited for the disk. The `write` time in `stats` ends
-    /// before that wait begins (`ofd_commitrw`, lustre/ofd/ofd_io.c).
-    write_wait_microseconds: u64,
-}
-
-impl BulkIo {
-    fn add(&mut self, bucket: histogram::Bucket<'_>) {
-        /// A bucket spans from half of its upper bound to its upper bound, so its middle is at 75% of the
-        /// bound. That is 750 µs for each millisecond of the bound.
-        const MIDDLE_MICROSECONDS: u64 = 750;
-        let histogram::Bucket { title, size, reads, writes } = bucket;
-        match title {
-            REQUEST_PAGES => self.request_pages.push([size, reads, writes]),
-            DISK_BYTES => self.disk_bytes.push([size, reads, writes]),
-            // Skip the first bucket, which covers 0 to 1 ms. Counting it would overstate the latency of flash
-            // devices.
-            DISK_TIME if size > 1 => {
-                let wait = writes.saturating_mul(size).saturating_mul(MIDDLE_MICROSECONDS);
-                self.write_wait_microseconds = self.write_wait_microseconds.saturating_add(wait);
-            }
-            _ => {}
-        }
-    }
-}
-
 /// Adds the bulk I/O histograms of a target's backing device (OSD).
 pub(crate) fn add_bulk_io_metrics(
     parameters: &Parameters,
@@ -215,7 +185,7 @@ pub(crate) fn add_bulk_io_metrics(
         metrics.add(&DISK_START, target, time);
     }
     for bucket in histogram::buckets(&text) {
-        bulk_io.add(bucket);
+        add_bucket(&mut bulk_io, bucket);
         let Some((_, family)) = HISTOGRAMS.iter().find(|(title, _)| *title == bucket.title) else { continue };
         let size = bucket.size.to_string();
         let [component, target] = *target;
@@ -238,5 +208,23 @@ pub(crate) fn add_client_mount_metrics(parameters: &Parameters, metrics: &mut Me
             let labels = [("operation", operation.name), ("target", &*name)];
             metrics.add(&MOUNT_OPERATIONS, &labels, operation.samples);
         }
+    }
+}
+
+fn add_bucket(bulk_io: &mut BulkIo, bucket: histogram::Bucket<'_>) {
+    /// A bucket spans from half of its upper bound to its upper bound, so its middle is at 75% of the
+    /// bound. That is 750 µs for each millisecond of the bound.
+    const MIDDLE_MICROSECONDS: u64 = 750;
+    let histogram::Bucket { title, size, reads, writes } = bucket;
+    match title {
+        REQUEST_PAGES => bulk_io.request_pages.push([size, reads, writes]),
+        DISK_BYTES => bulk_io.disk_bytes.push([size, reads, writes]),
+        // Skip the first bucket, which covers 0 to 1 ms. Counting it would overstate the latency of flash
+        // devices.
+        DISK_TIME if size > 1 => {
+            let wait = writes.saturating_mul(size).saturating_mul(MIDDLE_MICROSECONDS);
+            bulk_io.write_wait_microseconds = bulk_io.write_wait_microseconds.saturating_add(wait);
+        }
+        _ => {}
     }
 }

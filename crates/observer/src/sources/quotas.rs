@@ -3,7 +3,8 @@
 use std::cmp::Reverse;
 use std::collections::BTreeMap;
 
-use serde::Serialize;
+use coordinatool_observer_api::quotas;
+use coordinatool_observer_api::quotas::{PoolTable, QuotaId, QuotaTable};
 use serde_json::{Value, json};
 
 use crate::formats::quota::records;
@@ -34,31 +35,7 @@ struct Table {
     space_limits: Option<Limits>,
     file_limits: Option<Limits>,
     /// The OST pools that have a limit.
-    pools: Vec<Pool>,
-}
-
-/// The space limits of an OST pool. The quota master does not have the usage in a pool.
-#[derive(Debug, Serialize)]
-struct Pool {
-    name: String,
-    limits: Limits,
-    /// The KiB that the quota master has granted to the pool's OSTs, by id.
-    granted: Vec<(u64, u64)>,
-}
-
-impl Pool {
-    /// Parses a pool's `glb-*` file. Returns `None` if the file sets no limit. A file without limits can
-    /// still have records, because every pool has a record for each id that writes to its OSTs
-    /// (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
-    fn parse(name: &str, text: &str) -> Option<Self> {
-        let limits = records(text, LIMIT_FIELDS);
-        if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {
-            return None;
-        }
-
-        let granted = records(text, ["granted"]).into_iter().map(|(id, [kilobytes])| (id, kilobytes));
-        Some(Self { name: name.to_owned(), limits, granted: granted.collect() })
-    }
+    pools: Vec<PoolTable>,
 }
 
 /// Each id with its soft limit, its hard limit and Lustre's `time` field.
@@ -133,7 +110,7 @@ impl Quotas {
                     *files = inodes;
                 }
             }
-            Some(("dt", pool)) => table.pools.extend(Pool::parse(pool, text)),
+            Some(("dt", pool)) => table.pools.extend(parse_pool(pool, text)),
             _ => {}
         }
     }
@@ -146,23 +123,44 @@ impl Quotas {
             usage.truncate(MAX_IDS);
             let granted: Vec<_> =
                 table.granted.into_iter().filter(|(_, granted)| *granted != [0, 0]).collect();
-            json!({
-                "file_system": file_system,
-                "kind": kind,
-                "targets": table.targets,
-                "usage": usage,
-                "truncated": truncated,
-                "is_usage_unavailable": table.is_usage_unavailable,
-                "granted": granted,
-                "is_space_enforced": table.is_space_enforced,
-                "are_files_enforced": table.are_files_enforced,
-                "space_limits": table.space_limits,
-                "file_limits": table.file_limits,
-                "pools": table.pools,
-            })
+            QuotaTable {
+                file_system,
+                kind: kind.to_owned(),
+                targets: table.targets,
+                usage: with_quota_ids(usage),
+                truncated,
+                is_usage_unavailable: table.is_usage_unavailable,
+                granted: with_quota_ids(granted),
+                is_space_enforced: table.is_space_enforced,
+                are_files_enforced: table.are_files_enforced,
+                space_limits: table.space_limits.map(with_quota_ids),
+                file_limits: table.file_limits.map(with_quota_ids),
+                pools: table.pools,
+            }
         });
-        Value::from_iter([("quotas", tables.collect::<Value>())])
+        json!(quotas::Quotas { quotas: tables.collect() })
     }
+}
+
+/// Parses a pool's `glb-*` file. Returns `None` if the file sets no limit. A file without limits can
+/// still have records, because every pool has a record for each id that writes to its OSTs
+/// (`qmt_lqe_read`, lustre/quota/qmt_entry.c).
+fn parse_pool(name: &str, text: &str) -> Option<PoolTable> {
+    let limits = records(text, LIMIT_FIELDS);
+    if limits.iter().all(|(_, [soft, hard, _])| *soft == 0 && *hard == 0) {
+        return None;
+    }
+
+    let granted = records(text, ["granted"]).into_iter().map(|(id, [kilobytes])| (id, kilobytes));
+    Some(PoolTable {
+        name: name.to_owned(),
+        limits: with_quota_ids(limits),
+        granted: with_quota_ids(granted.collect()),
+    })
+}
+
+fn with_quota_ids<T>(records: Vec<(u64, T)>) -> Vec<(QuotaId, T)> {
+    records.into_iter().map(|(id, values)| (QuotaId(id), values)).collect()
 }
 
 #[cfg(test)]

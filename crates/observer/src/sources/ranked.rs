@@ -3,7 +3,8 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use serde_json::{Map, Value, json};
+use coordinatool_observer_api::activity::{ActivityReading, TargetActivity};
+use serde_json::{Value, json};
 
 use crate::formats::job_id::{HostField, UserField};
 use crate::parameters::Parameters;
@@ -19,12 +20,12 @@ pub(crate) struct Target {
 }
 
 /// Returns the JSON of a source and updates its baseline. `read_target` is called with the time on the
-/// monotonic clock, and returns the JSON of one target.
+/// monotonic clock, and returns the facts of one target.
 pub(crate) fn read(
     parameters: &Parameters,
     baseline: &mut Baseline,
     job_id_format: Option<&str>,
-    mut read_target: impl FnMut(&Target, &mut Ranker, Duration) -> Option<Value>,
+    mut read_target: impl FnMut(&Target, &mut Ranker, Duration) -> Option<TargetActivity>,
 ) -> Value {
     let mut by_file_system = BTreeMap::<String, Vec<Target>>::new();
     for (component, subsystem) in [("mdt", "mdt"), ("ost", "obdfilter")] {
@@ -39,11 +40,11 @@ pub(crate) fn read(
     let mut ranker = Ranker::new(std::mem::take(baseline), job_id_format.and_then(UserField::of))
         .with_host_field(job_id_format.and_then(HostField::of));
     let mut targets = Vec::new();
-    let mut file_systems = Map::new();
+    let mut file_systems = BTreeMap::new();
     for (name, members) in by_file_system {
         targets.extend(members.iter().filter_map(|target| read_target(target, &mut ranker, uptime())));
         file_systems.extend(ranker.finish_file_system().map(|sums| (name, sums)));
     }
     *baseline = ranker.finish();
-    json!({ "targets": targets, "file_systems": file_systems })
+    json!(ActivityReading { targets, file_systems: Some(file_systems) })
 }

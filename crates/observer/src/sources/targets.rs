@@ -4,14 +4,14 @@ use std::collections::BTreeMap;
 use std::fs;
 use std::path::Path;
 
-use serde::Serialize;
+use coordinatool_observer_api::storage::Mount;
+use coordinatool_observer_api::targets::{Changelog, Recovery, Restriction, Target, Targets};
 use serde_json::{Value, json};
 
-use super::storage::{Mount, lustre_mounts};
+use super::storage::lustre_mounts;
 use super::{allocation, component, operations};
-use crate::formats::changelog::{self, Changelog};
-use crate::formats::recovery::Recovery;
-use crate::formats::stats;
+use crate::formats::changelog;
+use crate::formats::{recovery, stats};
 use crate::metrics::{Family, Metrics};
 use crate::parameters::Parameters;
 use crate::reader::uptime;
@@ -100,37 +100,6 @@ static CHANGELOG_USER: Family = Family::gauge(
 static CHANGELOG_IDLE: Family =
     Family::gauge("lustre_changelog_user_idle_sec", "Seconds since a changelog user last cleared records");
 
-/// The JSON representation of a target.
-#[derive(Debug, Serialize)]
-struct Target {
-    name: String,
-    /// `ost`, `mdt` or `mgt`.
-    component: &'static str,
-    /// `ldiskfs` or `zfs`.
-    backend: String,
-    /// The block device or ZFS dataset.
-    device: Option<String>,
-    mounted_on: Option<String>,
-    size_kilobytes: Option<u64>,
-    /// Includes the space that is reserved for root.
-    free_kilobytes: Option<u64>,
-    available_kilobytes: Option<u64>,
-    inodes: Option<u64>,
-    free_inodes: Option<u64>,
-    exports: Option<u64>,
-    evictions: Option<u64>,
-    /// The sample count and the sum (bytes or microseconds) of each operation, by name.
-    operations: Option<BTreeMap<String, [u64; 2]>>,
-    recovery: Option<Recovery>,
-    /// Data that clients have cached and not yet sent.
-    dirty_bytes: Option<u64>,
-    /// Writes that the target has accepted and not yet committed.
-    pending_bytes: Option<u64>,
-    flags: allocation::Flags,
-    bulk_io: Option<operations::BulkIo>,
-    changelog: Option<Changelog>,
-}
-
 /// Adds the target metrics and returns the JSON of this source.
 pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) -> Value {
     let targets = mounted_targets(parameters, root, metrics);
@@ -144,12 +113,12 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     file_systems.retain(|name| !["params", "nodemap"].contains(&name.as_str()));
 
     let pools = allocation::pools(parameters);
-    json!({
-        "targets": targets,
-        "has_mgs": parameters.names("mgs").contains("MGS"),
-        "mgs_of": file_systems,
-        "restrictions": restrictions,
-        "pools": pools,
+    json!(Targets {
+        targets,
+        has_mgs: parameters.names("mgs").contains("MGS"),
+        mgs_of: file_systems.into_iter().collect(),
+        restrictions,
+        pools,
     })
 }
 
@@ -183,7 +152,7 @@ fn add_lock_metrics(parameters: &Parameters, metrics: &mut Metrics) {
 
 /// Adds the metrics of the MDTs' connections to other targets. Returns the targets on which an MDT of this
 /// server creates no objects.
-fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<allocation::Restriction> {
+fn read_peers(parameters: &Parameters, metrics: &mut Metrics) -> Vec<Restriction> {
     let mut restrictions = Vec::new();
     for name in parameters.names("osp") {
         // A name such as testfs0-OST0001-osc-MDT0000 is an MDT's connection to an OST.
@@ -262,14 +231,14 @@ fn read_target(
 
     let recovery = read_recovery(parameters, &service);
     if let Some(recovery) = &recovery {
-        recovery.measure(component, &name, metrics);
+        recovery::measure(recovery, component, &name, metrics);
     }
 
     let device = parameters.text(&format!("{osd}/mntdev")).map(|text| text.trim().to_owned());
     let mounted_on = device.as_deref().and_then(|device| mount_point(mounts, device));
     Target {
-        component,
-        backend: backend.to_owned(),
+        component: component.to_owned(),
+        backend: Some(backend.to_owned()),
         device,
         mounted_on,
         size_kilobytes: size,
@@ -292,7 +261,7 @@ fn read_target(
 
 fn read_recovery(parameters: &Parameters, service: &str) -> Option<Recovery> {
     let text = parameters.text(&format!("{service}/recovery_status"))?;
-    Some(Recovery::parse(&text).without_times_since_boot(uptime().as_secs()))
+    Some(recovery::without_times_since_boot(recovery::parse(&text), uptime().as_secs()))
 }
 
 /// Returns `None` if a byte count is unreadable, because a sum of 0 would look like an idle target.

@@ -5,7 +5,7 @@ use std::os::unix::fs::{DirBuilderExt, symlink};
 use std::path::Path;
 use std::process::Command;
 
-use coordinatool_observer::component::Component;
+use coordinatool_observer_api::storage::Component;
 use harness::write_program;
 
 /// The root directory of a mock server. Its `bin` directory comes first in `PATH`.

@@ -23,7 +23,7 @@ const FILE_PREFIX: &str = ".coordinatool-purged.";
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
 pub struct QuarantineBatch {
     pub state: BatchState,
-    /// The [`super::PurgeState::epoch`] to which `start` refers.
+    /// The `PurgeState::epoch` to which `start` refers.
     pub epoch: u64,
     /// The start of the quarantine.
     pub start: Uptime,

@@ -26,7 +26,7 @@ pub struct Notice {
 pub struct Publication {
     /// The date in the list.
     pub due: Timestamp,
-    /// By [`super::PurgeState::uptime`], which a wrong clock cannot advance.
+    /// By `PurgeState::uptime`, which a wrong clock cannot advance.
     pub end: Uptime,
 }
 

@@ -59,7 +59,7 @@ impl Survey {
         Self { mdts, pass: None, next_pass: Mono::default() }
     }
 
-    /// Reads one page of the index. A pass ends by storing the [`Usage`], [`Report`] and [`history`].
+    /// Reads one page of the index. A pass ends by storing the `Usage`, [`Report`] and [`history`].
     pub fn step(&mut self, config: &Config, index: &dyn Index, clock: &dyn Clock) -> Result<Step> {
         let now = clock.now();
         let mut pass = match self.pass.take() {

@@ -15,6 +15,8 @@ pub(crate) mod scope;
 #[cfg(test)]
 mod tests;
 
+use coordinatool_observer_api::source_name;
+
 use crate::url::Url;
 
 /// Stands for the empty job id, which could be neither shown nor linked to.
@@ -40,7 +42,7 @@ impl ActorKind {
 
     /// Returns the observer source that reports actors of this kind.
     pub(crate) fn source(self) -> &'static str {
-        if self == Self::Client { "clients" } else { "jobs" }
+        if self == Self::Client { source_name::CLIENTS } else { source_name::JOBS }
     }
 
     pub(crate) fn actor(self, id: impl ToString) -> Actor {

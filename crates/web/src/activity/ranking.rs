@@ -3,13 +3,13 @@
 use std::collections::HashMap;
 use std::sync::Arc;
 
-use serde::Deserialize;
+use coordinatool_observer_api::activity::RateSummary;
 
 /// Number of targets that [`Details`] lists.
 const MAX_TARGETS: usize = 4;
 
-/// Amounts per second. Observers send them as an array in this order.
-#[derive(Debug, Clone, Copy, Default, PartialEq, Deserialize)]
+/// Amounts per second.
+#[derive(Debug, Clone, Copy, Default, PartialEq)]
 pub struct Rates {
     pub operations: f32,
     pub read_bytes: f32,
@@ -32,6 +32,19 @@ impl Rates {
     pub(crate) fn largest_share(self, total: Self) -> f32 {
         // `max` ignores the NaN of 0 / 0.
         (self.operations / total.operations).max(self.bytes() / total.bytes()).max(0.0)
+    }
+}
+
+impl From<RateSummary> for Rates {
+    fn from(summary: RateSummary) -> Self {
+        let [operations, read_bytes, write_bytes] = summary.map(|rate| rate as f32);
+        Self { operations, read_bytes, write_bytes }
+    }
+}
+
+impl From<Rates> for RateSummary {
+    fn from(rates: Rates) -> Self {
+        [rates.operations, rates.read_bytes, rates.write_bytes].map(f64::from)
     }
 }
 

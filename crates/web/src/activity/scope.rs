@@ -3,6 +3,8 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::ops::Range;
 
+use coordinatool_observer_api::source_name;
+
 use super::history::{ActivityHistory, Period, Place};
 use super::ranking::{Ranking, Rates, Selection};
 use super::{Actor, ActorKind};
@@ -65,10 +67,9 @@ impl<'a> ActivityScope<'a> {
             names.extend(self.site.servers.keys().map(String::as_str));
         }
         names.retain(|name| {
-            self.site
-                .servers
-                .get(*name)
-                .is_some_and(|server| !server.is_fresh("jobs") || !server.is_fresh("clients"))
+            self.site.servers.get(*name).is_some_and(|server| {
+                !server.is_fresh(source_name::JOBS) || !server.is_fresh(source_name::CLIENTS)
+            })
         });
         names
     }

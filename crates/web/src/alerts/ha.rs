@@ -7,12 +7,12 @@ use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_api::suggestion::SuggestedCommand;
+use coordinatool_observer_api::cluster::Pacemaker;
 
 use super::Severity::{self, Critical, Warning};
 use super::{Alert, AlertSubject, Fault, SuggestedAction};
 use crate::actions;
 use crate::site::manager::{self, Manager, mounts};
-use crate::site::report::Pacemaker;
 use crate::site::{ConnectionState, Site};
 use crate::time::seconds;
 

@@ -2,11 +2,13 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_observer_api::kernel::{KernelFault, KernelFaultKind as Kind};
+use coordinatool_observer_api::source_name;
+
 use super::Severity::{self, Critical, Warning};
 use super::symptoms::RECONNECT_SECONDS;
 use super::target::running_unobserved_since;
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
-use crate::site::report::{KernelFault, KernelFaultKind as Kind};
 use crate::site::target::{MountState, Target, split_name};
 use crate::site::{Server, Site};
 
@@ -16,7 +18,7 @@ const MAX_FAILOVER_SECONDS: u64 = 1800;
 /// Returns one alert per server and kind of fault.
 pub(crate) fn find(site: &Site) -> Vec<Alert> {
     let mut found = Vec::new();
-    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("kernel")) {
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh(source_name::KERNEL)) {
         let mut by_kind = BTreeMap::<Kind, Vec<&KernelFault>>::new();
         for fault in server.kernel.faults.iter().filter(|fault| is_relevant(site, name, server, fault)) {
             by_kind.entry(fault.kind).or_default().push(fault);
@@ -40,7 +42,7 @@ fn is_relevant(site: &Site, name: &str, server: &Server, fault: &KernelFault) ->
         Kind::DiskError => !targets_of(site, name, fault).is_empty(),
         // Ignore hung threads on a client. They hang because of a target, which has its own alert.
         Kind::HungThreads => {
-            let logged_at = server.read_at("kernel").saturating_sub(fault.quiet_seconds);
+            let logged_at = server.read_at(source_name::KERNEL).saturating_sub(fault.quiet_seconds);
             // Ignore hung threads during a failover, when an MDT's threads wait for the OST or MDT that is
             // failing over.
             !server.targets.is_empty()
@@ -116,7 +118,7 @@ fn kernel_alert(site: &Site, name: &str, server: &Server, kind: Kind, faults: &[
     let file_systems = targets.iter().filter_map(|target| Some(split_name(target)?.1));
     AlertSubject::server(name)
         .alert(alert_kind, severity, rule, text)
-        .with_since(server.read_at("kernel").saturating_sub(age))
+        .with_since(server.read_at(source_name::KERNEL).saturating_sub(age))
         .with_advice(format!("{advice} To read the messages, run on {hosts}:"))
         .with_command("journalctl -k -p warning")
         .with_file_systems(file_systems)

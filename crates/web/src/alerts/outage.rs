@@ -2,12 +2,13 @@
 //! respond.
 
 use coordinatool_ha_api::status::{AlertKind, HostState};
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::targets::Recovery;
 
 use super::Severity::{Critical, Warning};
 use super::target::awaits_start;
 use super::{Alert, AlertSubject, Fault, Step, abbreviated_list, ha, recovery};
 use crate::site::outage::{Fencing, Outage, OutageEvidence, Placement};
-use crate::site::report::Recovery;
 use crate::site::target::Target;
 use crate::site::{Server, Site};
 use crate::time::time_of_day;
@@ -170,7 +171,7 @@ fn targets_without_data<'a>(site: &'a Site, name: &str, server: &Server) -> Vec<
 }
 
 fn does_a_probe_fail(site: &Site, target: &str) -> bool {
-    let clients = site.servers.values().filter(|client| client.is_fresh("probe"));
+    let clients = site.servers.values().filter(|client| client.is_fresh(source_name::PROBE));
     clients.filter_map(|client| client.probe.result_of(target)).any(|result| result.failure.is_some())
 }
 

@@ -1,9 +1,10 @@
 //! The alert for a target in recovery. Two states of a recovery have no timeout
 //! (`target_recovery_overseer`, lustre/ldlm/ldlm_lib.c), and need an administrator if they last.
 
+use coordinatool_observer_api::targets::Recovery;
+
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
-use crate::site::report::Recovery;
 use crate::site::target::Target;
 use crate::time::span;
 

@@ -3,6 +3,7 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_observer_api::source_name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
@@ -31,7 +32,7 @@ pub(crate) fn find(site: &Site, file_system: &str) -> Vec<RecurringErrors> {
 }
 
 fn of_host(site: &Site, name: &str, host: &Server, file_system: &str) -> Option<RecurringErrors> {
-    if !host.is_fresh("kernel") {
+    if !host.is_fresh(source_name::KERNEL) {
         return None;
     }
 
@@ -44,7 +45,7 @@ fn of_host(site: &Site, name: &str, host: &Server, file_system: &str) -> Option<
 
     // Every failover fills the logs with errors, so ignore the errors if the latest one was logged during a
     // failover.
-    let read_at = host.read_at("kernel");
+    let read_at = host.read_at(source_name::KERNEL);
     let quiet_seconds = messages.clone().map(|message| message.quiet_seconds).min()?;
     if was_during_failover(site, &BTreeSet::from([file_system]), read_at.saturating_sub(quiet_seconds)) {
         return None;

@@ -3,11 +3,13 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_observer_api::network::{Interface, Route};
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::storage::pool_of;
+
 use super::Severity::{Critical, Warning};
 use super::kernel::was_during_failover;
 use super::{Alert, AlertSubject, Fault, abbreviated_list, outage};
-use crate::site::report::{Interface, Route, pool_of};
-use crate::site::storage::{LINUX_SOURCE, PLUGIN_PREFIX};
 use crate::site::{ConnectionState, Server, Site};
 use crate::url::Url;
 
@@ -56,7 +58,7 @@ fn source_problems(site: &Site, about: &AlertSubject<'_>, server: &Server) -> Ve
     for (name, source) in &server.sources {
         if let Some(why) = &source.stuck {
             // `zpool status` waits while the host imports a pool, which takes half a minute after a crash.
-            if name == LINUX_SOURCE
+            if name == source_name::STORAGE
                 && was_during_failover(site, &server.file_systems().collect(), server.responded_at)
             {
                 continue;
@@ -71,7 +73,7 @@ fn source_problems(site: &Site, about: &AlertSubject<'_>, server: &Server) -> Ve
 }
 
 fn stuck_source(about: &AlertSubject<'_>, source: &str, why: &str) -> Alert {
-    if let Some(plugin) = source.strip_prefix(PLUGIN_PREFIX) {
+    if let Some(plugin) = source.strip_prefix(source_name::PLUGIN_PREFIX) {
         let advice =
             "The web UI shows the plugin's last successful result. To test the plugin, run on that server:";
         return about
@@ -105,7 +107,7 @@ fn interface_down(about: &AlertSubject<'_>, interface: &Interface) -> Alert {
 /// Returns one alert per LNet router, because many hosts use the same one.
 fn dead_routers(site: &Site) -> Vec<Alert> {
     let mut by_gateway = BTreeMap::<&str, Vec<DeadRoute<'_>>>::new();
-    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("network")) {
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh(source_name::NETWORK)) {
         let routes = &server.network.routes;
         for route in routes.iter().filter(|route| route.state == "down") {
             let has_alternative = routes.iter().any(|other| other.net == route.net && other.state == "up");
@@ -155,7 +157,7 @@ fn pool_states(server: &Server) -> BTreeMap<&str, &str> {
     let mut states: BTreeMap<_, _> =
         server.storage.pools.iter().map(|pool| (&*pool.name, &*pool.health)).collect();
     // `zpool` can hang on a suspended pool, which leaves its last result outdated.
-    if server.is_fresh("disks") {
+    if server.is_fresh(source_name::DISKS) {
         let pools = server.disks.latest.pools.values();
         let suspended = pools.filter(|pool| pool.state.as_deref() == Some("SUSPENDED"));
         states.extend(suspended.map(|pool| (&*pool.name, "SUSPENDED")));
@@ -168,7 +170,7 @@ fn pool_states(server: &Server) -> BTreeMap<&str, &str> {
 /// The advice follows `status_callback` (cmd/zpool/zpool_main.c) and `zfs_ioc_clear` (module/zfs/zfs_ioctl.c)
 /// of OpenZFS.
 fn pool_alert(about: &AlertSubject<'_>, server: &Server, pool: &str, state: &str) -> Option<Alert> {
-    let details = server.components.get(LINUX_SOURCE).and_then(|components| components.pool(pool));
+    let details = server.components.get(source_name::STORAGE).and_then(|components| components.pool(pool));
     let suspended_by = details.and_then(|pool| pool.attributes.get("suspended_by")?.as_str());
     let data_errors = details.and_then(|pool| pool.statistics.get("data_errors")?.as_u64()).unwrap_or(0);
 

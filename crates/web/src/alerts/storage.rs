@@ -2,12 +2,14 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::storage::{Component, ComponentState};
+
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
 use crate::url::Url;
 
-use crate::site::report::{Component, ComponentState};
-use crate::site::storage::{LINUX_SOURCE, Node};
+use crate::site::storage::Node;
 use crate::site::{ConnectionState, Site};
 
 /// Returns one alert per server, source, state and severity. Faults are grouped because one failed controller
@@ -40,7 +42,7 @@ fn grouped_faults(site: &Site) -> BTreeMap<FaultGroup<'_>, Vec<Node<'_>>> {
     let mut groups: BTreeMap<_, Vec<_>> = BTreeMap::new();
     for node in site.storage_faults() {
         // ZFS pools have their own alert rule.
-        let is_pool = node.source == LINUX_SOURCE && node.component().kind == "pool";
+        let is_pool = node.source == source_name::STORAGE && node.component().kind == "pool";
         if is_pool || site.servers[node.server].connection != ConnectionState::Responding {
             continue;
         }

@@ -6,6 +6,10 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_observer_api::network::ConnectionOwner;
+use coordinatool_observer_api::probe::{ProbeFailure, ProbeStep};
+use coordinatool_observer_api::source_name;
+
 use super::Severity::{self, Critical, Warning};
 use super::target::{awaits_start, running_unobserved_since};
 use super::{Alert, AlertSubject, Fault, abbreviated_list};
@@ -13,7 +17,6 @@ use crate::events::Subsystem;
 use crate::metrics::ObjectKind;
 use crate::site::health::probe::SlowProbe;
 use crate::site::interval::Period;
-use crate::site::report::{ConnectionOwner, ProbeFailure, ProbeStep};
 use crate::site::target::{MountState, Target, split_name};
 use crate::site::{LostConnection, Site};
 use crate::units::duration;
@@ -120,7 +123,7 @@ fn target_alert(target: &str, kind: Fault, severity: Severity, rule: &str, text:
 fn lost_connections(site: &Site) -> Vec<Alert> {
     let mut found = Vec::new();
     let mut symptoms = Symptoms::new();
-    for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("network")) {
+    for (name, host) in site.servers.iter().filter(|(_, host)| host.is_fresh(source_name::NETWORK)) {
         let mut lost_targets = Vec::new();
         for (target, connection) in host.lost_connections.iter() {
             // A deactivation is a setting and does not end by itself, so report it at once. Report it only
@@ -132,7 +135,7 @@ fn lost_connections(site: &Site) -> Vec<Alert> {
                 continue;
             }
 
-            let period = Period { from: connection.since, to: host.read_at("network") };
+            let period = Period { from: connection.since, to: host.read_at(source_name::NETWORK) };
             if !deserves_alert(site, target, period) {
                 continue;
             }
@@ -261,10 +264,10 @@ fn failed_probes(site: &Site) -> Vec<Alert> {
     }
 
     // Add the probes that are still failing in the latest reading.
-    for (client, host) in site.servers.iter().filter(|(_, host)| host.is_fresh("probe")) {
+    for (client, host) in site.servers.iter().filter(|(_, host)| host.is_fresh(source_name::PROBE)) {
         for result in &host.probe.targets {
             let Some(failure) = &result.failure else { continue };
-            let to = host.read_at("probe");
+            let to = host.read_at(source_name::PROBE);
             let period = Period { from: to.saturating_sub(failure.lasted_seconds), to };
             failures.push((BadStep { client, target: &result.target, step: failure.step, period }, failure));
         }

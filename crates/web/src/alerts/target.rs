@@ -3,6 +3,7 @@
 
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_api::status::{HostState, Phase};
+use coordinatool_observer_api::source_name;
 
 use super::Severity::{Critical, Warning};
 use super::{Alert, AlertSubject, Fault, capacity, recovery};
@@ -17,7 +18,7 @@ use crate::time::seconds;
 const MGS_MOVE_SECONDS: u64 = 45;
 
 pub(crate) fn double_mounts(site: &Site) -> impl Iterator<Item = Alert> {
-    let servers = site.servers.values().filter(|server| server.is_fresh("targets"));
+    let servers = site.servers.values().filter(|server| server.is_fresh(source_name::TARGETS));
     servers.flat_map(|server| server.targets.values()).filter_map(|target| double_mount(site, target))
 }
 
@@ -62,7 +63,7 @@ pub(crate) fn find(site: &Site) -> Vec<Alert> {
 /// Returns an alert if a file system's MGS is no longer mounted on its last known server, although targets of
 /// the file system are mounted.
 fn missing_mgs(site: &Site, file_system: &str, last: &MgsLocation) -> Option<Alert> {
-    let server = site.servers.get(&last.server).filter(|server| server.is_fresh("targets"))?;
+    let server = site.servers.get(&last.server).filter(|server| server.is_fresh(source_name::TARGETS))?;
     if server.targets_read_at.saturating_sub(last.seen_at) < MGS_MOVE_SECONDS {
         return None;
     }

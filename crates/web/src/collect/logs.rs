@@ -5,11 +5,11 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
-use serde::Deserialize;
+use coordinatool_observer_api::logs::{Line, LogPage, MICROS_PER_SECOND, PATH, Severity};
 use tokio::sync::mpsc::{Sender, channel};
 
 use super::{Connection, SharedState};
-use crate::logs::{Line, MICROS_PER_SECOND, Severity, Update};
+use crate::logs::Update;
 use crate::time::now;
 use crate::url::Url;
 
@@ -24,40 +24,26 @@ const MAX_RESPONSE_BYTES: usize = 4 << 20;
 /// not mistaken for a wrong clock.
 const MAX_CLOCK_ERROR_SECONDS: u64 = 10;
 
-/// The response of `/api/v1/logs` (docs/reference/observer.md).
-#[derive(Deserialize)]
-struct Response {
-    lines: Vec<Line>,
-    cursor: String,
-    missed: u64,
-    now_us: u64,
-    problems: Vec<String>,
-}
-
-impl Response {
-    fn into_update(self, server: String, now: u64) -> Update {
-        let Self { mut lines, mut problems, missed, now_us, .. } = self;
-        if missed > 0
-            && let Some(first) = lines.first()
-        {
-            lines.push(Line {
-                time_us: first.time_us.saturating_sub(1),
-                source: "kernel".to_owned(),
-                severity: Severity::Warning,
-                text: format!(
-                    "Lines that the observer discarded before the web UI could fetch them: {missed}"
-                ),
-            });
-        }
-
-        if now.abs_diff(now_us / MICROS_PER_SECOND) > MAX_CLOCK_ERROR_SECONDS {
-            problems.push(format!(
-                "the clock differs from the web UI's by more than {MAX_CLOCK_ERROR_SECONDS} s, so lines \
-                 appear at the wrong time"
-            ));
-        }
-        Update { server, lines, problems }
+fn update_of(page: LogPage, server: String, now: u64) -> Update {
+    let LogPage { mut lines, mut problems, missed, now_us, .. } = page;
+    if missed > 0
+        && let Some(first) = lines.first()
+    {
+        lines.push(Line {
+            time_us: first.time_us.saturating_sub(1),
+            source: "kernel".to_owned(),
+            severity: Severity::Warning,
+            text: format!("Lines that the observer discarded before the web UI could fetch them: {missed}"),
+        });
     }
+
+    if now.abs_diff(now_us / MICROS_PER_SECOND) > MAX_CLOCK_ERROR_SECONDS {
+        problems.push(format!(
+            "the clock differs from the web UI's by more than {MAX_CLOCK_ERROR_SECONDS} s, so lines \
+             appear at the wrong time"
+        ));
+    }
+    Update { server, lines, problems }
 }
 
 /// Starts the thread that stores the updates.
@@ -84,7 +70,7 @@ pub(crate) async fn poll_forever(server: String, mut connection: Connection, wri
         let (update, pause) = match poll_once(&mut connection, &cursor).await {
             Ok(response) => {
                 cursor.clone_from(&response.cursor);
-                (response.into_update(server.clone(), now()), PAUSE)
+                (update_of(response, server.clone(), now()), PAUSE)
             }
             Err(error) => {
                 let problems = vec![format!("cannot fetch new lines: {error}")];
@@ -101,13 +87,13 @@ pub(crate) async fn poll_forever(server: String, mut connection: Connection, wri
     }
 }
 
-async fn poll_once(connection: &mut Connection, cursor: &str) -> io::Result<Response> {
+async fn poll_once(connection: &mut Connection, cursor: &str) -> io::Result<LogPage> {
     // Before the first poll, check that the observer serves logs. Its response for `/` lists the paths that
     // it serves.
-    if cursor.is_empty() && !String::from_utf8_lossy(&connection.fetch("/").await?).contains("/api/v1/logs") {
+    if cursor.is_empty() && !String::from_utf8_lossy(&connection.fetch("/").await?).contains(PATH) {
         return Err(io::Error::other("this version of the observer does not serve logs; upgrade it"));
     }
-    let body = connection.fetch(&Url::new("/api/v1/logs").with("after", cursor).to_string()).await?;
+    let body = connection.fetch(&Url::new(PATH).with("after", cursor).to_string()).await?;
     if body.len() > MAX_RESPONSE_BYTES {
         return Err(io::Error::other(format!("the response is longer than {MAX_RESPONSE_BYTES} bytes")));
     }
@@ -122,8 +108,8 @@ mod tests {
     fn gaps_and_wrong_clocks_are_reported() {
         let update = |missed, now| {
             let lines = vec![Line::default()];
-            Response { lines, cursor: String::new(), missed, now_us: 0, problems: Vec::new() }
-                .into_update("oss1".into(), now)
+            let page = LogPage { lines, cursor: String::new(), missed, now_us: 0, problems: Vec::new() };
+            update_of(page, "oss1".into(), now)
         };
         assert_eq!((update(0, 3).lines.len(), update(0, 3).problems.len()), (1, 0));
         assert!(update(42, 3).lines[1].text.ends_with(": 42"));

@@ -19,6 +19,7 @@ use std::time::Duration;
 
 pub(crate) use connection::Connection;
 use connection::Security;
+use coordinatool_observer_api::targets;
 use coordinatool_tls::pki::{Endpoint, Paths, Role, Trust};
 pub(crate) use queries::{Query, QueryCache, QueryError, QueryReply, RenderReason};
 use serde::Deserialize;
@@ -30,7 +31,6 @@ use crate::activity::names::Names;
 use crate::config::Config;
 use crate::history::History;
 use crate::site::policy::Engine;
-use crate::site::report;
 use crate::site::target::Target;
 
 /// Delay before polling a manager or daemon again after a failure.
@@ -100,7 +100,7 @@ pub(crate) fn start(config: &Config, state: &Arc<SharedState>, history: &Arc<His
     let known_targets = history
         .targets()?
         .into_iter()
-        .filter_map(|name| Target::new(report::Target { name, ..Default::default() }));
+        .filter_map(|name| Target::new(targets::Target { name, ..Default::default() }));
     let names = Names::start(config.reverse_dns)?;
     state.change(|site| {
         site.names = names;

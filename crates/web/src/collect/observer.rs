@@ -4,6 +4,7 @@ use std::io;
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_observer_api::report;
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::Semaphore;
 use tokio::sync::mpsc::Sender;
@@ -65,7 +66,7 @@ async fn poll_forever(name: String, mut connection: Connection, state: Arc<Share
 }
 
 async fn poll_once(connection: &mut Connection, name: String, before: Arc<Server>) -> io::Result<Server> {
-    let response = connection.fetch("/api/v1/observer").await?;
+    let response = connection.fetch(report::PATH).await?;
     let received = now();
     let _permit = PARSING.acquire().await;
     let next = tokio::task::spawn_blocking(move || before.next(&name, &response, received)).await?;

@@ -4,8 +4,10 @@ use std::fs::File;
 use std::io::{self, BufRead, BufReader, Write};
 use std::path::{Path, PathBuf};
 
+use coordinatool_observer_api::logs::Line;
+
+use super::MAX_BYTES;
 use super::store::Store;
-use super::{Line, MAX_BYTES};
 use crate::files::{self, at};
 
 #[derive(Debug)]
@@ -57,7 +59,9 @@ fn encode<'a>(records: impl Iterator<Item = (&'a str, &'a Line)>) -> io::Result<
 
 #[cfg(test)]
 mod tests {
-    use crate::logs::{Line, Logs, Update, explain};
+    use coordinatool_observer_api::logs::Line;
+
+    use crate::logs::{Logs, Update, explain};
 
     #[test]
     fn real_evictions_in_format_1_are_loaded_and_explained() {

@@ -10,44 +10,14 @@ use std::io;
 use std::path::Path;
 use std::sync::atomic::{AtomicU64, Ordering};
 
+use coordinatool_observer_api::logs::Line;
 use parking_lot::{Mutex, RwLock, RwLockReadGuard};
-use serde::{Deserialize, Serialize};
 
 use self::file::LogFile;
 use self::store::Store;
 
-pub(crate) const MICROS_PER_SECOND: u64 = 1_000_000;
 /// The memory for the lines of all servers together.
 const MAX_BYTES: usize = 32 << 20;
-
-#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, PartialOrd, Ord, Hash, Serialize, Deserialize)]
-#[serde(rename_all = "lowercase")]
-pub(crate) enum Severity {
-    #[default]
-    Info,
-    Warning,
-    Error,
-}
-
-/// A log line as the observer sends it. Lines are ordered by time.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
-pub(crate) struct Line {
-    /// Unix time in microseconds, on the server's clock.
-    pub time_us: u64,
-    pub source: String,
-    pub severity: Severity,
-    pub text: String,
-}
-
-impl Line {
-    pub(crate) fn is_from_kernel(&self) -> bool {
-        matches!(&*self.source, "lustre" | "lnet" | "storage" | "kernel")
-    }
-
-    pub(crate) fn seconds(&self) -> u64 {
-        self.time_us / MICROS_PER_SECOND
-    }
-}
 
 /// The result of one poll of a server.
 #[derive(Debug)]

@@ -4,9 +4,9 @@ use std::collections::{BinaryHeap, HashMap};
 use std::ops::Range;
 
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_observer_api::logs::{Line, MICROS_PER_SECOND, Severity};
 
 use super::store::Store;
-use super::{Line, MICROS_PER_SECOND, Severity};
 
 const MAX_ROWS: usize = 100;
 /// Bounds the work for one page when nearly all lines are repeats.

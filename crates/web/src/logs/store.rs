@@ -2,7 +2,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use super::Line;
+use coordinatool_observer_api::logs::Line;
 
 /// The approximate memory of a line, apart from the content of its strings.
 const LINE_OVERHEAD_BYTES: usize = 150;

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_observer_api::source_name;
 use maud::{Markup, html};
 
 use super::parts::{DASH, badge, fact, link, list, or_dash, usage_bar};
@@ -55,7 +56,7 @@ fn summary(view: &View<'_>, name: &str, targets: &[&Target]) -> Markup {
 
 fn mgs_servers(view: &View<'_>, file_system: &str) -> Markup {
     let servers = view.site.servers.iter().filter(|(_, server)| {
-        server.is_fresh("targets") && server.mgs_of.iter().any(|served| served == file_system)
+        server.is_fresh(source_name::TARGETS) && server.mgs_of.iter().any(|served| served == file_system)
     });
     list(servers.map(|(name, _)| link("/server", name)))
 }
@@ -63,7 +64,8 @@ fn mgs_servers(view: &View<'_>, file_system: &str) -> Markup {
 /// Renders the combined space usage of the OSTs.
 pub(crate) fn space(targets: &[&Target]) -> Markup {
     let osts = targets.iter().filter(|target| target.kind == ObjectKind::Ost);
-    let size = osts.clone().filter_map(|target| target.facts.size_kilobytes).sum::<f64>() * 1024.0;
+    let size =
+        osts.clone().filter_map(|target| Some(target.facts.size_kilobytes? as f64)).sum::<f64>() * 1024.0;
     let Some(used) = space_used(osts.clone().copied()) else { return usage_bar(None) };
     html! {
         (usage_bar(Some(round_like_df(used)))) " of " (bytes(size))

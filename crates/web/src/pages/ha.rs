@@ -3,6 +3,7 @@
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::status::{GroupStatus, HostState, HostStatus, Phase, ResourceStatus, SeenState};
+use coordinatool_observer_api::cluster::{PacemakerHost, PacemakerResource};
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -11,7 +12,6 @@ use super::{Page, View, commands, failovers};
 use crate::actions::ActionScope;
 use crate::events::Subsystem;
 use crate::natural_order::NaturalKey;
-use crate::site::report::{PacemakerHost, PacemakerResource};
 use crate::time::{format_time, now, seconds};
 
 /// A new command is shown at the top of the page for this long, so that the user sees its result after the

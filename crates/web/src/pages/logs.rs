@@ -4,15 +4,16 @@ use std::cmp::Reverse;
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use coordinatool_observer_api::logs::{Line, MICROS_PER_SECOND, Severity};
 use maud::{Markup, html};
 
 use super::parts::{badge, get_form, link, list, selector_links};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::auth::Role;
+use crate::logs::explain;
 use crate::logs::search::{Filter, Row, search};
 use crate::logs::store::Store;
-use crate::logs::{Line, MICROS_PER_SECOND, Severity, explain};
 use crate::time::{self, format_time};
 use crate::url::Url;
 

@@ -2,6 +2,7 @@
 
 use std::cmp::Reverse;
 
+use coordinatool_observer_api::quotas::QuotaId;
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -9,7 +10,7 @@ use super::parts::{DASH, badge, selector_links};
 use super::{Page, View};
 use crate::activity::ActorKind;
 use crate::metrics::ObjectKind;
-use crate::site::quotas::{Account, PoolAccount, Quota, QuotaId, QuotaState, Summary, summarize};
+use crate::site::quotas::{Account, PoolAccount, Quota, QuotaState, Summary, summarize};
 use crate::site::target::split_name;
 use crate::time::{now, span};
 use crate::units::Unit;

@@ -1,5 +1,8 @@
 //! The server list and the page of one server.
 
+use coordinatool_observer_api::network::Interface;
+use coordinatool_observer_api::probe::ProbeResult;
+use coordinatool_observer_api::source_name;
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -7,7 +10,6 @@ use super::parts::{badge, fact, link, list, or_dash, stale_warning};
 use super::{Page, View, target};
 use crate::natural_order::NaturalKey;
 use crate::site::health::burst::{Burst, WINDOW_SECONDS};
-use crate::site::report::{Interface, ProbeResult};
 use crate::site::{ConnectionState, Server};
 use crate::time::{now, span};
 use crate::units::Unit;
@@ -111,7 +113,7 @@ pub(crate) fn table(view: &View<'_>, is_selected: impl Fn(&str) -> bool) -> Mark
 }
 
 fn server_cells(name: &str, server: &Server) -> Vec<Cell> {
-    let target_count = if server.is_fresh("targets") { Some(server.targets.len()) } else { None };
+    let target_count = if server.is_fresh(source_name::TARGETS) { Some(server.targets.len()) } else { None };
     vec![
         Cell::header(link("/server", name)),
         Cell::plain(state(server)),
@@ -144,7 +146,7 @@ fn lnet_table(view: &View<'_>, name: &str, server: &Server) -> Markup {
 
 /// Returns `None` without current error counters, because 0 would suggest a healthy interface.
 fn recent_errors(view: &View<'_>, name: &str, server: &Server, interface: &Interface) -> Option<u64> {
-    if !server.is_fresh("network") || interface.errors().is_none() {
+    if !server.is_fresh(source_name::NETWORK) || interface.errors().is_none() {
         return None;
     }
     view.site.health.lnet_errors.get(&(name.to_owned(), interface.nid.clone())).map(Burst::count)
@@ -154,7 +156,7 @@ fn state(server: &Server) -> Markup {
     match (&server.connection, &server.host.health) {
         (ConnectionState::NotPolled, _) => badge("plain", "connecting"),
         (ConnectionState::Lost(why), _) => html! { (badge("critical", "not responding")) (why) },
-        _ if !server.is_fresh("host") => badge("warning", "no recent data"),
+        _ if !server.is_fresh(source_name::HOST) => badge("warning", "no recent data"),
         (_, None) => badge("plain", "Lustre is not loaded"),
         (_, Some(health)) => badge(if health.state == "healthy" { "ok" } else { "critical" }, &health.state),
     }

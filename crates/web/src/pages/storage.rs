@@ -1,6 +1,7 @@
 //! The Storage page: storage components and the targets that depend on each.
 
 use coordinatool_base::host_name::is_same_host;
+use coordinatool_observer_api::storage::{Component, ComponentState};
 use maud::{Markup, html};
 use serde_json::Value;
 
@@ -9,7 +10,6 @@ use super::parts::{badge, link, list};
 use super::{Page, View};
 use crate::actions::{self, ActionScope};
 use crate::natural_order::NaturalKey;
-use crate::site::report::{Component, ComponentState};
 use crate::site::storage::Node;
 use crate::site::target::Target;
 use crate::units::bytes;

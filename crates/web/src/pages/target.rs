@@ -1,5 +1,6 @@
 //! The page of one target, and the tables of targets and their volumes.
 
+use coordinatool_observer_api::targets::Recovery;
 use maud::{Markup, html};
 
 use super::cell::Cell;
@@ -9,7 +10,6 @@ use crate::auth::{Role, User};
 use crate::history::FORGOTTEN_RETENTION_DAYS;
 use crate::metrics::ObjectKind;
 use crate::site::health::Impairment;
-use crate::site::report::Recovery;
 use crate::site::target::{MountState, Target};
 use crate::time::{now, span};
 use crate::units::Unit;
@@ -136,7 +136,8 @@ fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
     let pool = storage.pool(path);
 
     // `underlying` is the pool with its health, or the disks from which the device is made.
-    let size = device.map(|device| device.bytes).or(pool.and_then(|pool| pool.bytes));
+    let size =
+        device.map(|device| device.bytes).or(pool.and_then(|pool| pool.bytes)).map(|bytes| bytes as f64);
     let underlying = match pool {
         Some(pool) => html! { "pool " (pool.name) ", " (pool.health) },
         None => list(device.iter().flat_map(|device| &device.consists_of).map(|name| {
@@ -149,7 +150,7 @@ fn volume_cells(view: &View<'_>, target: &Target) -> Vec<Cell> {
         Cell::header(path),
         Cell::plain(link("/target", target.name())),
         Cell::plain(or_dash(target.facts.backend.as_ref())),
-        Cell::size(size.or(target.facts.size_kilobytes.map(|size| size * 1024.0))),
+        Cell::size(size.or(target.facts.size_kilobytes.map(|size| size as f64 * 1024.0))),
         Cell::unbroken(underlying),
         Cell::unbroken(or_dash(device.and_then(|device| device.wwid.as_ref()))),
     ]

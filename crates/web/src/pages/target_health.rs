@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_observer_api::source_name;
 use maud::{Markup, html};
 
 use super::View;
@@ -123,7 +124,8 @@ fn load_rows(view: &View<'_>, target: &Target, peers: &[&Target]) -> [Row; 5] {
 }
 
 fn waiting_ios(view: &View<'_>, target: &Target) -> Option<f64> {
-    let server = view.site.servers.get(&target.server).filter(|server| server.is_fresh("disks"))?;
+    let server =
+        view.site.servers.get(&target.server).filter(|server| server.is_fresh(source_name::DISKS))?;
     Some(server.disks.latest.disks.get(target.name())?.in_flight as f64)
 }
 

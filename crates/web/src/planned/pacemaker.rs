@@ -5,9 +5,10 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_observer_api::cluster::{Pacemaker, PacemakerHost};
+
 use super::{Downtime, is_down_or_recovering, server_names};
 use crate::site::Site;
-use crate::site::report::{Pacemaker, PacemakerHost};
 use crate::site::target::{MountState, Target};
 
 /// How long a target may be unmounted for a move that no standby or maintenance explains. The time is short,

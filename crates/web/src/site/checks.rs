@@ -3,10 +3,11 @@
 
 use std::collections::BTreeSet;
 
+use coordinatool_observer_api::probe::ProbeStep;
+use coordinatool_observer_api::source_name;
 use schemars::JsonSchema;
 use serde::Serialize;
 
-use super::report::ProbeStep;
 use super::target::{MountState, Target};
 use super::{ConnectionState, Server, Site};
 
@@ -78,23 +79,26 @@ impl Site {
         let states = [
             (CheckKind::Targets, unknown_if(self.gap_in_targets(&targets, &servers))),
             (CheckKind::Speed, unknown_if(gap_in_statistics(&targets, &servers))),
-            (CheckKind::Storage, unknown_if(gap_in_source(&servers, "storage"))),
-            (CheckKind::Network, unknown_if(gap_in_source(&servers, "network"))),
+            (CheckKind::Storage, unknown_if(gap_in_source(&servers, source_name::STORAGE))),
+            (CheckKind::Network, unknown_if(gap_in_source(&servers, source_name::NETWORK))),
             (CheckKind::Kernel, kernel_log_state(&servers)),
-            (CheckKind::Quotas, unknown_if(gap_in_source(&servers, "usage"))),
+            (CheckKind::Quotas, unknown_if(gap_in_source(&servers, source_name::USAGE))),
             (CheckKind::Probe, self.probe_state(file_system, &targets)),
         ];
         states.into_iter().map(|(kind, state)| Check { kind, state }).collect()
     }
 
     fn gap_in_targets(&self, targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
-        gap_in_source(servers, "targets").or_else(|| gap_in_source(servers, "host")).or_else(|| {
-            // If a manager has started a target, no "not mounted" alert is raised for it. But the target's
-            // recovery and space are unknown until the observer on its new server reports the target.
-            let mut unreported = targets.iter().filter(|target| target.state != MountState::Mounted);
-            let target = unreported.find(|target| !self.is_stopped_deliberately(target))?;
-            Some(format!("no observer reports {}", target.name()))
-        })
+        gap_in_source(servers, source_name::TARGETS)
+            .or_else(|| gap_in_source(servers, source_name::HOST))
+            .or_else(|| {
+                // If a manager has started a target, no "not mounted" alert is raised for it. But the
+                // target's recovery and space are unknown until the observer on its new server reports the
+                // target.
+                let mut unreported = targets.iter().filter(|target| target.state != MountState::Mounted);
+                let target = unreported.find(|target| !self.is_stopped_deliberately(target))?;
+                Some(format!("no observer reports {}", target.name()))
+            })
     }
 
     /// One client that probes all mounted targets is sufficient.
@@ -133,7 +137,7 @@ fn gap_in_source(servers: &[NamedServer<'_>], source: &str) -> Option<String> {
 }
 
 fn gap_in_statistics(targets: &[&Target], servers: &[NamedServer<'_>]) -> Option<String> {
-    gap_in_source(servers, "targets").or_else(|| {
+    gap_in_source(servers, source_name::TARGETS).or_else(|| {
         let mut mounted = targets.iter().filter(|target| target.state == MountState::Mounted);
         let target = mounted.find(|target| target.facts.operations.is_none())?;
         Some(format!("the statistics of {} on {} are unreadable", target.name(), target.server))
@@ -142,7 +146,7 @@ fn gap_in_statistics(targets: &[&Target], servers: &[NamedServer<'_>]) -> Option
 
 fn kernel_log_state(servers: &[NamedServer<'_>]) -> CheckState {
     for (name, server) in servers.iter().filter(|(_, server)| !server.is_silent()) {
-        if !server.sources.contains_key("kernel") {
+        if !server.sources.contains_key(source_name::KERNEL) {
             let reason = format!("the observer on {name} runs with --logs off, or is an older version");
             return CheckState::NotSetUp { reason };
         }
@@ -150,12 +154,12 @@ fn kernel_log_state(servers: &[NamedServer<'_>]) -> CheckState {
             return CheckState::NotSetUp { reason: format!("on {name}: {why}") };
         }
     }
-    unknown_if(gap_in_source(servers, "kernel"))
+    unknown_if(gap_in_source(servers, source_name::KERNEL))
 }
 
 /// Returns why a client's probe says nothing about one of the mounted `targets`.
 fn gap_in_probe((name, client): NamedServer<'_>, targets: &[&Target]) -> Option<String> {
-    gap_in_source(&[(name, client)], "probe").or_else(|| {
+    gap_in_source(&[(name, client)], source_name::PROBE).or_else(|| {
         let mut mounted = targets.iter().filter(|target| target.state == MountState::Mounted);
         mounted.find_map(|target| {
             let result = client.probe.result_of(target.name());

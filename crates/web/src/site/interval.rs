@@ -2,7 +2,8 @@
 
 use std::collections::BTreeMap;
 
-use super::report;
+use coordinatool_observer_api::{disks, host, network, targets};
+
 use super::storage::Components;
 
 /// A mean over fewer requests is too noisy to compare, unless they took [`SIGNIFICANT_MICROSECONDS`] in
@@ -59,7 +60,7 @@ pub(crate) struct Increase<'a> {
 impl<'a> Increase<'a> {
     /// Returns `None` if a counter decreased or disappeared, which means that the target was remounted or its
     /// counters were cleared.
-    pub(crate) fn between(before: &report::Target, now: &'a report::Target) -> Option<Self> {
+    pub(crate) fn between(before: &targets::Target, now: &'a targets::Target) -> Option<Self> {
         let old = before.operations.as_ref()?;
         let new = now.operations.as_ref()?;
         if old.keys().any(|name| !new.contains_key(name)) {
@@ -149,8 +150,8 @@ impl TargetInterval {
     pub(crate) fn new(
         period: Period,
         increase: &Increase<'_>,
-        before: &report::Target,
-        now: &report::Target,
+        before: &targets::Target,
+        now: &targets::Target,
     ) -> Self {
         let pending = before.pending_bytes.zip(now.pending_bytes);
         Self {
@@ -184,10 +185,10 @@ impl DiskInterval {
     /// `time_ms` selects the counter that the latency is computed from. Returns `None` if a counter has
     /// decreased.
     fn between(
-        before: &report::Disk,
-        now: &report::Disk,
+        before: &disks::Disk,
+        now: &disks::Disk,
         period: Period,
-        time_ms: fn(&report::Disk) -> u64,
+        time_ms: fn(&disks::Disk) -> u64,
     ) -> Option<Self> {
         let completed = now.completed.checked_sub(before.completed)?;
         let microseconds = time_ms(now).checked_sub(time_ms(before))? as f64 * 1000.0;
@@ -201,14 +202,14 @@ impl DiskInterval {
     }
 }
 
-fn has_waiting_io(disk: &report::Disk) -> bool {
+fn has_waiting_io(disk: &disks::Disk) -> bool {
     disk.in_flight > 0 || disk.journal_blocked == Some(true)
 }
 
 /// The last two readings of a server's `disks` source.
 #[derive(Debug, Default)]
 pub(crate) struct Disks {
-    pub latest: report::Disks,
+    pub latest: disks::Disks,
     read_at: u64,
     /// For each ZFS target, the first reading that had the pool's current `syncing_txg`.
     syncing_since: BTreeMap<String, u64>,
@@ -218,12 +219,12 @@ pub(crate) struct Disks {
 
 impl Disks {
     /// Returns the state after the first reading, or after the first reading that follows a gap or a reboot.
-    pub(crate) fn first(latest: report::Disks, read_at: u64) -> Self {
+    pub(crate) fn first(latest: disks::Disks, read_at: u64) -> Self {
         Self { latest, read_at, ..Self::default() }
     }
 
     /// Returns the state after the next reading. `components` has the devices of the ZFS pools.
-    pub(crate) fn next(&self, latest: report::Disks, read_at: u64, components: Option<&Components>) -> Self {
+    pub(crate) fn next(&self, latest: disks::Disks, read_at: u64, components: Option<&Components>) -> Self {
         let period = Period { from: self.read_at, to: read_at };
         let mut intervals = BTreeMap::new();
         for (target, now) in &latest.disks {
@@ -253,7 +254,7 @@ impl Disks {
     }
 
     /// A commit waits for every device of a pool, so the worst device stands for the pool.
-    fn worst_of_devices(&self, latest: &report::Disks, devices: &[&str], period: Period) -> DiskInterval {
+    fn worst_of_devices(&self, latest: &disks::Disks, devices: &[&str], period: Period) -> DiskInterval {
         let mut worst =
             DiskInterval { period, timing: Timing::default(), is_stuck: false, is_commit_stuck: false };
         for device in devices {
@@ -285,7 +286,7 @@ pub(crate) struct QueueWait {
 
 impl QueueWait {
     /// Returns the waits of the services that were busy between two readings.
-    pub(crate) fn between(before: &report::Host, now: &report::Host, period: Period) -> Vec<Self> {
+    pub(crate) fn between(before: &host::Host, now: &host::Host, period: Period) -> Vec<Self> {
         let waits = now.queue_waits.iter().filter_map(|(service, [requests, microseconds])| {
             let [old_requests, old_microseconds] = before.queue_waits.get(service)?;
             let timing = Timing {
@@ -312,7 +313,7 @@ pub(crate) struct TcpSegments {
 }
 
 impl TcpSegments {
-    pub(crate) fn between(before: &report::Network, now: &report::Network, period: Period) -> Option<Self> {
+    pub(crate) fn between(before: &network::Network, now: &network::Network, period: Period) -> Option<Self> {
         let [old_sent, old_repeated] = before.tcp_segments?;
         let [sent, repeated] = now.tcp_segments?;
         Some(Self {

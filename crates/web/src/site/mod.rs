@@ -10,7 +10,6 @@ pub(crate) mod manager;
 pub(crate) mod outage;
 pub(crate) mod policy;
 pub(crate) mod quotas;
-pub(crate) mod report;
 mod server;
 pub(crate) mod slowdowns;
 pub(crate) mod storage;
@@ -27,13 +26,14 @@ use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::status::GroupStatus;
 use coordinatool_hsm_api::ApiStatus;
+use coordinatool_observer_api::cluster::Pacemaker;
+use coordinatool_observer_api::source_name;
 pub use health::Health;
 pub(crate) use server::LostConnection;
 pub use server::Server;
 
 use self::daemon::Daemon;
 use self::manager::Manager;
-use self::report::Pacemaker;
 use self::target::{MountState, Target};
 use crate::activity::names::Names;
 use crate::events::{Event, Subsystem};
@@ -89,7 +89,7 @@ impl Site {
         self.mark_unreported_targets(name, &server);
 
         let mut events = Vec::new();
-        if server.is_fresh("targets") {
+        if server.is_fresh(source_name::TARGETS) {
             for target in server.targets.values() {
                 self.update_target(name, target, now, &mut events);
             }
@@ -107,7 +107,7 @@ impl Site {
     /// Updates the state of each target that was last on the server `name`, but is not in a current reading
     /// of that server.
     fn mark_unreported_targets(&mut self, name: &str, server: &Server) {
-        let is_fresh = server.is_fresh("targets");
+        let is_fresh = server.is_fresh(source_name::TARGETS);
         for target in self.targets.values_mut().filter(|target| target.server == name) {
             if is_fresh && server.targets.contains_key(target.name()) {
                 continue;
@@ -239,7 +239,7 @@ impl Site {
         let views = self
             .servers
             .values()
-            .filter(|server| server.is_fresh("cluster"))
+            .filter(|server| server.is_fresh(source_name::CLUSTER))
             .map(|server| &*server.pacemaker);
         let by_first_host =
             views.filter_map(|view| Some((view.hosts.iter().map(|host| &host.name).min()?, view)));
@@ -252,7 +252,7 @@ impl Site {
         let osts = targets.iter().filter(|target| target.kind == crate::metrics::ObjectKind::Ost);
         let growth: f64 = osts.clone().filter_map(|target| self.growth.get(target.name())).sum();
         let available = osts
-            .filter_map(|target| target.facts.available_kilobytes)
+            .filter_map(|target| Some(target.facts.available_kilobytes? as f64))
             .reduce(|sum, available| sum + available)?
             * 1024.0;
         Some((available / growth) as u64 / crate::time::DAY).filter(|days| growth > 0.0 && *days < 3 * 365)

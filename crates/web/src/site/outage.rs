@@ -7,9 +7,10 @@ use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::events::{DetailedEvent, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::status::{GroupStatus, HostState, HostStatus, Phase};
+use coordinatool_observer_api::cluster::PacemakerHost;
+use coordinatool_observer_api::targets::Recovery;
 
 use super::manager::{self, mounts};
-use super::report::{PacemakerHost, Recovery};
 use super::target::{MountState, Target};
 use super::{ConnectionState, Server, Site};
 use crate::time::seconds;

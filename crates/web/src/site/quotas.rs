@@ -2,7 +2,8 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use serde::Deserialize;
+use coordinatool_observer_api::quotas::{PoolTable, QuotaId, QuotaTable};
+use coordinatool_observer_api::source_name;
 
 use super::Site;
 
@@ -11,66 +12,8 @@ const GRACE_BITS: u32 = 48;
 /// `LQUOTA_FLAG_DEFAULT`: the default limits apply.
 const USES_DEFAULT: u64 = 1 << GRACE_BITS;
 
-/// A user, group or project id.
-#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Deserialize)]
-pub(crate) struct QuotaId(pub u64);
-
 /// Id 0 is never limited. Its record holds the default limits.
 const ROOT: QuotaId = QuotaId(0);
-
-/// The data of one server's `usage` source.
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-pub(crate) struct Quotas {
-    quotas: Vec<Table>,
-}
-
-#[derive(Debug, Default, Deserialize)]
-#[serde(default)]
-struct Table {
-    file_system: String,
-    kind: String,
-    targets: Vec<String>,
-    /// KiB and files, summed over `targets`.
-    usage: Vec<(QuotaId, [u64; 2])>,
-    truncated: bool,
-    /// Lustre cannot report the usage on one of the server's targets.
-    is_usage_unavailable: bool,
-    /// The KiB and files that the quota master has granted: the usage, and the targets' reserves.
-    granted: Vec<(QuotaId, [u64; 2])>,
-    /// Whether the limits are enforced: for space by this server's OSTs, and for files by its MDTs. `None` if
-    /// no such target reports the setting, or if the observer is too old.
-    is_space_enforced: Option<bool>,
-    are_files_enforced: Option<bool>,
-    /// For each id, the soft limit, the hard limit and Lustre's `time` field, which holds the end of the
-    /// grace period and some flags.
-    space_limits: Option<Vec<(QuotaId, [u64; 3])>>,
-    file_limits: Option<Vec<(QuotaId, [u64; 3])>>,
-    /// The OST pools that have a limit. Only the quota master reports them.
-    pools: Vec<PoolTable>,
-}
-
-#[derive(Debug, Deserialize)]
-struct PoolTable {
-    name: String,
-    /// Like [`Table::space_limits`].
-    limits: Vec<(QuotaId, [u64; 3])>,
-    /// The KiB that the quota master has granted to the pool's OSTs.
-    granted: Vec<(QuotaId, u64)>,
-}
-
-impl PoolTable {
-    /// Returns the ids that have a limit in this pool.
-    fn accounts(&self) -> impl Iterator<Item = PoolAccount> {
-        let limits = self.limits.iter().copied().collect();
-        let all = self.granted.iter().map(move |&(id, kilobytes)| PoolAccount {
-            pool: self.name.clone(),
-            id,
-            space: Quota::new(id, kilobytes, &limits),
-        });
-        all.filter(|account| account.space.share().is_some())
-    }
-}
 
 /// The usage and limits of one id, in KiB or in files.
 #[derive(Debug, Clone, Copy, Default)]
@@ -198,11 +141,7 @@ pub(crate) fn summarize(site: &Site, file_system: &str, kind: &str) -> Summary {
     });
     Summary {
         accounts: accounts.collect(),
-        pool_accounts: of_master
-            .iter()
-            .flat_map(|table| &table.pools)
-            .flat_map(PoolTable::accounts)
-            .collect(),
+        pool_accounts: of_master.iter().flat_map(|table| &table.pools).flat_map(accounts_of_pool).collect(),
         targets: tables.iter().flat_map(|table| &table.targets).cloned().collect(),
         is_truncated: tables.iter().any(|table| table.truncated),
         is_estimated,
@@ -234,8 +173,9 @@ pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
     // once.
     let mut seen = BTreeSet::new();
     let mut found = Vec::new();
-    for (master, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
-        for Table { file_system, kind, .. } in server.quotas.quotas.iter().filter(|table| table.has_limits())
+    for (master, server) in site.servers.iter().filter(|(_, server)| server.is_fresh(source_name::USAGE)) {
+        for QuotaTable { file_system, kind, .. } in
+            server.quotas.quotas.iter().filter(|table| table.has_limits())
         {
             if !seen.insert((file_system, kind)) {
                 continue;
@@ -250,13 +190,6 @@ pub(crate) fn find_exceeded(site: &Site, now: u64) -> Vec<ExceededQuotas> {
     found
 }
 
-impl Table {
-    fn has_limits(&self) -> bool {
-        let mut limits = self.space_limits.iter().chain(&self.file_limits).flatten();
-        !self.pools.is_empty() || limits.any(|(_, [soft, hard, _])| *soft > 0 || *hard > 0)
-    }
-}
-
 /// Returns the users, groups or projects (`kind`) whose writes fail because of a quota, each with the limit
 /// that it has reached. An owner who has reached the limits for both space and files is listed only for
 /// space. The limits of OST pools come last.
@@ -267,7 +200,7 @@ fn blocked_owners(site: &Site, file_system: &str, kind: &str, now: u64) -> Vec<(
 
     // Limits count as enforced unless all targets that report the setting have it switched off.
     let tables = current_tables(site, file_system, kind);
-    let is_enforced = |setting: fn(&Table) -> Option<bool>| {
+    let is_enforced = |setting: fn(&QuotaTable) -> Option<bool>| {
         tables.iter().filter_map(|table| setting(table)).max().unwrap_or(true)
     };
     let is_space_enforced = is_enforced(|table| table.is_space_enforced);
@@ -300,9 +233,9 @@ fn ost_count(site: &Site, file_system: &str, pool: &str) -> u64 {
 }
 
 /// Returns each server's table for a file system and quota type, unless it is outdated.
-fn current_tables<'a>(site: &'a Site, file_system: &str, kind: &str) -> Vec<&'a Table> {
+fn current_tables<'a>(site: &'a Site, file_system: &str, kind: &str) -> Vec<&'a QuotaTable> {
     let mut tables = Vec::new();
-    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh("usage")) {
+    for (name, server) in site.servers.iter().filter(|(_, server)| server.is_fresh(source_name::USAGE)) {
         for table in &server.quotas.quotas {
             if table.file_system != file_system || table.kind != kind {
                 continue;
@@ -316,6 +249,17 @@ fn current_tables<'a>(site: &'a Site, file_system: &str, kind: &str) -> Vec<&'a 
         }
     }
     tables
+}
+
+/// Returns the ids that have a limit in this pool.
+fn accounts_of_pool(pool: &PoolTable) -> impl Iterator<Item = PoolAccount> {
+    let limits = pool.limits.iter().copied().collect();
+    let all = pool.granted.iter().map(move |&(id, kilobytes)| PoolAccount {
+        pool: pool.name.clone(),
+        id,
+        space: Quota::new(id, kilobytes, &limits),
+    });
+    all.filter(|account| account.space.share().is_some())
 }
 
 #[cfg(test)]

@@ -3,23 +3,38 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
+use coordinatool_observer_api::cluster::Pacemaker;
+use coordinatool_observer_api::host::Host;
+use coordinatool_observer_api::kernel::Kernel;
+use coordinatool_observer_api::network::{ConnectionOwner, DEACTIVATED, Network};
+use coordinatool_observer_api::probe::Probe;
+use coordinatool_observer_api::quotas::Quotas;
+use coordinatool_observer_api::report::{ObserverReport, Problems, SourceReport};
+use coordinatool_observer_api::storage::Storage;
+use coordinatool_observer_api::targets::{Pools, Restriction, Targets};
+use coordinatool_observer_api::{disks, source_name};
 use serde_json::from_str;
+use serde_json::value::RawValue;
 
 use super::ConnectionState;
 use super::activity::Activity;
 use super::interval::{Disks, Period, QueueWait, TcpSegments};
-use super::quotas::Quotas;
-use super::report::{
-    self, ConnectionOwner, Host, Kernel, Network, Pacemaker, Pools, Probe, Problems, Report, Restriction,
-    Storage, Targets,
-};
-use super::storage::{self, Components};
+use super::storage::Components;
 use super::target::{MountState, Target, split_name};
 use crate::metrics::ObjectKind;
 use crate::time::span;
 
 /// Age at which the reading of a source with a 10 s period counts as stale.
 const STALE_AFTER_SECONDS: u64 = 35;
+/// The sources that the observer reads at least every 10 seconds.
+const FREQUENT_SOURCES: [&str; 6] = [
+    source_name::HOST,
+    source_name::TARGETS,
+    source_name::DISKS,
+    source_name::NETWORK,
+    source_name::KERNEL,
+    source_name::PROBE,
+];
 
 /// The state of a host with an observer, which is usually a server. Data that changes rarely is shared with
 /// earlier states through `Arc`.
@@ -113,7 +128,7 @@ impl Source {
     }
 
     /// Returns the status after a response. `problems` stays as it is until there is a new reading.
-    fn next(&self, reported: &report::Source<'_>) -> Self {
+    fn next(&self, reported: &SourceReport<&RawValue>) -> Self {
         let stuck = match reported.reading_seconds.map(|seconds| seconds as u64) {
             Some(seconds) if seconds > STALE_AFTER_SECONDS => {
                 Some(format!("the read has been blocked for {}", span(seconds)))
@@ -154,7 +169,7 @@ impl Server {
     /// # Errors
     /// Fails if the response is not valid observer JSON.
     pub fn next(&self, name: &str, response: &[u8], now: u64) -> serde_json::Result<Self> {
-        let report: Report<'_> = serde_json::from_slice(response)?;
+        let report: ObserverReport<&RawValue> = serde_json::from_slice(response)?;
         let mut next = Self {
             connection: ConnectionState::Responding,
             has_tls_mismatch: false,
@@ -163,8 +178,8 @@ impl Server {
             ..self.clone()
         };
 
-        for (source_name, reported) in report.sources {
-            let before = self.sources.get(&source_name).cloned().unwrap_or_default();
+        for (name_of_source, reported) in report.sources {
+            let before = self.sources.get(&name_of_source).cloned().unwrap_or_default();
             let mut source = before.next(&reported);
 
             // The observer repeats a reading until it has a new one, which then has another `uptime_ms`.
@@ -172,19 +187,19 @@ impl Server {
                 && source.uptime_ms != before.uptime_ms
             {
                 source.set_problems(from_str::<Problems>(facts.get())?.problems);
-                let follows_gap = !self.is_fresh(&source_name);
+                let follows_gap = !self.is_fresh(&name_of_source);
                 let time = ReadingTime {
                     at: now.saturating_sub(source.age.unwrap_or(0)),
                     seconds_since_previous: if follows_gap { None } else { source.seconds_since(&before) },
                 };
-                next.store_reading(name, &source_name, facts.get(), time)?;
+                next.store_reading(name, &name_of_source, facts.get(), time)?;
             }
-            next.sources.insert(source_name, source);
+            next.sources.insert(name_of_source, source);
         }
 
         // A plugin or the probe may have been removed from the observer. Drop their old data.
         next.components.retain(|source, _| next.sources.contains_key(source));
-        if !next.sources.contains_key("probe") {
+        if !next.sources.contains_key(source_name::PROBE) {
             next.probe = Arc::default();
             next.probed_file_systems.clear();
         }
@@ -202,22 +217,24 @@ impl Server {
     ) -> serde_json::Result<()> {
         let ReadingTime { at, seconds_since_previous: seconds } = time;
         match source {
-            "host" => self.store_host(from_str(json)?, time),
-            "targets" => self.store_targets(from_str(json)?, server, time),
-            "disks" => self.store_disks(from_str(json)?, time),
-            "usage" => self.quotas = from_str(json)?,
-            "jobs" => self.jobs = self.jobs.next(source, from_str(json)?, at, seconds).into(),
-            "clients" => self.clients = self.clients.next(source, from_str(json)?, at, seconds).into(),
-            "network" => self.store_network(from_str(json)?, time),
-            "storage" => self.storage = from_str(json)?,
-            "cluster" => self.pacemaker = from_str(json)?,
-            "kernel" => self.kernel = from_str(json)?,
-            "probe" => self.store_probe(from_str(json)?),
+            source_name::HOST => self.store_host(from_str(json)?, time),
+            source_name::TARGETS => self.store_targets(from_str(json)?, server, time),
+            source_name::DISKS => self.store_disks(from_str(json)?, time),
+            source_name::USAGE => self.quotas = from_str(json)?,
+            source_name::JOBS => self.jobs = self.jobs.next(source, from_str(json)?, at, seconds).into(),
+            source_name::CLIENTS => {
+                self.clients = self.clients.next(source, from_str(json)?, at, seconds).into()
+            }
+            source_name::NETWORK => self.store_network(from_str(json)?, time),
+            source_name::STORAGE => self.storage = from_str(json)?,
+            source_name::CLUSTER => self.pacemaker = from_str(json)?,
+            source_name::KERNEL => self.kernel = from_str(json)?,
+            source_name::PROBE => self.store_probe(from_str(json)?),
             _ => {}
         }
 
         // Besides its lists of devices and pools, `storage` has components in the same format as a plugin.
-        if source == storage::LINUX_SOURCE || source.starts_with(storage::PLUGIN_PREFIX) {
+        if source == source_name::STORAGE || source.starts_with(source_name::PLUGIN_PREFIX) {
             self.components.insert(source.to_owned(), from_str(json)?);
         }
         Ok(())
@@ -232,8 +249,8 @@ impl Server {
         self.host = host;
     }
 
-    fn store_disks(&mut self, disks: report::Disks, time: ReadingTime) {
-        let components = self.components.get(storage::LINUX_SOURCE).map(Arc::as_ref);
+    fn store_disks(&mut self, disks: disks::Disks, time: ReadingTime) {
+        let components = self.components.get(source_name::STORAGE).map(Arc::as_ref);
         self.disks = Arc::new(match time.seconds_since_previous {
             Some(_) => self.disks.next(disks, time.at, components),
             None => Disks::first(disks, time.at),
@@ -247,7 +264,7 @@ impl Server {
                 (Some(before), Some(_)) => before.since,
                 _ => time.at,
             };
-            let is_deactivated = connection.state == "DEACTIVATED";
+            let is_deactivated = connection.state == DEACTIVATED;
             lost.insert(
                 connection.target.clone(),
                 LostConnection { since, owner: connection.owner, is_deactivated },
@@ -317,11 +334,8 @@ impl Server {
     /// Returns whether the observer is responding and the latest reading of `source` is recent enough to
     /// count as current.
     pub(crate) fn is_fresh(&self, source: &str) -> bool {
-        let oldest = if matches!(source, "host" | "targets" | "disks" | "network" | "kernel" | "probe") {
-            STALE_AFTER_SECONDS
-        } else {
-            6 * STALE_AFTER_SECONDS
-        };
+        let oldest =
+            if FREQUENT_SOURCES.contains(&source) { STALE_AFTER_SECONDS } else { 6 * STALE_AFTER_SECONDS };
         self.connection == ConnectionState::Responding
             && self.sources.get(source).and_then(|source| source.age).is_some_and(|age| age <= oldest)
     }
@@ -329,7 +343,7 @@ impl Server {
     /// Returns the current value of a metric of [`ObjectKind::Server`].
     pub(crate) fn metric(&self, name: &str) -> Option<f64> {
         match name {
-            _ if !self.is_fresh("host") => None,
+            _ if !self.is_fresh(source_name::HOST) => None,
             "cpu" => self.cpu,
             "memory" => self.host.memory_used,
             _ => self.host.load,

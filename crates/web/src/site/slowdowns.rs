@@ -2,12 +2,12 @@
 //! a target down in this way although nothing is broken. No notification is needed. But other users notice
 //! the slowdown, so the file system is not shown as healthy.
 
+use coordinatool_observer_api::probe::ProbeStep;
 use schemars::JsonSchema;
 use serde::Serialize;
 
 use super::Site;
 use super::health::slow::Measure;
-use super::report::ProbeStep;
 use super::target::{MountState, Target};
 
 const MICROSECONDS_PER_SECOND: f64 = 1e6;

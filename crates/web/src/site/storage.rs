@@ -3,21 +3,16 @@
 
 use std::collections::{BTreeSet, HashMap, HashSet};
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::storage::{Component, ComponentList, ComponentState};
 use serde::Deserialize;
 
 use super::Site;
-use super::report::{Component, ComponentState};
 use super::target::Target;
-
-/// The name of the built-in source with the components that Linux reports. All other storage sources are
-/// plugins.
-pub(crate) const LINUX_SOURCE: &str = "storage";
-/// The prefix of a plugin's source name.
-pub(crate) const PLUGIN_PREFIX: &str = "plugin:";
 
 /// The components that one source on one server reports.
 #[derive(Debug, Default, Deserialize)]
-#[serde(from = "Listed")]
+#[serde(from = "ComponentList")]
 pub(crate) struct Components {
     all: Vec<Component>,
     /// For each index in `all`, the indexes of its dependencies (`below`) and of its dependents (`above`).
@@ -28,14 +23,8 @@ pub(crate) struct Components {
     causes: Vec<usize>,
 }
 
-#[derive(Deserialize)]
-struct Listed {
-    #[serde(default)]
-    components: Vec<Component>,
-}
-
-impl From<Listed> for Components {
-    fn from(Listed { components: all }: Listed) -> Self {
+impl From<ComponentList> for Components {
+    fn from(ComponentList { components: all }: ComponentList) -> Self {
         let index_of_id: HashMap<&str, usize> =
             all.iter().enumerate().map(|(index, component)| (&*component.id, index)).collect();
 
@@ -139,7 +128,7 @@ impl<'a> Node<'a> {
 
     /// Returns the name of the plugin that reports the component, or `None` for the built-in source.
     pub(crate) fn plugin(&self) -> Option<&'a str> {
-        self.source.strip_prefix(PLUGIN_PREFIX)
+        self.source.strip_prefix(source_name::PLUGIN_PREFIX)
     }
 
     /// Returns all components of the same source.
@@ -155,7 +144,7 @@ impl<'a> Node<'a> {
     /// Returns whether this component is the device or pool of `target`, which must be on the same server.
     /// `mount.lustre` records a device under its real name or its device mapper name.
     fn is_device_of(&self, target: &Target) -> bool {
-        if self.source != LINUX_SOURCE {
+        if self.source != source_name::STORAGE {
             return false;
         }
         let Some(device) = target.facts.device.as_deref() else { return false };
@@ -203,9 +192,9 @@ impl Site {
     /// block devices for a plugin component.
     fn with_same_wwid<'a>(&'a self, node: Node<'a>) -> impl Iterator<Item = Node<'a>> {
         node.component().wwid.iter().flat_map(move |wwid| {
-            let others = self
-                .storage_sources()
-                .filter(move |other| (other.source == LINUX_SOURCE) != (node.source == LINUX_SOURCE));
+            let others = self.storage_sources().filter(move |other| {
+                (other.source == source_name::STORAGE) != (node.source == source_name::STORAGE)
+            });
             others.flat_map(move |other| other.at(other.of.by_wwid.get(wwid).map_or(&[], Vec::as_slice)))
         })
     }
@@ -240,7 +229,8 @@ impl Site {
 
     /// Returns the mounted targets that depend on the block device with this kernel name.
     pub(crate) fn targets_on_device(&self, server: &str, device: &str) -> BTreeSet<&str> {
-        let sources = self.storage_sources().filter(|one| one.server == server && one.source == LINUX_SOURCE);
+        let sources =
+            self.storage_sources().filter(|one| one.server == server && one.source == source_name::STORAGE);
         let node = sources.flat_map(Node::all).find(|node| node.component().id == device);
         node.map(|node| self.dependent_targets(node)).unwrap_or_default()
     }
@@ -259,7 +249,7 @@ impl Site {
         let own = self.storage_sources().filter(|source| source.server == target.server).flat_map(Node::all);
         reachable(own.filter(|node| node.is_device_of(target)), |node| {
             let mut dependencies: Vec<_> = node.at(&node.of.below[node.index]).collect();
-            if node.source == LINUX_SOURCE {
+            if node.source == source_name::STORAGE {
                 dependencies.extend(self.with_same_wwid(node));
             }
             dependencies

@@ -1,7 +1,9 @@
 //! The state of an MDT or OST, and the computation of its metrics from two readings.
 
+use coordinatool_observer_api::targets;
+use coordinatool_observer_api::targets::Recovery;
+
 use super::interval::{Increase, Period, TargetInterval, is_operation, is_transfer};
-use super::report::{self, Recovery};
 use crate::events::{Event, Subsystem};
 use crate::metrics::{Aggregation, ObjectKind};
 
@@ -27,7 +29,7 @@ pub(crate) struct Target {
     /// nor a restart of the web UI looks like a new mount.
     pub appeared_at: Option<u64>,
     pub state: MountState,
-    pub facts: report::Target,
+    pub facts: targets::Target,
     /// The current metric values, in the order of [`ObjectKind::values`].
     pub values: Vec<f32>,
     pub interval: Option<TargetInterval>,
@@ -64,7 +66,7 @@ pub(crate) fn split_name(name: &str) -> Option<(ObjectKind, &str)> {
 
 impl Target {
     /// Creates a target without a server or metric values. Returns `None` unless it is an MDT or OST.
-    pub(crate) fn new(facts: report::Target) -> Option<Self> {
+    pub(crate) fn new(facts: targets::Target) -> Option<Self> {
         let (kind, file_system) = split_name(&facts.name)?;
         let file_system = file_system.to_owned();
         let values = kind.values(|_| None);
@@ -100,7 +102,7 @@ impl Target {
             "operations" => per_second(increase?.calls(is_operation)),
             "mdt_latency" => increase?.timing(is_operation).mean(),
             "used" => Some(self.used_kilobytes()? * 1024.0),
-            "files" => Some(self.facts.inodes? - self.facts.free_inodes?),
+            "files" => Some(self.facts.inodes? as f64 - self.facts.free_inodes? as f64),
             "space" | "mdt_space" => space_used([&*self]),
             "objects" | "inodes" => self.exact_inodes_used(),
             "clients" => clients,
@@ -144,13 +146,14 @@ impl Target {
     fn available_kilobytes(&self) -> Option<f64> {
         let unwritten = [self.facts.dirty_bytes, self.facts.pending_bytes];
         let unwritten_bytes: f64 = unwritten.into_iter().flatten().map(|bytes| bytes as f64).sum();
-        Some((self.facts.available_kilobytes? - unwritten_bytes / 1024.0).max(0.0))
+        Some((self.facts.available_kilobytes? as f64 - unwritten_bytes / 1024.0).max(0.0))
     }
 
     /// Returns the used space. It excludes the space reserved for root, unless the observer is too old to
     /// report the free space.
     fn used_kilobytes(&self) -> Option<f64> {
-        Some(self.facts.size_kilobytes? - self.facts.free_kilobytes.or(self.facts.available_kilobytes)?)
+        let free = self.facts.free_kilobytes.or(self.facts.available_kilobytes)?;
+        Some(self.facts.size_kilobytes? as f64 - free as f64)
     }
 
     /// Returns the `Use%` of `lfs df`, from 0 to 1.
@@ -164,7 +167,7 @@ impl Target {
     }
 
     fn exact_inodes_used(&self) -> Option<f64> {
-        Some(1.0 - self.facts.free_inodes? / self.facts.inodes.filter(|inodes| *inodes > 0.0)?)
+        Some(1.0 - self.facts.free_inodes? as f64 / self.facts.inodes.filter(|inodes| *inodes > 0)? as f64)
     }
 
     /// Returns when the recovery of the current mount completed.
@@ -264,7 +267,7 @@ pub(crate) fn inodes(targets: &[&Target]) -> Option<(f64, f64)> {
 
 fn free_inodes(targets: &[&Target], kind: ObjectKind) -> Option<f64> {
     let of_kind = targets.iter().filter(|target| target.kind == kind);
-    of_kind.filter_map(|target| target.facts.free_inodes).reduce(|sum, free| sum + free)
+    of_kind.filter_map(|target| Some(target.facts.free_inodes? as f64)).reduce(|sum, free| sum + free)
 }
 
 /// Rounds a fraction up to a whole percentage (`obd_statfs_ratio`, lustre/utils/lfs.c).

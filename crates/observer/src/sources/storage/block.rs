@@ -4,8 +4,10 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::path::Path;
 
+use coordinatool_base::wwid::plain_wwid;
+use coordinatool_observer_api::storage::{Component, ComponentState};
+
 use super::{SECTOR, entries, text};
-use crate::component::{Component, Health, plain_wwid};
 
 /// Returns all block components by id, which is the kernel name. `failed_paths` has the device numbers of the
 /// paths that multipath has marked as failed.
@@ -44,7 +46,7 @@ fn device_with_parts(directory: &Path, name: &str, failed_paths: &BTreeSet<&str>
     let mut device = device(directory, name);
     let is_failed_path = text(directory, "dev").is_some_and(|number| failed_paths.contains(&*number));
     if is_failed_path && !is_failed(&device) {
-        device.set_state(Health::Failed, "multipath marked this path as failed");
+        device.set_state(ComponentState::Failed, "multipath marked this path as failed");
     }
 
     // Skip empty devices, such as unused loop devices. Keep failed disks, which can also report size 0.
@@ -65,13 +67,13 @@ fn count_scsi_errors(disk: &mut Component, directory: &Path) {
     let count = text(directory, "device/ioerr_cnt");
     let count = count.and_then(|count| u64::from_str_radix(count.strip_prefix("0x")?, 16).ok());
     disk.count("rejected_commands", count);
-    if matches!(disk.state, Some(Health::Degraded | Health::Failed)) {
+    if matches!(disk.state, Some(ComponentState::Degraded | ComponentState::Failed)) {
         disk.count("io_errors", count);
     }
 }
 
 fn is_failed(component: &Component) -> bool {
-    component.state == Some(Health::Failed)
+    component.state == Some(ComponentState::Failed)
 }
 
 fn number(directory: &Path, file: &str) -> Option<u64> {
@@ -125,11 +127,11 @@ fn device(directory: &Path, name: &str) -> Component {
 
 /// The state names come from `sdev_states` in drivers/scsi/scsi_sysfs.c and `nvme_sysfs_show_state` in
 /// drivers/nvme/host.
-fn health_of_disk(state: &str) -> Health {
+fn health_of_disk(state: &str) -> ComponentState {
     match state {
-        "offline" | "transport-offline" | "dead" => Health::Failed,
-        "blocked" | "connecting" | "resetting" => Health::Degraded,
-        _ => Health::Ok,
+        "offline" | "transport-offline" | "dead" => ComponentState::Failed,
+        "blocked" | "connecting" | "resetting" => ComponentState::Degraded,
+        _ => ComponentState::Ok,
     }
 }
 
@@ -178,9 +180,9 @@ fn set_multipath_health(device: &mut Component, all: &BTreeMap<String, Component
     let paths = device.depends_on.len();
     let failed = device.depends_on.iter().filter(|path| all.get(*path).is_some_and(is_failed)).count();
     let health = match failed {
-        _ if failed == paths => Health::Failed,
-        0 => Health::Ok,
-        _ => Health::Degraded,
+        _ if failed == paths => ComponentState::Failed,
+        0 => ComponentState::Ok,
+        _ => ComponentState::Degraded,
     };
     let problem = if paths == 0 {
         "no paths remain".to_owned()
@@ -200,15 +202,18 @@ fn set_array_health(array: &mut Component, md: &Path, all: &mut BTreeMap<String,
     let action = text(md, "sync_action").filter(|action| action != "idle");
     let missing = number(md, "degraded").unwrap_or(0);
     if missing > 0 {
-        let health =
-            if missing > tolerated_failures(level.as_deref()) { Health::Failed } else { Health::Degraded };
+        let health = if missing > tolerated_failures(level.as_deref()) {
+            ComponentState::Failed
+        } else {
+            ComponentState::Degraded
+        };
         let rebuild = if action.as_deref() == Some("recover") { "; rebuild in progress" } else { "" };
         let disks = number(md, "raid_disks").unwrap_or(missing);
         array.set_state(health, format!("{missing} of {disks} disks missing{rebuild}"));
     } else if text(md, "array_state").is_some_and(|state| state == "broken") {
-        array.set_state(Health::Failed, "broken");
+        array.set_state(ComponentState::Failed, "broken");
     } else {
-        array.set_state(Health::Ok, "");
+        array.set_state(ComponentState::Ok, "");
     }
 
     array.describe("level", level);
@@ -224,7 +229,7 @@ fn mark_faulty_members(array: &Component, md: &Path, all: &mut BTreeMap<String, 
             && let Some(member) = all.get_mut(id)
             && !is_failed(member)
         {
-            member.set_state(Health::Failed, format!("marked faulty in {}", array.id));
+            member.set_state(ComponentState::Failed, format!("marked faulty in {}", array.id));
         }
     }
 }

@@ -6,48 +6,17 @@ mod block;
 use std::fs;
 use std::path::Path;
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::storage::{Component, Device, Mount, Pool, Storage};
 use coordinatool_system::block::{SECTOR, entries, text};
 use coordinatool_system::mount_table;
-use serde::Serialize;
 use serde_json::{Value, json};
 
 use super::command::{is_installed, output_of};
-use crate::component::Component;
+use crate::component;
 use crate::formats::{multipath, zpool};
 use crate::metrics::Metrics;
 use crate::parameters::Parameters;
-
-/// A whole block device (not a partition).
-#[derive(Debug, Serialize)]
-struct Device {
-    /// Kernel name, such as `sda` or `dm-3`.
-    name: String,
-    /// Device mapper path, such as `/dev/mapper/mpatha`.
-    mapped_as: Option<String>,
-    bytes: u64,
-    model: Option<String>,
-    /// Identifies the device on every server that sees it.
-    wwid: Option<String>,
-    /// The underlying devices, such as the paths of a multipath device or the disks of a volume.
-    consists_of: Vec<String>,
-}
-
-/// A Lustre mount on this host, of a target or of a client.
-#[derive(Debug, Serialize)]
-pub(crate) struct Mount {
-    /// The target's device or dataset, or the file system that the client has mounted.
-    pub source: String,
-    /// The mount point.
-    pub path: String,
-}
-
-#[derive(Debug, Serialize)]
-struct Pool {
-    name: String,
-    bytes: Option<u64>,
-    free_bytes: Option<u64>,
-    health: String,
-}
 
 /// Adds the storage metrics and returns the JSON of this source.
 ///
@@ -78,10 +47,12 @@ pub(crate) fn read(parameters: &Parameters, root: &Path, metrics: &mut Metrics) 
     });
     let components: Vec<Component> = block_devices.into_values().chain(zfs).collect();
     for component in &components {
-        component.measure("storage", metrics);
+        component::measure(component, source_name::STORAGE, metrics);
     }
 
-    json!({ "devices": devices, "mounts": lustre_mounts(&mounts), "pools": pools, "components": components })
+    let mut facts = json!(Storage { devices, mounts: lustre_mounts(&mounts), pools });
+    facts["components"] = json!(components);
+    facts
 }
 
 /// Returns a name such as `sdb1` for a path such as `/dev/disk/by-vdev/a0-part1`.

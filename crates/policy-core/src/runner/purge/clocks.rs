@@ -14,7 +14,7 @@ const READ_INTERVAL: Duration = Duration::from_secs(3600);
 /// The interval while the rule waits for somebody to correct a clock.
 const RETRY_INTERVAL: Duration = Duration::from_secs(30);
 
-/// Gives [`coordinatool_policy_api::purge::PurgeState::uptime`] at any moment. The stored value can be a minute older.
+/// Gives `PurgeState::uptime` at any moment. The stored value can be a minute older.
 #[derive(Debug, Clone, Copy, Default)]
 pub(in crate::runner) struct RuleClock {
     pub uptime_at_start: Uptime,

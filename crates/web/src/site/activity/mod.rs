@@ -1,12 +1,14 @@
 //! The recent rankings of jobs, users and clients on one server.
 
-mod reading;
+mod old_observers;
 
 use std::collections::{BTreeMap, BTreeSet, HashMap, HashSet};
 use std::ops::Range;
 use std::sync::Arc;
 
-use self::reading::{Current, Entry, Reading, TargetReading};
+use coordinatool_observer_api::activity::{ActivityReading, ActorRates, CurrentRates, TargetActivity};
+
+use self::old_observers::compute_rates;
 use super::target::split_name;
 use super::{Server, Site};
 use crate::activity::history::{Place, overlap_seconds};
@@ -33,7 +35,7 @@ pub(crate) struct Window {
 #[derive(Debug, Default)]
 pub(crate) struct Activity {
     /// The per-target data of the latest reading, except for the rates, which are in `windows`.
-    targets: Vec<TargetReading>,
+    targets: Vec<TargetActivity>,
     read_at: u64,
     /// Oldest first.
     windows: Vec<Arc<Window>>,
@@ -45,19 +47,20 @@ impl Activity {
     pub(crate) fn next(
         &self,
         source: &str,
-        mut reading: Reading,
+        mut reading: ActivityReading,
         read_at: u64,
         seconds: Option<f64>,
     ) -> Self {
         if reading.file_systems.is_some() {
             reading.targets.iter_mut().for_each(|target| target.busiest = Vec::new());
         } else if let Some(seconds) = seconds {
-            reading.compute_rates(&self.targets, seconds);
+            compute_rates(&mut reading, &self.targets, seconds);
         }
         let mut windows = self.windows.clone();
         windows.retain(|window| (read_at.saturating_sub(KEPT_SECONDS)..read_at).contains(&window.time.end));
         if let Some(current) = reading.targets.iter().find_map(|target| target.current.as_ref()) {
-            let time = read_at.saturating_sub(current.seconds.round().max(1.0) as u64)..read_at;
+            let time =
+                read_at.saturating_sub(current.seconds.unwrap_or_default().round().max(1.0) as u64)..read_at;
             let kinds = ActorKind::ALL.into_iter().filter(|kind| kind.source() == source);
             windows.extend(kinds.map(|kind| Window::new(kind, time.clone(), &reading).into()));
         }
@@ -97,14 +100,14 @@ impl Activity {
 
     /// Returns the number of clients that are connected to an MDT.
     pub(crate) fn connected(&self, target: &str) -> Option<f64> {
-        self.targets.iter().find(|one| one.target == target)?.clients
+        Some(self.targets.iter().find(|one| one.target == target)?.connected?.clients? as f64)
     }
 }
 
 impl Window {
     /// Builds the rankings of one kind of actor (job, user or client) from a reading. Targets for which the
     /// reading has no rates are left out.
-    fn new(kind: ActorKind, time: Range<u64>, reading: &Reading) -> Self {
+    fn new(kind: ActorKind, time: Range<u64>, reading: &ActivityReading) -> Self {
         let mut window = Self {
             kind,
             time,
@@ -125,13 +128,15 @@ impl Window {
                 rates_per_target
                     .entry((file_system, &entry.id))
                     .or_default()
-                    .push((name.clone(), entry.rates));
+                    .push((name.clone(), entry.rates.into()));
             }
 
             if kind == ActorKind::Job && !current.whole_jobs.is_empty() {
-                window.whole_jobs.insert(name.clone(), texts.ranking(current.total, &current.whole_jobs));
+                window
+                    .whole_jobs
+                    .insert(name.clone(), texts.ranking(current.total.into(), &current.whole_jobs));
             }
-            window.targets.insert(name, texts.ranking(current.total, entries(current, kind)));
+            window.targets.insert(name, texts.ranking(current.total.into(), entries(current, kind)));
         }
 
         // Only the rows of a file system have details: the actor's operations, and its rates per target.
@@ -141,7 +146,7 @@ impl Window {
                 let targets = rates_per_target.remove(&(file_system.as_str(), entry.id.as_str()));
                 rows.push(texts.row_with_details(entry, targets.unwrap_or_default()));
             }
-            window.file_systems.insert(file_system.clone(), Ranking { total: current.total, rows });
+            window.file_systems.insert(file_system.clone(), Ranking { total: current.total.into(), rows });
         }
         window
     }
@@ -159,7 +164,7 @@ impl Window {
     }
 }
 
-fn entries(current: &Current, kind: ActorKind) -> &[Entry] {
+fn entries(current: &CurrentRates, kind: ActorKind) -> &[ActorRates] {
     if kind == ActorKind::User { &current.users } else { &current.top }
 }
 
@@ -176,19 +181,20 @@ impl SharedTexts {
         })
     }
 
-    fn ranking(&mut self, total: Rates, entries: &[Entry]) -> Ranking {
+    fn ranking(&mut self, total: Rates, entries: &[ActorRates]) -> Ranking {
         Ranking { total, rows: entries.iter().map(|entry| self.row(entry)).collect() }
     }
 
-    fn row_with_details(&mut self, entry: &Entry, targets: Vec<(Arc<str>, Rates)>) -> Row {
-        let operations = entry.by_operation.iter().map(|(name, rate)| (self.share(name), *rate)).collect();
-        Row { details: Some(Details::new(operations, targets, entry.rates).into()), ..self.row(entry) }
+    fn row_with_details(&mut self, entry: &ActorRates, targets: Vec<(Arc<str>, Rates)>) -> Row {
+        let operations = entry.by_operation.iter().flatten();
+        let operations = operations.map(|(name, rate)| (self.share(name), *rate as f32)).collect();
+        Row { details: Some(Details::new(operations, targets, entry.rates.into()).into()), ..self.row(entry) }
     }
 
-    fn row(&mut self, entry: &Entry) -> Row {
+    fn row(&mut self, entry: &ActorRates) -> Row {
         Row {
             id: self.share(if entry.id.is_empty() { EMPTY_JOB_ID } else { &entry.id }),
-            rates: entry.rates,
+            rates: entry.rates.into(),
             user: entry.user.as_ref().and_then(|user| user.parse().ok()),
             details: None,
         }

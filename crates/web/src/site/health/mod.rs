@@ -18,6 +18,9 @@ mod tests;
 use std::collections::{BTreeMap, HashMap};
 use std::sync::Arc;
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::targets::Pools;
+
 use self::burst::Burst;
 use self::peers::PeerGroup;
 use self::reported::{ReportedState, ReportedStates};
@@ -25,7 +28,6 @@ use self::slow::{Comparison, LatencyCheck, Measure, Sample};
 use self::stall::{Stall, StallCheck};
 use super::Server;
 use super::interval::{DiskInterval, Period, TargetInterval};
-use super::report::Pools;
 use super::target::Target;
 use crate::metrics::ObjectKind;
 use crate::time::HOUR;
@@ -92,7 +94,7 @@ impl Health {
             for interface in &server.network.interfaces {
                 let key = (name.clone(), interface.nid.clone());
                 let mut burst = before.remove(&key).unwrap_or_default();
-                let errors = if server.is_fresh("network") { interface.errors() } else { None };
+                let errors = if server.is_fresh(source_name::NETWORK) { interface.errors() } else { None };
                 burst.observe(errors, LNET_ERROR_THRESHOLD, now);
                 self.lnet_errors.insert(key, burst);
             }
@@ -210,8 +212,8 @@ impl Reading<'_> {
 fn readings(servers: &Servers) -> impl Iterator<Item = Reading<'_>> {
     let mut newest = HashMap::<&str, Reading<'_>>::new();
     for server in servers.values() {
-        let are_targets_fresh = server.is_fresh("targets");
-        let are_disks_fresh = server.is_fresh("disks");
+        let are_targets_fresh = server.is_fresh(source_name::TARGETS);
+        let are_disks_fresh = server.is_fresh(source_name::DISKS);
         for (name, target) in &server.targets {
             if newest.get(name.as_str()).is_some_and(|other| other.target.since > target.since) {
                 continue;

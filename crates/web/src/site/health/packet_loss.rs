@@ -3,6 +3,8 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_observer_api::source_name;
+
 use super::Servers;
 use super::episode::Condition;
 
@@ -20,7 +22,7 @@ pub(super) fn assess(checks: &mut LossChecks, servers: &Servers, now: u64) {
     // packet loss.
     let is_a_host_down = servers.values().any(|server| server.is_silent());
 
-    for (name, server) in servers.iter().filter(|(_, server)| server.is_fresh("network")) {
+    for (name, server) in servers.iter().filter(|(_, server)| server.is_fresh(source_name::NETWORK)) {
         let Some(segments) = server.tcp_segments else { continue };
         // Linux does not count a repeated segment as sent (`OutSegs` in RFC 4022).
         let share = segments.repeated as f64 / (segments.sent as f64 + segments.repeated as f64);

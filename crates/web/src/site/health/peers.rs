@@ -2,10 +2,12 @@
 
 use std::collections::{BTreeSet, HashMap};
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::targets::Pools;
+
 use super::slow::Measure;
 use super::{Reading, Servers};
 use crate::metrics::ObjectKind;
-use crate::site::report::Pools;
 
 /// The properties that all targets of a group share.
 #[derive(Debug, PartialEq, Eq, Hash)]
@@ -97,7 +99,7 @@ pub(super) fn groups<'a>(
 /// Updates the pools from the MDTs. A file system keeps its pools while no MDT is mounted, so that a failover
 /// does not make slow and fast disks peers.
 pub(super) fn update_pools(pools: &mut Pools, servers: &Servers) {
-    for server in servers.values().filter(|server| server.is_fresh("targets")) {
+    for server in servers.values().filter(|server| server.is_fresh(source_name::TARGETS)) {
         for mdt in server.targets.values().filter(|target| target.kind == ObjectKind::Mdt) {
             pools.retain(|pool, _| pool.split('.').next() != Some(mdt.file_system.as_str()));
         }

@@ -3,12 +3,14 @@
 
 use std::collections::{BTreeMap, HashSet};
 
+use coordinatool_observer_api::probe::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
+use coordinatool_observer_api::source_name;
+
 use super::Servers;
 use super::episode::Condition;
 use super::slow::{SLOWDOWN_FACTOR, UsualLatency};
 use crate::metrics::ObjectKind;
 use crate::site::interval::Period;
-use crate::site::report::{ProbeFailure, ProbeResult, ProbeStep, ProbeTiming};
 use crate::site::target::{Target, split_name};
 
 /// A step is slow if it takes at least its usual time multiplied by this factor, and at least the time in
@@ -168,7 +170,7 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
     // MDTs, so one busy target delays requests and opens in the whole file system.
     let mut busy_file_systems = HashSet::new();
     let mut targets_of_busy_servers = HashSet::new();
-    for server in servers.values().filter(|server| server.is_fresh("targets")) {
+    for server in servers.values().filter(|server| server.is_fresh(source_name::TARGETS)) {
         if server.targets.values().any(|target| is_busy(target)) {
             busy_file_systems.extend(server.file_systems());
             targets_of_busy_servers.extend(server.targets.keys());
@@ -191,7 +193,7 @@ pub(super) fn assess(checks: &mut ProbeChecks, servers: &Servers, now: u64) {
 
             let key = (name.clone(), result.target.clone());
             let mut check = before.remove(&key).unwrap_or_default();
-            let read_at = client.read_at("probe");
+            let read_at = client.read_at(source_name::PROBE);
             check.observe_failures(result, read_at, now);
             check.observe_timing(result, limits, read_at, now);
             checks.insert(key, check);

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_observer_api::source_name;
+
 use super::Servers;
 use super::episode::Condition;
 use crate::site::interval::QueueWait;
@@ -25,7 +27,7 @@ pub(crate) enum LongWait {
 pub(crate) type QueueChecks = BTreeMap<(String, String), Condition<LongWait>>;
 
 pub(super) fn assess(checks: &mut QueueChecks, servers: &Servers, now: u64) {
-    for (name, server) in servers.iter().filter(|(_, server)| server.is_fresh("host")) {
+    for (name, server) in servers.iter().filter(|(_, server)| server.is_fresh(source_name::HOST)) {
         for wait in server.queue_waits.iter() {
             let check = checks.entry((name.clone(), wait.service.clone())).or_default();
             check.observe(wait.period, long_wait(wait));

@@ -2,9 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_observer_api::source_name;
+use coordinatool_observer_api::targets::RestrictionReason;
+
 use super::Servers;
 use crate::site::Server;
-use crate::site::report::RestrictionReason;
 
 /// A state stays valid for this time after it was read, so that a failed poll does not clear its alert.
 const MAX_AGE_SECONDS: u64 = 120;
@@ -66,14 +68,14 @@ pub(super) fn find(servers: &Servers, now: u64) -> BTreeMap<String, ReportedStat
 /// Readings that are older than `MAX_AGE_SECONDS` are ignored.
 fn reported_by(server: &Server, now: u64) -> Vec<(&str, ReportedState)> {
     let mut found = Vec::new();
-    if is_recent(server, "host", now)
+    if is_recent(server, source_name::HOST, now)
         && let Some(health) = &server.host.health
     {
         found.extend(
             health.unhealthy_targets.iter().map(|target| (target.as_str(), ReportedState::Unhealthy)),
         );
     }
-    if !is_recent(server, "targets", now) {
+    if !is_recent(server, source_name::TARGETS, now) {
         return found;
     }
 
