@@ -170,7 +170,7 @@ pub(crate) fn webhook(notification: &Notification) -> String {
 /// An element of `alerts` in a webhook payload.
 struct WebhookAlert<'a> {
     name: &'a str,
-    /// [`AlertKind::Unknown`] for an event, and for an alert that is not the HA manager's.
+    /// `None` for an event, and for an alert that is not the HA manager's.
     kind: Option<&'a str>,
     severity: Severity,
     object: &'a str,
