@@ -1,13 +1,23 @@
 //! Parses YAML, including JSON, into a tree with source positions.
 //!
 //! The parser does not recurse, and it limits nesting depth and size, also after aliases are expanded.
+//!
+//! A [`Reader`] converts the [`Field`]s of the tree to typed values, and collects the errors.
 
 #![forbid(unsafe_code)]
 #![warn(unreachable_pub)]
 
+mod field;
+mod problem;
+mod reader;
+
 use std::collections::{BTreeMap, BTreeSet};
 
 use saphyr_parser::{Event, Marker, Parser, ScalarStyle, Tag};
+
+pub use field::{Dialect, ErrorLocation, Field, Location, NullValue};
+pub use problem::Problem;
+pub use reader::{MAX_DURATION, Names, Reader};
 
 pub const MAX_TEXT_BYTES: usize = 16 << 20;
 /// Maximum nesting depth. A valid configuration needs nine levels.

@@ -2,11 +2,12 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
+use coordinatool_base::duration::exact_short;
 use coordinatool_ha_api::ids::{GroupId, HostId, Identity, ResourceId};
+use coordinatool_yaml::{Location, Reader};
 
 use super::exclusivity::activates_its_device;
 use super::model::{Config, Host, Resource, Settings};
-use super::read::{Location, Reader, format_duration};
 use super::{fencing, on_server, shared_fence_devices};
 use crate::storage::StorageName;
 
@@ -119,16 +120,16 @@ fn check_self_protection(reader: &mut Reader, config: &Config, locations: &Locat
             let message = format!(
                 "self_protection is too short: host {id} would reset itself when only two heartbeats (one \
                  every {}) are late",
-                format_duration(heartbeat_interval)
+                exact_short(heartbeat_interval)
             );
-            let hint = format!("set it to more than {}", format_duration(heartbeat_interval * 2));
+            let hint = format!("set it to more than {}", exact_short(heartbeat_interval * 2));
             reader.error_with_hint(&at, message, hint);
         } else if watchdog_time < detection_time {
             let message = format!(
                 "self_protection ({}) is shorter than detection_time ({}), so host {id} would reset itself \
                  before the manager considers it lost",
-                format_duration(watchdog_time),
-                format_duration(detection_time)
+                exact_short(watchdog_time),
+                exact_short(detection_time)
             );
             reader.warn_with_hint(&at, message, "a short network outage would cause a reboot".to_owned());
         }

@@ -5,15 +5,14 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_yaml::{Field, Location, Place, Reader};
 
 use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
 use super::host::Hosts;
 use super::keys;
 use super::model::{Group, INSTANCE_HOST, Resource};
-use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
-use super::yaml::Place;
 use crate::config::rules;
 use crate::protocol::ResourceSpec;
 
@@ -34,7 +33,7 @@ pub(super) fn read(reader: &mut Reader, clones: &Field<'_>, hosts: &Hosts) -> Ve
 }
 
 fn clone(reader: &mut Reader, item: Field<'_>, all: &Hosts) -> Option<RawClone> {
-    let fields = reader.mapping_with_keys(item, &keys::CLONE)?;
+    let fields = reader.mapping_with_keys(item, &keys::CLONE.names())?;
     let root = reader.required_name(&fields.get("root"));
     let hosts = if fields.has("hosts") {
         rules::hosts(reader, &fields, all)

@@ -6,9 +6,9 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_alert::receiver::Parameter;
+use coordinatool_base::duration::exact_short;
 
 use super::model::{Config, FenceAttempts, FenceDevice, FenceLevel, Group, Host, Resource, Settings};
-use super::read::format_duration;
 use super::secrets::{PLACEHOLDER, may_be_secret};
 use crate::file_system::zfs::pool::{NewPool, Zpool};
 use crate::file_system::{FileSystem, Target};
@@ -96,7 +96,7 @@ impl Changes {
     }
 
     fn compare_durations(&mut self, name: &str, old: Duration, new: Duration) {
-        self.compare(name, format_duration(old), format_duration(new));
+        self.compare(name, exact_short(old), exact_short(new));
     }
 
     /// Compares the entries of two maps. Values that differ but are displayed the same are secrets, and are
@@ -139,12 +139,12 @@ fn text_or(value: Option<impl Display>, absent: &str) -> String {
 fn describe_fence_attempts(attempts: FenceAttempts) -> String {
     match attempts {
         FenceAttempts::OnceUntilReset => "once".to_owned(),
-        FenceAttempts::Within { count, window } => format!("{count} in {}", format_duration(window)),
+        FenceAttempts::Within { count, window } => format!("{count} in {}", exact_short(window)),
     }
 }
 
 fn time_or_default(time: Option<Duration>) -> String {
-    time.map_or("(default)".to_owned(), format_duration)
+    time.map_or("(default)".to_owned(), exact_short)
 }
 
 /// Returns one line for each cluster setting that differs. The values of the etcd settings are not shown.
@@ -406,7 +406,7 @@ fn file_system_changes(old: &FileSystem, new: &FileSystem) -> Vec<String> {
 
 fn describe_hsm(system: &FileSystem) -> String {
     match &system.hsm {
-        Some(hsm) => format!("{} (hsm_wait {})", list(&hsm.daemons), format_duration(hsm.wait)),
+        Some(hsm) => format!("{} (hsm_wait {})", list(&hsm.daemons), exact_short(hsm.wait)),
         None => String::new(),
     }
 }

@@ -3,12 +3,13 @@
 use std::net::Ipv6Addr;
 use std::time::Duration;
 
+use coordinatool_base::duration::exact_short;
+use coordinatool_yaml::{Field, Key, Location, Node, Reader, Value};
+
 use super::check::Locations;
 use super::host::is_plain_host_name;
 use super::model::{Config, Etcd, EtcdUser};
-use super::read::{Field, Location, Reader, format_duration};
 use super::secrets::is_secret;
-use super::yaml::{Key, Node, Value};
 
 const DEFAULT_PORT: u16 = 2379;
 const DEFAULT_LEASE: Duration = Duration::from_secs(5);
@@ -132,8 +133,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
     for host in config.hosts.values() {
         if host.self_protection.is_some_and(|watchdog_time| watchdog_time < takeover_time) {
             let message = format!("host {} may reset itself while a standby manager takes over", host.id);
-            let hint =
-                format!("set the host's `self_protection` to at least {}", format_duration(takeover_time));
+            let hint = format!("set the host's `self_protection` to at least {}", exact_short(takeover_time));
             let place = locations.hosts.get(&host.id).map(|at| at.place).unwrap_or_default();
             reader.warn_with_hint(&Location::new(place, "hosts"), message, hint);
         }

@@ -6,13 +6,11 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_alert::receiver::{Parameter, Secret};
+use coordinatool_yaml::{Field, Location, Node, Reader, sanitized};
 
 use super::keys;
 use super::model::{FenceDevice, FenceLevel};
-use super::problem::sanitized;
-use super::read::{Field, Location, Reader};
 use super::secrets::is_secret;
-use super::yaml::Node;
 
 /// The same default as in Pacemaker.
 const DEFAULT_TIMEOUT: Duration = Duration::from_secs(60);
@@ -310,7 +308,7 @@ fn level(reader: &mut Reader, level: Field<'_>) -> Option<FenceLevel> {
 /// Parses one fence device. Returns `None` if the item is not a mapping or has no valid agent. Other invalid
 /// values are reported, and are left out or get their defaults.
 fn read_device(reader: &mut Reader, item: Field<'_>) -> Option<FenceDevice> {
-    let fields = reader.mapping_with_keys(item, &keys::FENCE_DEVICE)?;
+    let fields = reader.mapping_with_keys(item, &keys::FENCE_DEVICE.names())?;
     let agent = fields.get("agent");
     let agent =
         reader.required_name(&agent).and_then(|name| validate_agent_name(reader, name, &agent.at, &[]));

@@ -7,16 +7,15 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_yaml::{Field, Location, Names, Node, Reader};
 
 use super::clones::{self, RawClone};
 use super::host::Hosts;
 use super::model::{Group, Resource, Rules};
 use super::order::{After, StartOrder, start_order};
 use super::processes::Processes;
-use super::read::{Field, Location, Names, Reader};
 use super::resource::{self, RawResource};
 use super::shared::{self, ExtraParent};
-use super::yaml::Node;
 use super::{keys, processes};
 use crate::config::rules;
 
@@ -368,7 +367,7 @@ fn resolve_after(
 /// Parses one group. Also returns the resources generated from its `processes`. Returns `None` if the item is
 /// not a mapping, or if its root or its `processes` cannot be parsed.
 fn read_group(reader: &mut Reader, item: Field<'_>, hosts: &Hosts) -> Option<(RawGroup, Vec<RawResource>)> {
-    let fields = reader.mapping_with_keys(item, &keys::GROUP)?;
+    let fields = reader.mapping_with_keys(item, &keys::GROUP.names())?;
     for (one, other) in CONFLICTING_KEYS {
         if fields.has(one) && fields.has(other) {
             reader.error(&fields.at.key(other), format!("this key cannot be used in a group with `{one}`"));

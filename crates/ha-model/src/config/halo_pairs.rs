@@ -6,11 +6,9 @@
 
 use std::collections::BTreeMap;
 
-use super::problem::sanitized;
-use super::read::{Location, Reader};
-use super::yaml::{Key, Node, Place, Value};
-
 type Entry = (Key, Node);
+
+use coordinatool_yaml::{Key, Location, Node, Place, Reader, Value, sanitized};
 
 /// Converts a configuration in HALO's old format, which nests the resources under their hosts and lists
 /// `failover_pairs`. The result has `resources` and `resource_groups` instead. Any other configuration is

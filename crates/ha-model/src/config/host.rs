@@ -6,10 +6,10 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_api::ids::HostId;
+use coordinatool_yaml::{Field, Location, Reader};
 
 use super::fencing::HostFencing;
 use super::model::Host;
-use super::read::{Field, Location, Reader};
 use super::{fencing, keys};
 
 /// The default port of agents, the same as in HALO.
@@ -107,7 +107,7 @@ pub(super) fn read(reader: &mut Reader, field: &Field<'_>) -> Hosts {
     let mut hosts = Hosts::default();
     let mut host_and_line_by_address: BTreeMap<(String, u16), (HostId, usize)> = BTreeMap::new();
     for (position, item) in items.into_iter().enumerate() {
-        let Some(fields) = reader.mapping_with_keys(item, &keys::HOST) else { continue };
+        let Some(fields) = reader.mapping_with_keys(item, &keys::HOST.names()) else { continue };
 
         // The other keys are read even without a `hostname`, so that all errors are reported together.
         let hostname = reader.required_name(&fields.get("hostname"));

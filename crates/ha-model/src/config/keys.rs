@@ -13,6 +13,12 @@ pub struct Section {
     pub keys: &'static [(&'static str, &'static str)],
 }
 
+impl Section {
+    pub(super) fn names(&self) -> Vec<&'static str> {
+        self.keys.iter().map(|(name, _)| *name).collect()
+    }
+}
+
 /// All sections.
 pub const SECTIONS: &[&Section] = &[
     &TOP,

@@ -3,13 +3,11 @@
 use std::collections::BTreeMap;
 
 use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_yaml::{Field, Location, Node, Place, Problem, Reader};
 
 use super::check::Locations;
 use super::file_systems::Systems;
 use super::model::Config;
-use super::problem::Problem;
-use super::read::{Field, Location, Reader};
-use super::yaml::{Node, Place};
 use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
 
 /// A valid configuration, with its warnings and source locations.
@@ -82,7 +80,7 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
 /// Returns all errors, grouped by file.
 pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded, Vec<Problem>> {
     let names = [file].into_iter().chain(extra_files.iter().map(|file| file.name.as_str()));
-    let mut reader = Reader::new(names.map(str::to_owned).collect());
+    let mut reader = Reader::new(&crate::config::DIALECT, names.map(str::to_owned).collect());
 
     // Parse all files before giving up, so that their syntax errors are reported together.
     let root = reader.parse(text, MAIN_FILE);
@@ -99,7 +97,7 @@ pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded,
         _ => return Err(reader.errors),
     };
 
-    let Some(fields) = reader.mapping_with_keys(Field::new(&root, String::new()), &keys::TOP) else {
+    let Some(fields) = reader.mapping_with_keys(reader.root(&root), &keys::TOP.names()) else {
         return Err(reader.errors);
     };
     let (mut config, locations) = read_sections(&mut reader, &fields, extra_files, &extra_roots);
@@ -193,7 +191,7 @@ fn read_sections(
         systems.read(reader, item, None, &hosts);
     }
     for (file, root) in extra_files.iter().zip(extra_roots) {
-        systems.read(reader, Field::new(root, String::new()), file.file_stem(), &hosts);
+        systems.read(reader, reader.root(root), file.file_stem(), &hosts);
     }
 
     // Pools and targets become ordinary resources and groups.

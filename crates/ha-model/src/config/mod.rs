@@ -17,9 +17,7 @@ pub mod model;
 mod notify;
 mod on_server;
 mod order;
-mod problem;
 mod processes;
-mod read;
 pub mod replication;
 mod resource;
 mod rules;
@@ -31,6 +29,7 @@ mod storage_names;
 
 use coordinatool_yaml as yaml;
 
+pub use coordinatool_yaml::Problem;
 pub use difference::difference;
 pub use file_systems::mount_options::mount_options_to_copy;
 pub use host::DEFAULT_PORT;
@@ -38,6 +37,13 @@ pub use load::{File, Loaded, load, load_with};
 pub use model::*;
 pub use notify::{ExplicitTopics, load_receivers};
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
-pub use problem::Problem;
 pub use secrets::{displayed_value, is_secret, may_be_secret};
 pub use shared_fencing::{SharedFenceDevice, shared_fence_devices};
+
+/// HALO accepts null for an optional key.
+const DIALECT: yaml::Dialect = yaml::Dialect {
+    null: yaml::NullValue::Missing,
+    errors_at: yaml::ErrorLocation::ValueWithPath,
+    allows_extension_keys: true,
+    max_errors: usize::MAX,
+};

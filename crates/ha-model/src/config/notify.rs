@@ -5,12 +5,10 @@ use std::sync::Arc;
 
 use coordinatool_alert::Severity;
 use coordinatool_alert::receiver::{Notify, NotifyWay, Parameter, Topic};
+use coordinatool_yaml::{Field, Node, Problem, Reader};
 
 use super::keys;
-use super::problem::Problem;
-use super::read::{Field, Reader};
 use super::replication::Document;
-use super::yaml::Node;
 
 /// The conventional path of the mail submission program on Unix.
 const DEFAULT_SENDMAIL: &str = "/usr/sbin/sendmail";
@@ -28,10 +26,10 @@ const RECEIVERS_FILE: keys::Section =
 /// # Errors
 /// Returns all errors. The file must have at least one receiver, and every receiver must subscribe to alerts.
 pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Problem>> {
-    let mut reader = Reader::new(vec![file.to_owned()]);
+    let mut reader = Reader::new(&crate::config::DIALECT, vec![file.to_owned()]);
     let mut receivers = Vec::new();
     if let Some(root) = reader.parse(text, 0)
-        && let Some(fields) = reader.mapping_with_keys(Field::new(&root, String::new()), &RECEIVERS_FILE)
+        && let Some(fields) = reader.mapping_with_keys(reader.root(&root), &RECEIVERS_FILE.names())
     {
         receivers = read(&mut reader, &fields.get("notify"));
     }
@@ -64,8 +62,8 @@ impl ExplicitTopics {
     /// Reads the receivers of a configuration that has been validated.
     pub fn read(document: &Document) -> Self {
         let root = document.root();
-        let notify = Field::new(&root, String::new()).get("notify");
-        let mut reader = Reader::new(vec![String::new()]);
+        let mut reader = Reader::new(&crate::config::DIALECT, vec![String::new()]);
+        let notify = reader.root(&root).get("notify");
 
         let mut receivers = Vec::new();
         for item in reader.list(&notify).unwrap_or_default() {
@@ -107,7 +105,7 @@ pub(super) fn read(reader: &mut Reader, notify: &Field<'_>) -> Vec<Arc<Notify>> 
 }
 
 fn receiver(reader: &mut Reader, item: Field<'_>) -> Option<Notify> {
-    let fields = reader.mapping_with_keys(item, &keys::NOTIFY)?;
+    let fields = reader.mapping_with_keys(item, &keys::NOTIFY.names())?;
     Some(Notify {
         way: delivery_method(reader, &fields)?,
         severity: severity(reader, &fields.get("severity")).unwrap_or(Severity::Warning),
@@ -168,16 +166,15 @@ fn command_line(reader: &mut Reader, fields: &Field<'_>) -> Option<Vec<String>> 
 fn one_or_more_words(reader: &mut Reader, fields: &Field<'_>, key: &str) -> Option<Vec<String>> {
     const COMPLAINT: &str = "cannot be used here: it is empty, starts with - or contains a control character";
 
-    let Field { at, node } = fields.get(key);
-    let node = node?;
-    let items = node.items().unwrap_or(std::slice::from_ref(node));
+    let field = fields.find(key)?;
+    let items = field.elements();
     if !(1..=MAX_WORDS).contains(&items.len()) {
-        return reader.reject(&at, format!("expected 1 to {MAX_WORDS} strings"));
+        return reader.reject(&field.at, format!("expected 1 to {MAX_WORDS} strings"));
     }
 
     let mut words = Vec::new();
     for item in items {
-        let word = reader.text_matching(&Field::new(item, at.path.clone()), COMPLAINT, |text| {
+        let word = reader.text_matching(&item, COMPLAINT, |text| {
             let is_option = text.starts_with('-') && key != "program";
             !text.is_empty() && !is_option && !text.contains(char::is_control)
         })?;
@@ -229,7 +226,7 @@ fn severity(reader: &mut Reader, field: &Field<'_>) -> Option<Severity> {
 fn about(reader: &mut Reader, field: &Field<'_>) -> Option<Vec<Topic>> {
     let mut topics = Vec::new();
     for node in reader.value(field, "a list", Node::items)? {
-        let item = Field::new(node, field.at.path.clone());
+        let item = field.part(node);
         let Some(text) = reader.text(&item) else { continue };
         match Topic::ALL.iter().find(|(name, _)| *name == text) {
             Some((_, topic)) => topics.push(*topic),

@@ -5,10 +5,10 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_alert::receiver::Parameter;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_yaml::Problem;
 
 use super::load::Loaded;
 use super::model::{Config, Host, Resource};
-use super::problem::Problem;
 use crate::storage;
 use crate::storage::StorageName;
 

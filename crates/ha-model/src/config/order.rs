@@ -7,8 +7,8 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use coordinatool_ha_api::ids::ResourceId;
+use coordinatool_yaml::{Location, Reader};
 
-use super::read::{Location, Reader};
 use super::resource::RawResource;
 use crate::file_system::Target;
 use crate::protocol::ResourceSpec;

@@ -5,9 +5,9 @@ use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_ha_api::ids::GroupId;
+use coordinatool_yaml::{Field, Location, Reader};
 
 use super::keys;
-use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
 use crate::process::{Check, Mode, Task, is_name};
 
@@ -130,7 +130,7 @@ fn name<'a>(reader: &mut Reader, fields: &Field<'a>) -> Option<&'a str> {
 /// Parses one process. The default mode is `respawn`, and the default level is `start`. Returns `None` if the
 /// item is not a mapping, or if its name or mode is invalid.
 fn process<'a>(reader: &mut Reader, item: Field<'a>) -> Option<Process<'a>> {
-    let fields = reader.mapping_with_keys(item, &keys::PROCESS)?;
+    let fields = reader.mapping_with_keys(item, &keys::PROCESS.names())?;
     let name = name(reader, &fields);
     let command = reader.text(&fields.get("command")).unwrap_or_default().to_owned();
     let mode = reader.text(&fields.get("mode")).unwrap_or("respawn");

@@ -5,12 +5,11 @@ use std::time::Duration;
 
 use coordinatool_base::config::suggest::nearest;
 use coordinatool_ha_api::ids::ResourceId;
+use coordinatool_yaml::{Field, Location, Names, Reader, sanitized};
 
 use super::keys;
 use super::model::{FailurePolicy, INSTANCE_HOST};
 use super::order::ConfiguredRole;
-use super::problem::sanitized;
-use super::read::{Field, Location, Names, Reader};
 use super::settings::monitor_failures;
 use crate::file_system::zfs::attribute::ZPOOL_ATTRIBUTE;
 use crate::ocf::environment::{MAX_PARAMETERS, is_file_name, is_parameter, is_value};
@@ -103,7 +102,7 @@ pub(super) fn read(
 /// Parses one resource. Returns `None` only if the item is not a mapping or has no valid name; other errors
 /// are only reported.
 fn read_resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
-    let fields = reader.mapping_with_keys(item, &keys::RESOURCE)?;
+    let fields = reader.mapping_with_keys(item, &keys::RESOURCE.names())?;
     let name = reader.required_name(&fields.get("name"));
     let mut kind = read_kind(reader, &fields.get("kind")).unwrap_or_default();
     let mut parameters = read_parameters(reader, &fields, &kind);
@@ -131,10 +130,10 @@ fn read_resource(reader: &mut Reader, item: Field<'_>) -> Option<RawResource> {
 
 /// Parses the keys `operations` and `failures`.
 pub(super) fn read_operations_and_failures(reader: &mut Reader, fields: &Field<'_>, raw: &mut RawResource) {
-    if let Some(fields) = reader.mapping_with_keys(fields.get("operations"), &keys::OPERATIONS) {
+    if let Some(fields) = reader.mapping_with_keys(fields.get("operations"), &keys::OPERATIONS.names()) {
         operations(reader, &fields, raw);
     }
-    if let Some(fields) = reader.mapping_with_keys(fields.get("failures"), &keys::FAILURES) {
+    if let Some(fields) = reader.mapping_with_keys(fields.get("failures"), &keys::FAILURES.names()) {
         raw.failures = failures(reader, &fields);
     }
 }
@@ -254,7 +253,9 @@ struct OperationSettings {
 fn operation(reader: &mut Reader, field: Field<'_>, section: &keys::Section) -> OperationSettings {
     const MIN_TIME: Duration = Duration::from_millis(10);
 
-    let Some(fields) = reader.mapping_with_keys(field, section) else { return OperationSettings::default() };
+    let Some(fields) = reader.mapping_with_keys(field, &section.names()) else {
+        return OperationSettings::default();
+    };
     OperationSettings {
         timeout: reader.duration(&fields.get("timeout"), MIN_TIME),
         interval: reader.duration(&fields.get("interval"), MIN_TIME),

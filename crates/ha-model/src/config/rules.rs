@@ -6,13 +6,13 @@ use std::time::Duration;
 
 use coordinatool_base::config::nodeset::NodeSet;
 use coordinatool_ha_api::ids::{GroupId, HostId};
+use coordinatool_yaml::{Field, Location, Reader};
 
 use super::exclusivity::Exclusivity;
 use super::groups::{Groups, Resources};
 use super::host::{Hosts, UnknownHost};
 use super::model::{Group, Rules, Test};
 use super::processes::Processes;
-use super::read::{Field, Location, Reader};
 use crate::process::Check;
 
 /// The default of both `test_interval` and `test_timeout`.

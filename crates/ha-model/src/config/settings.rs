@@ -3,11 +3,11 @@
 use std::time::Duration;
 
 use coordinatool_base::config::Permission;
+use coordinatool_base::duration::exact_short;
+use coordinatool_yaml::{Field, Node, Reader};
 
 use super::keys;
 use super::model::{FenceAttempts, Settings};
-use super::read::{Field, Reader, format_duration};
-use super::yaml::Node;
 
 /// Shorter heartbeat and monitor intervals would only add load.
 const MIN_INTERVAL: Duration = Duration::from_millis(10);
@@ -16,7 +16,7 @@ const MIN_INTERVAL: Duration = Duration::from_millis(10);
 /// contradict each other, are reported to `reader`.
 pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
     let mut settings = Settings::default();
-    let Some(fields) = reader.mapping_with_keys(cluster, &keys::CLUSTER) else { return settings };
+    let Some(fields) = reader.mapping_with_keys(cluster, &keys::CLUSTER.names()) else { return settings };
 
     settings.cluster = reader.optional_name(&fields.get("name")).map_or(settings.cluster, str::to_owned);
     settings.manage = reader.boolean(&fields.get("manage"));
@@ -47,7 +47,7 @@ pub(super) fn read(reader: &mut Reader, cluster: Field<'_>) -> Settings {
 
     settings.fence_attempts =
         fence_attempts(reader, fields.get("fence_attempts")).unwrap_or(settings.fence_attempts);
-    if let Some(monitor) = reader.mapping_with_keys(fields.get("monitor"), &keys::MONITORS) {
+    if let Some(monitor) = reader.mapping_with_keys(fields.get("monitor"), &keys::MONITORS.names()) {
         settings.monitor_failures = monitor_failures(reader, &monitor).unwrap_or(settings.monitor_failures);
     }
     let radius = reader.value(&fields.get("blast_radius"), "a percentage from 1 to 100", percent);
@@ -88,7 +88,7 @@ fn fence_attempts(reader: &mut Reader, field: Field<'_>) -> Option<FenceAttempts
             Some("use once, or a mapping such as {count: 3, window: 1h}"),
         );
     }
-    let fields = reader.mapping_with_keys(field, &keys::FENCE_ATTEMPTS)?;
+    let fields = reader.mapping_with_keys(field, &keys::FENCE_ATTEMPTS.names())?;
     if !fields.has("count") || !fields.has("window") {
         return reader.reject(&fields.at, "both `count` and `window` are required");
     }
@@ -109,14 +109,14 @@ fn check_timing(reader: &mut Reader, settings: &Settings, fields: &Field<'_>) {
     // stopped lasts `proof_age`.
     let Settings { heartbeat_interval, detection_time, fresh_time, proof_age, .. } = *settings;
     let [heartbeat, detection, fresh, proof] =
-        [heartbeat_interval, detection_time, fresh_time, proof_age].map(format_duration);
+        [heartbeat_interval, detection_time, fresh_time, proof_age].map(exact_short);
 
     if heartbeat_interval * 2 >= detection_time {
         let message = format!(
             "with heartbeat_interval {heartbeat} and detection_time {detection}, a single late heartbeat \
              would mark a host as lost"
         );
-        let hint = format!("set detection_time to more than {}", format_duration(heartbeat_interval * 2));
+        let hint = format!("set detection_time to more than {}", exact_short(heartbeat_interval * 2));
         report_conflict(reader, fields, ["heartbeat_interval", "detection_time"], message, &hint);
     }
 

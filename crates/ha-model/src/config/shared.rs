@@ -8,11 +8,11 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_yaml::{Location, Reader};
 
 use super::clones::RawClone;
 use super::exclusivity::Exclusivity;
 use super::groups::{Forest, Resources};
-use super::read::{Location, Reader};
 use super::resource::RawResource;
 
 /// An entry of `dependents` that names a resource which already has a parent.

@@ -2,14 +2,13 @@
 
 mod error;
 mod purge;
-mod reader;
 mod rules;
 mod settings;
 #[cfg(test)]
 mod tests;
 mod warnings;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::path::PathBuf;
 use std::time::Duration;
 
@@ -18,6 +17,7 @@ use coordinatool_base::config::Permission;
 pub(crate) use self::rules::{DEFAULT_MAX_FILES, MAX_FILES, MAX_PARALLEL_OPERATIONS, MAX_RULES};
 use coordinatool_base::sockets::{DIRECTORY, POLICY_PREFIX};
 use coordinatool_policy_api::index::MdtIndex;
+use coordinatool_yaml::{Dialect, ErrorLocation, Node, NullValue, Reader};
 
 pub use crate::condition::{Accounts, NoAccounts};
 use crate::policy::Policy;
@@ -119,6 +119,14 @@ pub struct Problem {
     pub message: String,
 }
 
+/// A forgotten value is an error: an empty `exclude:` or `when:` must not widen a rule.
+const DIALECT: Dialect = Dialect {
+    null: NullValue::Invalid,
+    errors_at: ErrorLocation::Key,
+    allows_extension_keys: false,
+    max_errors: 100,
+};
+
 /// Parses a policy file, or returns all its errors in the order of their lines.
 pub fn parse(text: &str, accounts: &dyn Accounts) -> Result<Parsed, Vec<Problem>> {
     if text.len() > MAX_FILE_BYTES {
@@ -132,29 +140,29 @@ pub fn parse(text: &str, accounts: &dyn Accounts) -> Result<Parsed, Vec<Problem>
         return Err(vec![Problem::new(1, &message)]);
     }
 
-    let errors = reader::Errors::default();
-    let config = settings::read(&root, settings::Rules::Read(accounts), &errors);
-    let errors = errors.into_sorted();
-    match config {
-        Some(config) if errors.is_empty() => Ok(Parsed { warnings: warnings::find(&config, &root), config }),
-        _ => Err(errors),
-    }
+    let config = read(&root, settings::Rules::Read(accounts))?;
+    Ok(Parsed { warnings: warnings::find(&config, &root), config })
 }
 
 /// Parses only the settings, so that the changelogs can be drained and files undeleted whatever is wrong with
 /// the rules. Even the valid rules are dropped, because an invalid rule may have been meant to protect files
 /// from them.
 pub fn parse_without_rules(text: &str) -> Result<Config, Vec<Problem>> {
-    let errors = reader::Errors::default();
     let root = coordinatool_yaml::parse(text, 0)
         .or_else(|_| coordinatool_yaml::parse(&blank_out_rules(text), 0))
         .map_err(|faults| faults.into_iter().map(Problem::from).collect::<Vec<_>>())?;
-    let config = settings::read(&root, settings::Rules::Skip, &errors);
+    read(&root, settings::Rules::Skip)
+}
 
-    let errors = errors.into_sorted();
-    match config {
-        Some(config) if errors.is_empty() => Ok(config),
-        _ => Err(errors),
+fn read(root: &Node, rule_reading: settings::Rules<'_>) -> Result<Config, Vec<Problem>> {
+    let mut reader = Reader::new(&DIALECT, Vec::new());
+    match settings::read(&mut reader, root, rule_reading) {
+        Some(config) if reader.errors.is_empty() => Ok(config),
+        _ => {
+            // The set sorts the errors by line, and drops the repetitions that aliases cause.
+            let errors: BTreeSet<_> = reader.errors.into_iter().map(Problem::from).collect();
+            Err(errors.into_iter().collect())
+        }
     }
 }
 
@@ -208,6 +216,15 @@ impl ChangelogUser {
 impl Problem {
     fn new(line: usize, message: &str) -> Self {
         Self { line: line.max(1), message: coordinatool_base::text::one_line(message) }
+    }
+}
+
+impl From<coordinatool_yaml::Problem> for Problem {
+    fn from(problem: coordinatool_yaml::Problem) -> Self {
+        let coordinatool_yaml::Problem { line, key, message, hint, .. } = problem;
+        let separator = if key.is_empty() { "" } else { ": " };
+        let hint = hint.map(|hint| format!("; {hint}")).unwrap_or_default();
+        Self::new(line, &format!("{key}{separator}{message}{hint}"))
     }
 }
 

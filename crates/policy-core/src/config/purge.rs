@@ -5,10 +5,10 @@ use std::time::Duration;
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_base::duration::{may_mean_months, span};
 use coordinatool_policy_api::time::Timestamp;
+use coordinatool_yaml::{Field, Reader};
 
 use super::Config;
 use super::error::InvalidValue;
-use super::reader::Field;
 use super::rules::parse_interval;
 use super::settings::parse_path;
 use crate::condition::{Condition, Context};
@@ -40,9 +40,14 @@ const DEFAULT_SENDMAIL: &str = "/usr/sbin/sendmail";
 const DAY_IN_ALL_ZONES: Duration = Duration::from_secs(36 * 3600);
 
 /// Each invalid value is recorded as an error of the file, so the result need not be valid.
-pub(super) fn read(rule: Field<'_>, watermark: Option<Watermark>, context: &Context<'_>) -> Purge {
+pub(super) fn read(
+    reader: &mut Reader,
+    rule: &Field<'_>,
+    watermark: Option<Watermark>,
+    context: &Context<'_>,
+) -> Purge {
     if !rule.has("empty_directories") {
-        rule.required("age", "the time for which a file must have been unused, such as 60d");
+        reader.required(rule, "age", "the time for which a file must have been unused, such as 60d");
     }
     for (key, needed) in [
         ("ignore_ctime", "age"),
@@ -51,26 +56,26 @@ pub(super) fn read(rule: Field<'_>, watermark: Option<Watermark>, context: &Cont
         ("notify", "age"),
         ("keep_levels", "empty_directories"),
     ] {
-        if let Some(field) = rule.get(key)
+        if let Some(field) = rule.find(key)
             && !rule.has(needed)
         {
-            field.error(format!("this key has no effect without `{needed}`"));
+            reader.error(&field.at, format!("this key has no effect without `{needed}`"));
         }
     }
 
-    let exemptions = rule.get("exemptions").and_then(Field::list).unwrap_or_default();
-    let keep_levels = rule.optional("keep_levels", |text| parse_number(text, 1..=MAX_KEEP_LEVELS));
+    let exemptions = reader.list(&rule.get("exemptions")).unwrap_or_default();
+    let keep_levels = reader.optional(rule, "keep_levels", |text| parse_number(text, 1..=MAX_KEEP_LEVELS));
     Purge {
-        age: rule.optional("age", parse_period),
-        ignore_ctime: rule.optional("ignore_ctime", parse_switch).unwrap_or(false),
-        notice: rule.optional("notice", parse_period).unwrap_or(DEFAULT_NOTICE),
-        quarantine: rule.optional("quarantine", parse_period).unwrap_or_default(),
-        empty_directories: rule.optional("empty_directories", parse_period),
+        age: reader.optional(rule, "age", parse_period),
+        ignore_ctime: reader.optional(rule, "ignore_ctime", parse_switch).unwrap_or(false),
+        notice: reader.optional(rule, "notice", parse_period).unwrap_or(DEFAULT_NOTICE),
+        quarantine: reader.optional(rule, "quarantine", parse_period).unwrap_or_default(),
+        empty_directories: reader.optional(rule, "empty_directories", parse_period),
         keep_levels: keep_levels.unwrap_or(DEFAULT_KEEP_LEVELS),
         watermark,
-        inode_watermark: rule.get("inode_watermark").and_then(inode_watermark),
-        exemptions: exemptions.into_iter().filter_map(|field| exemption(field, context)).collect(),
-        notify: rule.get("notify").and_then(notify),
+        inode_watermark: inode_watermark(reader, rule.get("inode_watermark")),
+        exemptions: exemptions.into_iter().filter_map(|field| exemption(reader, field, context)).collect(),
+        notify: notify(reader, rule.get("notify")),
     }
 }
 
@@ -83,17 +88,21 @@ fn parse_period(text: &str) -> Result<Duration, InvalidValue> {
     Ok(period)
 }
 
-fn inode_watermark(field: Field<'_>) -> Option<InodeWatermark> {
-    let field = field.mapping(&["high", "low"])?;
-    let high = field.required("high", "the inodes in use at which the rule starts, such as 85% or 100000000");
-    let low = field.required("low", "the inodes in use at which the rule stops");
-    let high = high.and_then(|high| high.parse(parse_inode_level));
-    let low = low.and_then(|low| low.parse(parse_inode_level));
+fn inode_watermark(reader: &mut Reader, field: Field<'_>) -> Option<InodeWatermark> {
+    let field = reader.mapping_with_keys(field, &["high", "low"])?;
+    let high = reader.required(
+        &field,
+        "high",
+        "the inodes in use at which the rule starts, such as 85% or 100000000",
+    );
+    let low = reader.required(&field, "low", "the inodes in use at which the rule stops");
+    let high = reader.parsed(&high, parse_inode_level);
+    let low = reader.parsed(&low, parse_inode_level);
 
     match (high?, low?) {
         (InodeLevel::Percent(high), InodeLevel::Percent(low)) if low <= high => {}
         (InodeLevel::Count(high), InodeLevel::Count(low)) if low <= high => {}
-        _ => field.error("`low` must have the same unit as `high`, and must not be above it"),
+        _ => reader.error(&field.at, "`low` must have the same unit as `high`, and must not be above it"),
     }
     Some(InodeWatermark { high: high?, low: low? })
 }
@@ -105,12 +114,13 @@ fn parse_inode_level(text: &str) -> Result<InodeLevel, InvalidValue> {
     Ok(InodeLevel::Count(parse_number(text, 0..=u64::MAX)?))
 }
 
-fn exemption(field: Field<'_>, context: &Context<'_>) -> Option<Exemption> {
-    let field = field.mapping(EXEMPTION_KEYS)?;
-    let end =
-        field.optional("until", |text| start_of_day(text).ok_or_else(|| InvalidValue::Date(text.to_owned())));
-    let when = field.required("when", "the condition for the exempt files")?;
-    let when = when.parse(|text| Condition::parse(text, context))?;
+fn exemption(reader: &mut Reader, field: Field<'_>, context: &Context<'_>) -> Option<Exemption> {
+    let field = reader.mapping_with_keys(field, EXEMPTION_KEYS)?;
+    let end = reader.optional(&field, "until", |text| {
+        start_of_day(text).ok_or_else(|| InvalidValue::Date(text.to_owned()))
+    });
+    let when = reader.required(&field, "when", "the condition for the exempt files");
+    let when = reader.parsed(&when, |text| Condition::parse(text, context))?;
     Some(Exemption { when, end: end.map(|start| start.plus(DAY_IN_ALL_ZONES)) })
 }
 
@@ -136,27 +146,29 @@ fn days_in_month(year: u32, month: u32) -> u32 {
     }
 }
 
-fn notify(field: Field<'_>) -> Option<Notify> {
-    let field = field.mapping(NOTIFY_KEYS)?;
+fn notify(reader: &mut Reader, field: Field<'_>) -> Option<Notify> {
+    let field = reader.mapping_with_keys(field, NOTIFY_KEYS)?;
     if ["mail", "webhook_file", "program"].into_iter().filter(|key| field.has(key)).count() != 1 {
-        field.error("set exactly one of `mail`, `webhook_file` and `program`");
+        reader.error(&field.at, "set exactly one of `mail`, `webhook_file` and `program`");
     }
     if !field.has("mail") && (field.has("from") || field.has("sendmail")) {
-        field.error("`from` and `sendmail` have no effect without `mail`");
+        reader.error(&field.at, "`from` and `sendmail` have no effect without `mail`");
     }
 
     if field.has("webhook_file") {
-        return Some(Notify::Webhook { url_file: field.optional("webhook_file", parse_path_as_text)? });
+        return Some(Notify::Webhook {
+            url_file: reader.optional(&field, "webhook_file", parse_path_as_text)?,
+        });
     }
     if field.has("program") {
-        return Some(Notify::Program { path: field.optional("program", parse_path_as_text)? });
+        return Some(Notify::Program { path: reader.optional(&field, "program", parse_path_as_text)? });
     }
     Some(Notify::Mail {
-        from: field.optional("from", parse_header),
-        sendmail: field
-            .optional("sendmail", parse_path_as_text)
+        from: reader.optional(&field, "from", parse_header),
+        sendmail: reader
+            .optional(&field, "sendmail", parse_path_as_text)
             .unwrap_or_else(|| DEFAULT_SENDMAIL.to_owned()),
-        to: field.optional("mail", parse_recipient)?,
+        to: reader.optional(&field, "mail", parse_recipient)?,
     })
 }
 

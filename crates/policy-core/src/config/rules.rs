@@ -5,10 +5,10 @@ use std::time::Duration;
 
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_policy_api::file::OstIndex;
+use coordinatool_yaml::{Field, Reader};
 
 use super::error::InvalidValue;
 use super::purge;
-use super::reader::Field;
 use crate::condition::{Condition, Context, ost_index};
 use crate::file::ArchiveId;
 use crate::hints::Hints;
@@ -115,31 +115,37 @@ impl Kind {
     }
 }
 
-pub(super) fn read(file: Field<'_>, context: &Context<'_>, policy: &mut Policy) {
-    let fields = file.get("rules").and_then(Field::list).unwrap_or_default();
+pub(super) fn read(reader: &mut Reader, file: &Field<'_>, context: &Context<'_>, policy: &mut Policy) {
+    let fields = reader.list(&file.get("rules")).unwrap_or_default();
     if let Some(excess) = fields.get(MAX_RULES) {
-        excess.error(format!("a policy can have at most {MAX_RULES} rules"));
+        reader.error(&excess.at, format!("a policy can have at most {MAX_RULES} rules"));
     }
     let mut names = BTreeSet::new();
-    let rules = fields.into_iter().take(MAX_RULES).filter_map(|field| rule(field, &mut names, context));
+    let rules =
+        fields.into_iter().take(MAX_RULES).filter_map(|field| rule(reader, field, &mut names, context));
     policy.rules = rules.collect();
-    policy.exclude = exclusion(file.get("exclude"), context);
+    policy.exclude = exclusion(reader, &file.get("exclude"), context);
 }
 
-fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -> Option<Rule> {
-    let rule = field.mapping(&[COMMON_KEYS, ACTION_KEYS, purge::KEYS].concat())?;
-    let name = rule.required("name", "a word that identifies the rule");
-    let name = name.and_then(|name| name.parse(|text| parse_name(text, names)));
-    let when = rule.optional("when", |text| Condition::parse(text, context));
-    let unless = exclusion(rule.get("unless"), context);
-    let every = rule.optional("every", parse_interval);
+fn rule(
+    reader: &mut Reader,
+    field: Field<'_>,
+    names: &mut BTreeSet<String>,
+    context: &Context<'_>,
+) -> Option<Rule> {
+    let rule = reader.mapping_with_keys(field, &[COMMON_KEYS, ACTION_KEYS, purge::KEYS].concat())?;
+    let name = reader.required(&rule, "name", "a word that identifies the rule");
+    let name = reader.parsed(&name, |text| parse_name(text, names));
+    let when = reader.optional(&rule, "when", |text| Condition::parse(text, context));
+    let unless = exclusion(reader, &rule.get("unless"), context);
+    let every = reader.optional(&rule, "every", parse_interval);
 
     // The other keys and their defaults depend on the action.
-    let kind = rule.required("action", "archive, release, remove, mirror, resync, migrate or purge")?;
-    let kind = kind.parse(|text| KINDS.parse(text))?;
-    check_keys(rule, kind);
-    let limits = limits(rule, kind);
-    let action = read_action(rule, kind, context)?;
+    let kind = reader.required(&rule, "action", "archive, release, remove, mirror, resync, migrate or purge");
+    let kind = reader.parsed(&kind, |text| KINDS.parse(text))?;
+    check_keys(reader, &rule, kind);
+    let limits = limits(reader, &rule, kind);
+    let action = read_action(reader, &rule, kind, context)?;
 
     let every = every.unwrap_or(match kind {
         Kind::Purge if rule.has("watermark") || rule.has("inode_watermark") => HOUR,
@@ -151,63 +157,75 @@ fn rule(field: Field<'_>, names: &mut BTreeSet<String>, context: &Context<'_>) -
     Some(Rule { name: name?, action, when: when.unwrap_or(Condition::Constant(true)), unless, every, limits })
 }
 
-fn check_keys(rule: Field<'_>, kind: Kind) {
+fn check_keys(reader: &mut Reader, rule: &Field<'_>, kind: Kind) {
     let action = KINDS.word(kind);
-    for entry in rule.entries() {
-        let is_action_key = ACTION_KEYS.contains(&entry.key) || purge::KEYS.contains(&entry.key);
-        if is_action_key && !kind.keys().contains(&entry.key) {
-            entry.error(format!(
-                "not a key of {action} rules; the keys specific to such rules are: {}",
-                kind.keys().join(", ")
-            ));
+    for (key, entry) in rule.entries() {
+        let key = key.text.as_str();
+        let is_action_key = ACTION_KEYS.contains(&key) || purge::KEYS.contains(&key);
+        if is_action_key && !kind.keys().contains(&key) {
+            reader.error(
+                &entry.at,
+                format!(
+                    "not a key of {action} rules; the keys specific to such rules are: {}",
+                    kind.keys().join(", ")
+                ),
+            );
         }
     }
     let is_narrowed = rule.has("when") || rule.has("watermark") || rule.has("from_osts");
     if matches!(kind, Kind::Release | Kind::Migrate) && !is_narrowed {
-        rule.error(format!(
-            "this rule would {action} every file; add `when` or `watermark`, or `when: true` if that is \
-             intended"
-        ));
+        reader.error(
+            &rule.at,
+            format!(
+                "this rule would {action} every file; add `when` or `watermark`, or `when: true` if that is \
+                 intended"
+            ),
+        );
     }
 }
 
 /// Reads the keys that belong to the rule's kind of action. Each invalid value is recorded as an error of the
 /// file. The result is `None` only if `grace`, `pool` or `from_osts` is missing or invalid, so `Some` does
 /// not mean that the rule is valid.
-fn read_action(rule: Field<'_>, kind: Kind, context: &Context<'_>) -> Option<Action> {
+fn read_action(reader: &mut Reader, rule: &Field<'_>, kind: Kind, context: &Context<'_>) -> Option<Action> {
     // `quiet` is the time for which a file must have been unchanged.
     let default_quiet = if kind == Kind::Archive { HOUR } else { DEFAULT_PLACEMENT_QUIET };
-    let quiet = rule.optional("quiet", parse_duration).unwrap_or(default_quiet);
-    let watermark = rule.get("watermark").and_then(watermark);
+    let quiet = reader.optional(rule, "quiet", parse_duration).unwrap_or(default_quiet);
+    let watermark = watermark(reader, rule.get("watermark"));
 
     Some(match kind {
         Kind::Archive => {
-            let archive_id = rule.optional("archive_id", |text| parse_number(text, 1..=u32::MAX));
-            let hints = rule.optional("hints", Hints::parse).unwrap_or_default();
+            let archive_id = reader.optional(rule, "archive_id", |text| parse_number(text, 1..=u32::MAX));
+            let hints = reader.optional(rule, "hints", Hints::parse).unwrap_or_default();
             Action::Archive { quiet, archive: archive_id.map_or(ArchiveId::UNSPECIFIED, ArchiveId), hints }
         }
         Kind::Release => Action::Release { watermark },
         Kind::Remove => {
-            let grace = rule.required("grace", "the time for which files can be undeleted, such as 30d")?;
-            Action::Remove { grace: grace.parse(parse_duration)? }
+            let grace =
+                reader.required(rule, "grace", "the time for which files can be undeleted, such as 30d");
+            Action::Remove { grace: reader.parsed(&grace, parse_duration)? }
         }
-        Kind::Mirror => mirror_action(rule, quiet, watermark),
+        Kind::Mirror => mirror_action(reader, rule, quiet, watermark),
         Kind::Resync => Action::Resync { quiet },
-        Kind::Migrate if rule.has("from_osts") => Action::Evacuate { quiet, osts: osts_to_empty(rule)? },
-        Kind::Migrate => Action::Migrate { quiet, pool: migration_pool(rule)?, watermark },
-        Kind::Purge => Action::Purge(Box::new(purge::read(rule, watermark, context))),
+        Kind::Migrate if rule.has("from_osts") => {
+            Action::Evacuate { quiet, osts: osts_to_empty(reader, rule)? }
+        }
+        Kind::Migrate => Action::Migrate { quiet, pool: migration_pool(reader, rule)?, watermark },
+        Kind::Purge => Action::Purge(Box::new(purge::read(reader, rule, watermark, context))),
     })
 }
 
 /// Returns the pool to fill. A watermark must name another pool, because moving files within one frees no
 /// space.
-fn migration_pool(rule: Field<'_>) -> Option<String> {
-    let pool = rule.required("pool", "the pool that the files move to")?.parse(parse_pool_name)?;
-    if let Some(watermark) = rule.get("watermark")
-        && let Some(source) = watermark.required("pool", "the pool that the files leave")
-        && source.node.text() == Some(&pool)
-    {
-        source.error(
+fn migration_pool(reader: &mut Reader, rule: &Field<'_>) -> Option<String> {
+    let pool = reader.required(rule, "pool", "the pool that the files move to");
+    let pool = reader.parsed(&pool, parse_pool_name)?;
+
+    let Some(watermark) = rule.find("watermark") else { return Some(pool) };
+    let source = reader.required(&watermark, "pool", "the pool that the files leave");
+    if source.text() == Some(&pool) {
+        reader.error(
+            &source.at,
             "`watermark.pool` and `pool` are the same; set `watermark.pool` to the pool to empty, and \
              `pool` to the pool to fill",
         );
@@ -215,82 +233,95 @@ fn migration_pool(rule: Field<'_>) -> Option<String> {
     Some(pool)
 }
 
-fn osts_to_empty(rule: Field<'_>) -> Option<Vec<OstIndex>> {
-    for conflicting in ["pool", "watermark"].into_iter().filter_map(|key| rule.get(key)) {
-        conflicting.error(
+fn osts_to_empty(reader: &mut Reader, rule: &Field<'_>) -> Option<Vec<OstIndex>> {
+    for conflicting in ["pool", "watermark"].into_iter().filter_map(|key| rule.find(key)) {
+        reader.error(
+            &conflicting.at,
             "`from_osts` keeps each file in its pool, and takes neither `pool` nor `watermark`; to move the \
              files of an OST to another pool, replace `from_osts` by a condition such as `when: ost == 3`",
         );
     }
 
-    let osts = rule.get("from_osts")?.parse_each(ost_index)?;
+    let osts = reader.each_parsed(&rule.get("from_osts"), ost_index)?;
     Some(osts.into_iter().map(OstIndex).collect())
 }
 
-fn mirror_action(rule: Field<'_>, quiet: Duration, watermark: Option<Watermark>) -> Action {
-    let pools = mirror_pools(rule);
-    let drop_others = rule.optional("drop_others", parse_switch).unwrap_or(false);
-    if let Some(field) = rule.get("watermark") {
+fn mirror_action(
+    reader: &mut Reader,
+    rule: &Field<'_>,
+    quiet: Duration,
+    watermark: Option<Watermark>,
+) -> Action {
+    let pools = mirror_pools(reader, rule);
+    let drop_others = reader.optional(rule, "drop_others", parse_switch).unwrap_or(false);
+    if let Some(field) = rule.find("watermark") {
         if !drop_others {
-            field.error(
+            reader.error(
+                &field.at,
                 "a mirror rule with a watermark drops mirrors and creates none; add `drop_others: true`",
             );
         }
         if let Some(pool) = watermark.as_ref().and_then(|watermark| watermark.pool.as_ref())
             && pools.iter().flatten().any(|kept| kept == pool)
         {
-            field.error(format!(
-                "`watermark.pool` and `pools` both name \"{pool}\"; set `watermark.pool` to the pool to \
-                 empty, and `pools` to the mirrors to keep"
-            ));
+            reader.error(
+                &field.at,
+                format!(
+                    "`watermark.pool` and `pools` both name \"{pool}\"; set `watermark.pool` to the pool to \
+                     empty, and `pools` to the mirrors to keep"
+                ),
+            );
         }
     }
     Action::Mirror { quiet, pools, drop_others, watermark }
 }
 
-fn mirror_pools(rule: Field<'_>) -> Vec<Option<String>> {
+fn mirror_pools(reader: &mut Reader, rule: &Field<'_>) -> Vec<Option<String>> {
     if !rule.has("pools") && !rule.has("mirrors") {
-        rule.error("a mirror rule needs `pools`, `mirrors` or both");
+        reader.error(&rule.at, "a mirror rule needs `pools`, `mirrors` or both");
     }
-    let named = rule.get("pools").and_then(|pools| pools.parse_each(parse_pool_name));
+    let named = reader.each_parsed(&rule.get("pools"), parse_pool_name);
     let mut pools: Vec<_> = named.into_iter().flatten().map(Some).collect();
     if pools.len() > MAX_MIRRORS {
-        rule.error(format!("a file can have at most {MAX_MIRRORS} mirrors"));
+        reader.error(&rule.at, format!("a file can have at most {MAX_MIRRORS} mirrors"));
     } else if let Some(count) =
-        rule.optional("mirrors", |text| parse_number(text, pools.len().max(1)..=MAX_MIRRORS))
+        reader.optional(rule, "mirrors", |text| parse_number(text, pools.len().max(1)..=MAX_MIRRORS))
     {
         pools.resize(count, None);
     }
     pools
 }
 
-fn watermark(field: Field<'_>) -> Option<Watermark> {
-    let field = field.mapping(WATERMARK_KEYS)?;
-    let percent = |key, meaning| field.required(key, meaning)?.parse(parse_percent);
+fn watermark(reader: &mut Reader, field: Field<'_>) -> Option<Watermark> {
+    let field = reader.mapping_with_keys(field, WATERMARK_KEYS)?;
+    let mut percent = |key, meaning| {
+        let level = reader.required(&field, key, meaning);
+        reader.parsed(&level, parse_percent)
+    };
     let high = percent("high", "the usage at which the rule starts, such as 85%");
     let low = percent("low", "the usage at which the rule stops, such as 80%");
     let watermark = Watermark {
-        pool: field.optional("pool", parse_pool_name),
-        per_ost: field.optional("per_ost", parse_switch).unwrap_or(true),
+        pool: reader.optional(&field, "pool", parse_pool_name),
+        per_ost: reader.optional(&field, "per_ost", parse_switch).unwrap_or(true),
         high_percent: high?,
         low_percent: low?,
     };
     if watermark.low_percent > watermark.high_percent {
-        field.error("`low` must not be above `high`");
+        reader.error(&field.at, "`low` must not be above `high`");
     }
     Some(watermark)
 }
 
-fn limits(rule: Field<'_>, kind: Kind) -> Limits {
+fn limits(reader: &mut Reader, rule: &Field<'_>, kind: Kind) -> Limits {
     let default = kind.default_limits();
-    let Some(field) = rule.get("limits").and_then(|field| field.mapping(LIMIT_KEYS)) else { return default };
+    let Some(field) = reader.mapping_with_keys(rule.get("limits"), LIMIT_KEYS) else { return default };
 
-    let max_files = field.optional("max_files", |text| parse_number(text, 1..=MAX_FILES));
-    let max_bytes = field.optional("max_bytes", |text| nonzero(parse_size(text)?));
-    let max_share = field.optional("max_share", |text| nonzero(parse_percent(text)?));
-    let min_errors = field.optional("min_errors", |text| parse_number(text, 1..=MAX_FILES as u64));
-    let max_error_rate = field.optional("max_error_rate", parse_percent);
-    let parallel = field.optional("parallel", |text| parse_number(text, 1..=kind.max_parallel()));
+    let max_files = reader.optional(&field, "max_files", |text| parse_number(text, 1..=MAX_FILES));
+    let max_bytes = reader.optional(&field, "max_bytes", |text| nonzero(parse_size(text)?));
+    let max_share = reader.optional(&field, "max_share", |text| nonzero(parse_percent(text)?));
+    let min_errors = reader.optional(&field, "min_errors", |text| parse_number(text, 1..=MAX_FILES as u64));
+    let max_error_rate = reader.optional(&field, "max_error_rate", parse_percent);
+    let parallel = reader.optional(&field, "parallel", |text| parse_number(text, 1..=kind.max_parallel()));
 
     Limits {
         max_files: max_files.unwrap_or(default.max_files),
@@ -303,8 +334,8 @@ fn limits(rule: Field<'_>, kind: Kind) -> Limits {
 }
 
 /// Reads one condition, or a list of which any one excludes a file.
-fn exclusion(field: Option<Field<'_>>, context: &Context<'_>) -> Condition {
-    let conditions = field.and_then(|field| field.parse_each(|text| Condition::parse(text, context)));
+fn exclusion(reader: &mut Reader, field: &Field<'_>, context: &Context<'_>) -> Condition {
+    let conditions = reader.each_parsed(field, |text| Condition::parse(text, context));
     Condition::any(conditions.unwrap_or_default())
 }
 

@@ -7,11 +7,10 @@ use std::time::Duration;
 use coordinatool_base::config::address::{is_host_and_port, parse_listen_address};
 use coordinatool_base::config::value::parse_switch;
 use coordinatool_policy_api::index::MdtIndex;
-use coordinatool_yaml::Node;
+use coordinatool_yaml::{Field, Node, Reader};
 
 use super::error::InvalidValue;
 use super::purge::longest_quarantine;
-use super::reader::{Errors, Field};
 use super::rules::{self, parse_interval};
 use super::{Accounts, ChangelogUser, Config, HsmDaemon, TlsFiles};
 use crate::condition::{Condition, Context};
@@ -64,19 +63,19 @@ pub(super) enum Rules<'a> {
     Skip,
 }
 
-/// Reads all settings, and applies their defaults. Each invalid value adds to `errors`.
+/// Reads all settings, and applies their defaults. Each invalid value adds an error to `reader`.
 ///
 /// An invalid value is replaced by a default, so that further errors are found. The result must therefore not
 /// be used if there are errors. With `Rules::Skip`, `rules` and `exclude` are not read.
-pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Option<Config> {
-    let file = Field::root(root, errors).mapping(KEYS)?;
-    let mount = file.required("mount", "the mount point of the Lustre client");
-    let mount = mount.and_then(|mount| mount.parse(parse_path)).unwrap_or_else(|| "/".into());
+pub(super) fn read(reader: &mut Reader, root: &Node, rule_reading: Rules<'_>) -> Option<Config> {
+    let file = reader.mapping_with_keys(reader.root(root), KEYS)?;
+    let mount = reader.required(&file, "mount", "the mount point of the Lustre client");
+    let mount = reader.parsed(&mount, parse_path).unwrap_or_else(|| "/".into());
 
     // Undelete needs the record of a deleted file for at least as long as its copy is kept. The records of
     // files in the purge quarantine get 30 extra days, because a file stays there longer while its rule is
     // paused.
-    let policy = read_policy(file, &mount, rule_reading);
+    let policy = read_policy(reader, &file, &mount, rule_reading);
     let default_keep_deleted = match rule_reading {
         Rules::Read(_) => longest_grace(&policy).max(longest_quarantine(&policy) + 30 * DAY),
         // The `grace` of the remove rules is unknown, and any record may still be needed.
@@ -84,21 +83,22 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     };
 
     // Without a changelog, only a scan finds new files.
-    let changelog_user = changelog_user(file).unwrap_or(ChangelogUser::None);
+    let changelog_user = changelog_user(reader, &file).unwrap_or(ChangelogUser::None);
     let default_scan_interval = if changelog_user == ChangelogUser::None { DAY } else { 30 * DAY };
 
-    let api_listen = file.optional("api_listen", parse_listen_address).flatten();
-    let user_listen = file.optional("user_listen", parse_listen_address).flatten();
-    let hsm_daemon = file.get("hsm_daemon").and_then(hsm_daemon);
+    let api_listen = reader.optional(&file, "api_listen", parse_listen_address).flatten();
+    let user_listen = reader.optional(&file, "user_listen", parse_listen_address).flatten();
+    let hsm_daemon = hsm_daemon(reader, &file.get("hsm_daemon"));
     let needs_tls =
         api_listen.is_some() || user_listen.is_some() || matches!(hsm_daemon, Some(HsmDaemon::Tls(_)));
 
     // The outer `Option` of an interval is `None` if the key is missing, and the inner one for `never`.
-    let scan_interval = file.optional("scan_interval", parse_interval_or_never);
-    let scan_threads = file.optional("scan_threads", |text| parse_number(text, 1..=MAX_SCAN_THREADS));
-    let journal_dir = file.optional("journal_dir", parse_path);
-    let unarchived_alert = file.optional("unarchived_alert", parse_interval_or_never);
-    let catalog_interval = file.optional("catalog_interval", parse_interval_or_never);
+    let scan_interval = reader.optional(&file, "scan_interval", parse_interval_or_never);
+    let scan_threads =
+        reader.optional(&file, "scan_threads", |text| parse_number(text, 1..=MAX_SCAN_THREADS));
+    let journal_dir = reader.optional(&file, "journal_dir", parse_path);
+    let unarchived_alert = reader.optional(&file, "unarchived_alert", parse_interval_or_never);
+    let catalog_interval = reader.optional(&file, "catalog_interval", parse_interval_or_never);
     // By default, unarchived data raises an alert one day after the longest `quiet` time of the archive
     // rules.
     let default_unarchived_alert = longest_archive_quiet(&policy).map(|quiet| quiet + DAY);
@@ -106,21 +106,23 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     Some(Config {
         scan_interval: scan_interval.unwrap_or(Some(default_scan_interval)),
         scan_threads: scan_threads.unwrap_or(DEFAULT_SCAN_THREADS),
-        state_dir: file.optional("state_dir", parse_path),
-        postgres_url_file: file.optional("postgres_url_file", parse_path),
+        state_dir: reader.optional(&file, "state_dir", parse_path),
+        postgres_url_file: reader.optional(&file, "postgres_url_file", parse_path),
         journal_dir: journal_dir.unwrap_or_else(|| mount.join(DEFAULT_JOURNAL_DIR)),
-        keep_deleted: file.optional("keep_deleted", parse_interval).unwrap_or(default_keep_deleted),
-        api_socket: file.optional("api_socket", parse_path),
-        api_group: file.optional("api_group", str::parse),
-        api_read_group: file.optional("api_read_group", str::parse),
-        web: file.optional("web", str::parse).unwrap_or_default(),
-        metrics_listen: file.optional("metrics_listen", parse_listen_address).flatten(),
-        tls: tls_files(file, needs_tls),
-        mdt_max_requests: file.optional("mdt_max_requests", |text| parse_number(text, 1..=u64::MAX)),
-        verify_checksums: file.optional("verify_checksums", parse_switch).unwrap_or(true),
+        keep_deleted: reader.optional(&file, "keep_deleted", parse_interval).unwrap_or(default_keep_deleted),
+        api_socket: reader.optional(&file, "api_socket", parse_path),
+        api_group: reader.optional(&file, "api_group", str::parse),
+        api_read_group: reader.optional(&file, "api_read_group", str::parse),
+        web: reader.optional(&file, "web", str::parse).unwrap_or_default(),
+        metrics_listen: reader.optional(&file, "metrics_listen", parse_listen_address).flatten(),
+        tls: tls_files(reader, &file, needs_tls),
+        mdt_max_requests: reader.optional(&file, "mdt_max_requests", |text| parse_number(text, 1..=u64::MAX)),
+        verify_checksums: reader.optional(&file, "verify_checksums", parse_switch).unwrap_or(true),
         unarchived_alert: unarchived_alert.unwrap_or(default_unarchived_alert),
         catalog_interval: catalog_interval.unwrap_or(Some(DEFAULT_CATALOG_INTERVAL)),
-        keep_catalogs: file.optional("keep_catalogs", parse_interval).unwrap_or(DEFAULT_KEEP_CATALOGS),
+        keep_catalogs: reader
+            .optional(&file, "keep_catalogs", parse_interval)
+            .unwrap_or(DEFAULT_KEEP_CATALOGS),
         mount,
         changelog_user,
         api_listen,
@@ -130,8 +132,13 @@ pub(super) fn read(root: &Node, rule_reading: Rules<'_>, errors: &Errors) -> Opt
     })
 }
 
-fn read_policy(file: Field<'_>, mount: &std::path::Path, rule_reading: Rules<'_>) -> Policy {
-    let migrate_hsm_allowed = file.optional("migrate_hsm_allowed", parse_switch);
+fn read_policy(
+    reader: &mut Reader,
+    file: &Field<'_>,
+    mount: &std::path::Path,
+    rule_reading: Rules<'_>,
+) -> Policy {
+    let migrate_hsm_allowed = reader.optional(file, "migrate_hsm_allowed", parse_switch);
     let mut policy = Policy {
         exclude: Condition::Constant(false),
         rules: Vec::new(),
@@ -139,7 +146,7 @@ fn read_policy(file: Field<'_>, mount: &std::path::Path, rule_reading: Rules<'_>
     };
 
     if let Rules::Read(accounts) = rule_reading {
-        rules::read(file, &Context { mount, accounts }, &mut policy);
+        rules::read(reader, file, &Context { mount, accounts }, &mut policy);
     }
     policy
 }
@@ -160,23 +167,24 @@ fn longest_archive_quiet(policy: &Policy) -> Option<Duration> {
     periods.max()
 }
 
-fn changelog_user(file: Field<'_>) -> Option<ChangelogUser> {
+fn changelog_user(reader: &mut Reader, file: &Field<'_>) -> Option<ChangelogUser> {
     let meaning = "the id from `lctl changelog_register`, such as cl1, or to `none` for scan-only mode";
-    let field = file.required("changelog_user", meaning)?;
-    if field.entries().next().is_none() {
-        return field.parse(|text| match text {
+    let field = reader.required(file, "changelog_user", meaning);
+    let entries = field.entries();
+    if entries.is_empty() {
+        return reader.parsed(&field, |text| match text {
             "none" => Ok(ChangelogUser::None),
             _ => parse_changelog_user(text).map(ChangelogUser::All),
         });
     }
 
     let mut users = BTreeMap::new();
-    for entry in field.entries() {
-        let parsed = entry.parse(|user| parse_mdt_user(entry.key, user));
+    for (key, entry) in entries {
+        let parsed = reader.parsed(&entry, |user| parse_mdt_user(&key.text, user));
         if let Some((mdt, user)) = parsed
             && users.insert(mdt, user).is_some()
         {
-            entry.error("this MDT is listed twice");
+            reader.error(&entry.at, "this MDT is listed twice");
         }
     }
     Some(ChangelogUser::PerMdt(users))
@@ -205,21 +213,24 @@ fn parse_mdt(text: &str) -> Result<MdtIndex, InvalidValue> {
     Ok(MdtIndex(index.into()))
 }
 
-fn hsm_daemon(field: Field<'_>) -> Option<HsmDaemon> {
-    if field.node.text().is_some_and(|text| text.starts_with('/')) {
-        field.parse(parse_path).map(HsmDaemon::Socket)
+fn hsm_daemon(reader: &mut Reader, field: &Field<'_>) -> Option<HsmDaemon> {
+    if field.text().is_some_and(|text| text.starts_with('/')) {
+        reader.parsed(field, parse_path).map(HsmDaemon::Socket)
     } else {
-        field.parse_each(parse_address).map(HsmDaemon::Tls)
+        reader.each_parsed(field, parse_address).map(HsmDaemon::Tls)
     }
 }
 
-fn tls_files(file: Field<'_>, is_needed: bool) -> Option<TlsFiles> {
+fn tls_files(reader: &mut Reader, file: &Field<'_>, is_needed: bool) -> Option<TlsFiles> {
     let keys = ["tls_ca", "tls_cert", "tls_key"];
     if !is_needed && !keys.iter().any(|key| file.has(key)) {
         return None;
     }
     let meaning = "a PEM file; `api_listen`, `user_listen` and a remote `hsm_daemon` use TLS";
-    let [ca, cert, key] = keys.map(|key| file.required(key, meaning)?.parse(parse_path));
+    let [ca, cert, key] = keys.map(|key| {
+        let field = reader.required(file, key, meaning);
+        reader.parsed(&field, parse_path)
+    });
     Some(TlsFiles { ca: ca?, cert: cert?, key: key? })
 }
 

@@ -91,7 +91,7 @@ fn explicit_values_replace_the_defaults() {
 #[test]
 fn invalid_settings_are_rejected() {
     for (text, message) in [
-        ("exlude: size > 1", "did you mean `exclude`"),
+        ("exlude: size > 1", "did you mean exclude?"),
         ("exclude:", "no value"),
         ("exclude: ''", "expected a single value"),
         ("exclude: []", "empty"),
@@ -122,7 +122,7 @@ fn invalid_settings_are_rejected() {
 fn invalid_rules_are_rejected() {
     for (rule, message) in [
         ("archve", "did you mean `archive`"),
-        ("archive, unles: size > 1", "did you mean `unless`"),
+        ("archive, unles: size > 1", "did you mean unless?"),
         ("archive, when: ", "no value"),
         (r#"archive, when: name in ("a", "b")"#, "single quotes"),
         ("archive, hints: a=1,b=2", "single quotes"),

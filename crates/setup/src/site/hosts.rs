@@ -1,31 +1,30 @@
 //! Reads the key `hosts`, and checks that the roles fit together.
 
-use coordinatool_yaml::Node;
+use coordinatool_yaml::{Field, Reader};
 
-use super::reader::{Reader, value};
+use super::values::host_names;
 use super::{MIN_QUORUM_HOSTS, Role, Site};
 
 /// Fills in the hosts of each role, including the roles that have a default.
-pub(super) fn read(reader: &mut Reader<'_>, hosts: &Node, site: &mut Site) {
-    reader.check_keys(hosts, "hosts", &Role::ALL.map(Role::key));
+pub(super) fn read(reader: &mut Reader, hosts: &Field<'_>, site: &mut Site) {
+    reader.mapping_with_keys(hosts.clone(), &Role::ALL.map(Role::key));
     for role in Role::ALL {
-        if let Some(node) = value(hosts, role.key()) {
-            site.hosts.insert(role, reader.hosts(node, &format!("hosts.{}", role.key())));
+        if let Some(field) = hosts.find(role.key()) {
+            site.hosts.insert(role, host_names(reader, &field));
         }
     }
 
     // An invalid list would make the checks below report errors that do not exist.
-    if !reader.problems.is_empty() {
+    if !reader.errors.is_empty() {
         return;
     }
     add_defaults(site);
 
     if site.all_hosts().is_empty() {
-        reader.error(hosts.place, "hosts", "no role has a host");
+        reader.error(&hosts.at, "no role has a host");
     }
     for (role, message) in conflicts(site) {
-        let place = hosts.get(role.key()).unwrap_or(hosts).place;
-        reader.error(place, &format!("hosts.{}", role.key()), message);
+        reader.error(&hosts.get(role.key()).at, message);
     }
 }
 

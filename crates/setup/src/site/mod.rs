@@ -3,9 +3,9 @@
 mod fencing;
 mod hosts;
 mod read;
-mod reader;
 #[cfg(test)]
 pub(crate) mod tests;
+mod values;
 
 use std::collections::{BTreeMap, BTreeSet};
 

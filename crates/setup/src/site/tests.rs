@@ -50,7 +50,7 @@ fn an_error_names_the_line_and_the_key() {
     for (text, line, key) in [
         ("mount: /mnt".to_owned(), 1, ""),
         ("hosts: {}".to_owned(), 1, "hosts"),
-        ("hosts:\n  manager: a".to_owned(), 2, "hosts"),
+        ("hosts:\n  manager: a".to_owned(), 2, "hosts.manager"),
         ("hosts:\n  oss: oss[1-".to_owned(), 2, "hosts.oss"),
         ("hosts:\n  oss: 10.0.0.1".to_owned(), 2, "hosts.oss"),
         ("hosts:\n  oss: -oProxyCommand".to_owned(), 2, "hosts.oss"),
@@ -68,7 +68,7 @@ fn an_error_names_the_line_and_the_key() {
         (format!("{hsm}archive: {{0: /a}}"), 3, "archive"),
         (format!("{hsm}archive: \"/a\\ntls off\"\nhsm: {{}}"), 3, "archive"),
         (format!("{hsm}archive: s3://id:secret@bucket"), 3, "archive"),
-        (format!("{hsm}archive: /a\nhsm:\n  max_archiv: 4"), 5, "hsm"),
+        (format!("{hsm}archive: /a\nhsm:\n  max_archiv: 4"), 5, "hsm.max_archiv"),
         (format!("{hsm}archive: /a\nhsm:\n  tls: off"), 5, "hsm"),
         (ha.to_owned(), 1, "hosts.managers"),
         (format!("{ha}fencing:\n- {{hosts: o1, agent: fence_x}}"), 3, "fencing"),

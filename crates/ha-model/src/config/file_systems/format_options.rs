@@ -3,8 +3,8 @@
 //! Only full option names are accepted, because `mkfs.lustre` reads `--ref` and `-vr` as `--reformat`, and
 //! any other word as the device.
 
-use super::super::problem::sanitized;
-use super::super::read::{Field, Reader};
+use coordinatool_yaml::{Field, Reader, sanitized};
+
 use crate::file_system::zfs::dataset::MAX_MKFS_OPTIONS;
 
 const FLAGS: [&str; 2] = ["--quiet", "--verbose"];

@@ -4,9 +4,9 @@ use std::net::Ipv6Addr;
 use std::time::Duration;
 
 use coordinatool_base::sockets::{DIRECTORY, HSM_PREFIX};
+use coordinatool_yaml::{Field, Reader};
 
 use crate::config::host::is_plain_host_name;
-use crate::config::read::{Field, Reader};
 use crate::hsm::{Hsm, HsmAddress};
 
 const DEFAULT_PORT: u16 = 5125;

@@ -8,6 +8,8 @@
 
 mod format_options;
 mod hsm;
+use coordinatool_yaml::{Field, Location, Node, Reader, sanitized};
+
 pub(super) mod mount_options;
 mod target;
 mod zpool;
@@ -23,10 +25,7 @@ use self::zpool::RawPool;
 use super::groups::RawGroup;
 use super::host::Hosts;
 use super::order::ConfiguredRole;
-use super::problem::sanitized;
-use super::read::{Field, Location, Reader};
 use super::resource::RawResource;
-use super::yaml::Node;
 use super::{Config, Resource, keys};
 use crate::file_system::device::DeviceName;
 use crate::file_system::names::{canonical_nid, check_fsname, is_nid};
@@ -63,7 +62,7 @@ impl Systems {
         file_stem: Option<&str>,
         hosts: &Hosts,
     ) {
-        let Some(fields) = reader.mapping_with_keys(item, &keys::FILE_SYSTEM) else { return };
+        let Some(fields) = reader.mapping_with_keys(item, &keys::FILE_SYSTEM.names()) else { return };
         let Some(name) = self.read_name(reader, &fields.get("name"), file_stem) else { return };
 
         if !fields.has("targets") {
@@ -455,9 +454,9 @@ impl FirstUses {
 fn read_nids(reader: &mut Reader, field: &Field<'_>, hosts: &Hosts) -> BTreeMap<HostId, Vec<String>> {
     let mut nids_by_host = BTreeMap::new();
     let mut listed = FirstUses::default();
-    for (key, node) in reader.value(field, "a mapping", Node::entries).unwrap_or_default() {
-        let field = Field::new(node, field.at.key(&sanitized(&key.text)).path);
-        let nids = if node.is_null() { Vec::new() } else { reader.one_or_more(&field) };
+    for (key, field) in reader.entries(field).unwrap_or_default() {
+        let nids =
+            if field.node.is_some_and(Node::is_null) { Vec::new() } else { reader.one_or_more(&field) };
         for (at, nid) in &nids {
             if !is_nid(nid) {
                 let hint = "use the format of `lctl list_nids`, such as [10.0.0.1@tcp, 10.1.0.1@o2ib]";

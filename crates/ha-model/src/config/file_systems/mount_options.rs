@@ -1,7 +1,6 @@
 //! Parses and validates a target's `mount_options`.
 
-use super::super::problem::sanitized;
-use super::super::read::{Field, Reader};
+use coordinatool_yaml::{Field, Reader, sanitized};
 
 /// Options meant for a single manual mount (mount.lustre(8)). If used at every start, they would erase the
 /// configuration logs, leave the target or its MGS out of service, or hide the device from the resource

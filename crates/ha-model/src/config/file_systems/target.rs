@@ -5,10 +5,10 @@ use std::collections::BTreeMap;
 use coordinatool_ha_api::file_system::Role;
 use coordinatool_ha_api::file_system::zfs::pool_of;
 use coordinatool_ha_api::ids::HostId;
+use coordinatool_yaml::{Field, Location, Reader};
 
 use super::super::groups::RawGroup;
 use super::super::host::Hosts;
-use super::super::read::{Field, Location, Reader};
 use super::super::resource::{self, RawResource};
 use super::super::{Config, keys};
 use super::{format_options, mount_options};
@@ -49,7 +49,7 @@ pub(super) enum Placement {
 /// until `RawTarget::fill_in_from_resource` copies them from its resource and group, which may be defined
 /// elsewhere.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, system: &str, hosts: &Hosts) -> Option<RawTarget> {
-    let fields = reader.mapping_with_keys(item, &keys::TARGET)?;
+    let fields = reader.mapping_with_keys(item, &keys::TARGET.names())?;
     let (role, index) = read_role_and_index(reader, &fields.get("name"), system)?;
     let name = format!("{system}-{}", short_name(role, index));
     let is_mgs = read_is_mgs(reader, &fields.get("mgs"), role);

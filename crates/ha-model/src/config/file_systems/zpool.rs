@@ -2,11 +2,11 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_yaml::{Field, Location, Reader, sanitized};
+
 use super::super::groups::RawGroup;
 use super::super::host::Hosts;
 use super::super::keys;
-use super::super::problem::sanitized;
-use super::super::read::{Field, Location, Reader};
 use super::super::resource::{self, RawResource};
 use super::target::{self, is_path};
 use crate::file_system::device::DeviceName;
@@ -30,7 +30,7 @@ pub(super) struct RawPool {
 /// Parses a pool, and generates the pool's resource and group. Returns `None` if the pool has no valid name.
 /// Other errors are only reported. A pool without `vdevs` exists already.
 pub(super) fn read(reader: &mut Reader, item: Field<'_>, all_hosts: &Hosts) -> Option<RawPool> {
-    let fields = reader.mapping_with_keys(item, &keys::ZPOOL)?;
+    let fields = reader.mapping_with_keys(item, &keys::ZPOOL.names())?;
     let name = reader.required_name(&fields.get("name"))?;
     if let Err(rule) = check_name(name) {
         return reader.reject(&fields.get("name").at, format!("invalid name {name:?}: {rule}"));
@@ -69,7 +69,7 @@ fn read_vdev(
     item: Field<'_>,
     all_disks: &mut Vec<(Location, DeviceName)>,
 ) -> Option<Vdev> {
-    let fields = reader.mapping_with_keys(item, &keys::VDEV)?;
+    let fields = reader.mapping_with_keys(item, &keys::VDEV.names())?;
     let class = class(reader, &fields.get("class"))?;
 
     // Cache and spare devices can only be single disks, so their `type` is optional. Every other vdev must
@@ -124,7 +124,7 @@ fn class(reader: &mut Reader, field: &Field<'_>) -> Option<VdevClass> {
 }
 
 fn disk(reader: &mut Reader, item: Field<'_>) -> Option<DeviceName> {
-    let fields = reader.mapping_with_keys(item, &keys::VDEV_DISK)?;
+    let fields = reader.mapping_with_keys(item, &keys::VDEV_DISK.names())?;
     let serial = reader.required_name(&fields.get("serial")).map(plain_serial);
 
     let field = fields.get("device");

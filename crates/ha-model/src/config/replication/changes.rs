@@ -3,10 +3,10 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_yaml::{Node, Value, sanitized};
+
 use super::document::Document;
 use super::{masking, render, tree};
-use crate::config::problem::sanitized;
-use crate::config::yaml::{Node, Value};
 
 /// A longer value is truncated.
 const MAX_VALUE_CHARS: usize = 100;

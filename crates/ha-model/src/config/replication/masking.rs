@@ -1,8 +1,9 @@
 //! Hides the values of a document that may be secrets, for display and for the history.
 
+use coordinatool_yaml::{Node, Value};
+
 use super::tree;
 use crate::config::secrets::{PLACEHOLDER, may_be_secret};
-use crate::config::yaml::{Node, Value};
 
 /// The mapping under this key holds the paths of files, and no secrets.
 pub(super) const SECRET_FILES: &str = "secrets";

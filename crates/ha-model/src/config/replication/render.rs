@@ -1,8 +1,9 @@
 //! Formats a tree as YAML.
 
+use coordinatool_yaml::{Node, Value};
+
 use super::tree;
 use crate::config::secrets::PLACEHOLDER;
-use crate::config::yaml::{Node, Value};
 
 /// A list item is written on one line if it fits in this many columns.
 const MAX_COLUMNS: usize = 110;

@@ -3,9 +3,10 @@
 use std::collections::BTreeMap;
 use std::ops::Range;
 
+use coordinatool_yaml::{Node, Place, Value};
+
 use super::document::{parse, without_x_keys};
 use super::{render, tree};
-use crate::config::yaml::{Node, Place, Value};
 
 /// Returns `text` changed so that its content is `wanted`.
 ///

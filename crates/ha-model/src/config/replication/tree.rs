@@ -2,7 +2,7 @@
 
 use std::collections::BTreeSet;
 
-use crate::config::yaml::{Key, Node, Place, Value};
+use coordinatool_yaml::{Key, Node, Place, Value};
 
 pub(super) type Entry = (Key, Node);
 

@@ -2,8 +2,6 @@
 
 use std::fmt;
 
-pub(super) use coordinatool_yaml::sanitized;
-
 /// An error or warning about a configuration file.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct Problem {

@@ -1,4 +1,7 @@
 //! Converts YAML nodes to strings, numbers and durations, and collects the errors and warnings.
+//!
+//! An invalid value records an error and reads as `None`. The caller continues in order to find more errors, and
+//! must discard its result if there are any.
 
 use std::collections::BTreeMap;
 use std::fmt::Display;
@@ -7,81 +10,21 @@ use std::time::Duration;
 
 use coordinatool_base::config::suggest::nearest;
 use coordinatool_base::duration;
-pub(super) use coordinatool_base::duration::exact_short as format_duration;
 
-use super::keys::Section;
-use super::problem::{Problem, sanitized};
-use super::yaml::{self, Fault, Node, Place};
+use crate::{Dialect, Fault, Field, Key, Location, Node, Place, Problem};
 
 /// Limits the number of "did you mean" searches, because each is slow.
 const MAX_SUGGESTIONS: usize = 100;
 /// The longest accepted duration. An administrator may really want a day, but more than a month is taken to
 /// be a mistake.
-pub(super) const MAX_DURATION: Duration = Duration::from_secs(31 * 86_400);
-
-/// The source position and key path at which a problem is reported.
-#[derive(Debug, Clone, Default, PartialEq, Eq, PartialOrd, Ord)]
-pub(super) struct Location {
-    pub place: Place,
-    /// The key path, such as `hosts[1].fence_agent`.
-    pub path: String,
-}
-
-impl Location {
-    pub(super) fn new(place: Place, path: &str) -> Self {
-        Self { place, path: path.to_owned() }
-    }
-
-    /// Returns this location with `key` appended to the key path. The position in the file stays the same.
-    pub(super) fn key(&self, key: &str) -> Self {
-        let path = if self.path.is_empty() { key.to_owned() } else { format!("{}.{key}", self.path) };
-        Self { place: self.place, path }
-    }
-
-    /// Returns this location with `[number]` appended to the key path. The position in the file stays the
-    /// same.
-    pub(super) fn item(&self, number: usize) -> Self {
-        Self { place: self.place, path: format!("{}[{number}]", self.path) }
-    }
-
-    /// Returns the same key path at another position.
-    pub(super) fn reported_at(&self, place: Place) -> Self {
-        Self::new(place, &self.path)
-    }
-}
-
-/// A value and its location. A missing value has the position of its mapping, and reads as `None` without an
-/// error.
-pub(super) struct Field<'a> {
-    pub at: Location,
-    pub node: Option<&'a Node>,
-}
-
-impl<'a> Field<'a> {
-    pub(super) fn new(node: &'a Node, path: String) -> Self {
-        Self { at: Location { place: node.place, path }, node: Some(node) }
-    }
-
-    /// Returns the value of a key in this mapping. Null counts as missing.
-    pub(super) fn get(&self, key: &str) -> Self {
-        match self.node.and_then(|node| node.get(key)).filter(|node| !node.is_null()) {
-            Some(node) => Self::new(node, self.at.key(key).path),
-            None => Self { at: self.at.key(key), node: None },
-        }
-    }
-
-    /// Returns whether this mapping has a non-null value for `key`.
-    pub(super) fn has(&self, key: &str) -> bool {
-        self.node.and_then(|node| node.get(key)).is_some_and(|node| !node.is_null())
-    }
-}
+pub const MAX_DURATION: Duration = Duration::from_secs(31 * 86_400);
 
 /// The strings of a list, each with its own position and the list's key path.
-pub(super) type Names = Vec<(Location, String)>;
+pub type Names = Vec<(Location, String)>;
 
 /// Reads typed values and collects the problems found.
-#[derive(Default)]
-pub(super) struct Reader {
+pub struct Reader {
+    dialect: &'static Dialect,
     /// File names, indexed by [`Place::file`].
     files: Vec<String>,
     pub errors: Vec<Problem>,
@@ -92,18 +35,30 @@ pub(super) struct Reader {
 }
 
 impl Reader {
-    pub(super) fn new(files: Vec<String>) -> Self {
-        Self { files, ..Self::default() }
+    pub fn new(dialect: &'static Dialect, files: Vec<String>) -> Self {
+        Self {
+            dialect,
+            files,
+            errors: Vec::new(),
+            warnings: Vec::new(),
+            inline_secrets: Vec::new(),
+            suggestions: 0,
+        }
+    }
+
+    /// Returns the field for the top level of a file.
+    pub fn root<'a>(&self, node: &'a Node) -> Field<'a> {
+        Field { at: Location::new(node.place, ""), node: Some(node), dialect: self.dialect }
     }
 
     /// Returns the name of the file that contains `at`.
-    pub(super) fn file(&self, at: &Location) -> &str {
+    pub fn file(&self, at: &Location) -> &str {
         self.files.get(at.place.file).map_or("", String::as_str)
     }
 
     /// Formats the location `of` as `line 4`, for a message that is reported at `reported_at`. If the two
     /// locations are in different files, the result includes the file name: `ha.yaml:4`.
-    pub(super) fn describe_line(&self, of: &Location, reported_at: &Location) -> String {
+    pub fn describe_line(&self, of: &Location, reported_at: &Location) -> String {
         let Place { file, line, .. } = of.place;
         if file == reported_at.place.file {
             format!("line {line}")
@@ -124,25 +79,27 @@ impl Reader {
         }
     }
 
-    pub(super) fn error(&mut self, at: &Location, message: impl Into<String>) {
+    pub fn error(&mut self, at: &Location, message: impl Into<String>) {
         self.error_with_hint(at, message, None);
     }
 
-    pub(super) fn error_with_hint(
+    pub fn error_with_hint(
         &mut self,
         at: &Location,
         message: impl Into<String>,
         hint: impl Into<Option<String>>,
     ) {
-        self.errors.push(self.problem(at, message.into(), hint.into()));
+        if self.errors.len() < self.dialect.max_errors {
+            self.errors.push(self.problem(at, message.into(), hint.into()));
+        }
     }
 
     /// Reports an error and returns `None`, for a value that cannot be used.
-    pub(super) fn reject<T>(&mut self, at: &Location, message: impl Into<String>) -> Option<T> {
+    pub fn reject<T>(&mut self, at: &Location, message: impl Into<String>) -> Option<T> {
         self.reject_with_hint(at, message, None)
     }
 
-    pub(super) fn reject_with_hint<T>(
+    pub fn reject_with_hint<T>(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -153,7 +110,7 @@ impl Reader {
     }
 
     /// Reports an unknown word, and suggests the most similar of the `known` words.
-    pub(super) fn error_with_suggestion<'a>(
+    pub fn error_with_suggestion<'a>(
         &mut self,
         at: &Location,
         message: String,
@@ -164,11 +121,11 @@ impl Reader {
         self.error_with_hint(at, message, hint);
     }
 
-    pub(super) fn warn(&mut self, at: &Location, message: impl Into<String>) {
+    pub fn warn(&mut self, at: &Location, message: impl Into<String>) {
         self.warn_with_hint(at, message, None);
     }
 
-    pub(super) fn warn_with_hint(
+    pub fn warn_with_hint(
         &mut self,
         at: &Location,
         message: impl Into<String>,
@@ -178,8 +135,8 @@ impl Reader {
     }
 
     /// Parses the text of the file with this index, and reports its syntax errors.
-    pub(super) fn parse(&mut self, text: &str, file: usize) -> Option<Node> {
-        let faults = match yaml::parse(text, file) {
+    pub fn parse(&mut self, text: &str, file: usize) -> Option<Node> {
+        let faults = match crate::parse(text, file) {
             Ok(root) => return Some(root),
             Err(faults) => faults,
         };
@@ -190,7 +147,7 @@ impl Reader {
     }
 
     /// Calls [`nearest`], but returns `None` after [`MAX_SUGGESTIONS`] calls.
-    pub(super) fn nearest<'a>(
+    pub fn nearest<'a>(
         &mut self,
         word: &str,
         candidates: impl IntoIterator<Item = &'a str>,
@@ -200,7 +157,7 @@ impl Reader {
     }
 
     /// Returns a "did you mean ...?" hint if a candidate is similar to `word`.
-    pub(super) fn suggest<'a>(
+    pub fn suggest<'a>(
         &mut self,
         word: &str,
         candidates: impl IntoIterator<Item = &'a str>,
@@ -209,7 +166,7 @@ impl Reader {
     }
 
     /// Converts a value with `read`. If that fails, reports an error that names the `expected` type.
-    pub(super) fn value<'a, T>(
+    pub fn value<'a, T>(
         &mut self,
         field: &Field<'a>,
         expected: impl Display,
@@ -220,34 +177,91 @@ impl Reader {
             .or_else(|| self.reject(&field.at, format!("expected {expected}, found {}", node.describe())))
     }
 
-    /// Checks that the value is a mapping, and reports keys that are not in `section`.
-    pub(super) fn mapping_with_keys<'a>(&mut self, field: Field<'a>, section: &Section) -> Option<Field<'a>> {
-        let valid_keys = section.keys.iter().map(|(name, _)| *name);
-        for (key, _) in self.value(&field, "a mapping", Node::entries)? {
-            if valid_keys.clone().any(|name| name == key.text) || key.text.starts_with("x-") {
+    /// Reads the keys and values of a mapping.
+    pub fn entries<'a>(&mut self, field: &Field<'a>) -> Option<Vec<(&'a Key, Field<'a>)>> {
+        self.value(field, "a mapping", Node::entries)?;
+        Some(field.entries())
+    }
+
+    /// Checks that the value is a mapping, and reports its keys that are not in `known`.
+    pub fn mapping_with_keys<'a>(&mut self, field: Field<'a>, known: &[&str]) -> Option<Field<'a>> {
+        for (key, value) in self.entries(&field)? {
+            let is_extension = self.dialect.allows_extension_keys && key.text.starts_with("x-");
+            if is_extension || known.contains(&key.text.as_str()) {
                 continue;
             }
 
-            let hint = self.suggest(&key.text, valid_keys.clone()).unwrap_or_else(|| {
-                format!("valid keys: {}", valid_keys.clone().collect::<Vec<_>>().join(", "))
-            });
-            self.error_with_hint(
-                &field.at.key(&sanitized(&key.text)).reported_at(key.place),
-                "unknown key",
-                hint,
-            );
+            let suggestion = self.suggest(&key.text, known.iter().copied());
+            let mut hint = suggestion.unwrap_or_else(|| format!("valid keys: {}", known.join(", ")));
+            // In `{when: a, b}`, the text after the comma is a key without a value.
+            if value.node.is_some_and(Node::is_null) {
+                hint += " (in `{...}`, put single quotes around a value with commas)";
+            }
+            self.error_with_hint(&value.at.reported_at(key.place), "unknown key", hint);
         }
         Some(field)
     }
 
     /// Reads the elements of a list.
-    pub(super) fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
+    pub fn list<'a>(&mut self, field: &Field<'a>) -> Option<Vec<Field<'a>>> {
         let items = self.value(field, "a list", Node::items)?.iter().enumerate();
-        Some(items.map(|(number, node)| Field::new(node, field.at.item(number).path)).collect())
+        Some(items.map(|(number, node)| field.item(number, node)).collect())
+    }
+
+    /// Returns the value of `key`, and reports an error if it is missing. `meaning` completes the advice "set it
+    /// to ...".
+    pub fn required<'a>(&mut self, mapping: &Field<'a>, key: &str, meaning: &str) -> Field<'a> {
+        if !mapping.has(key) {
+            self.error(&mapping.at, format!("`{key}` is missing; set it to {meaning}"));
+        }
+        mapping.get(key)
+    }
+
+    /// Parses a scalar that is not empty, without its surrounding white space.
+    pub fn parsed<T, E: Display>(
+        &mut self,
+        field: &Field<'_>,
+        parser: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Option<T> {
+        match parser(self.single_value(field)?) {
+            Ok(value) => Some(value),
+            Err(error) => self.reject(&field.at, error.to_string()),
+        }
+    }
+
+    /// Like [`Self::parsed`], for the value of `key` in a mapping.
+    pub fn optional<T, E: Display>(
+        &mut self,
+        mapping: &Field<'_>,
+        key: &str,
+        parser: impl FnOnce(&str) -> Result<T, E>,
+    ) -> Option<T> {
+        self.parsed(&mapping.get(key), parser)
+    }
+
+    fn single_value<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+        self.value(field, "a single value", |node| {
+            let text = node.text()?.trim();
+            if text.is_empty() || node.is_null() { None } else { Some(text) }
+        })
+    }
+
+    /// Like [`Self::parsed`], for a scalar or for each element of a list that is not empty.
+    pub fn each_parsed<T, E: Display>(
+        &mut self,
+        field: &Field<'_>,
+        parser: impl Fn(&str) -> Result<T, E>,
+    ) -> Option<Vec<T>> {
+        if field.node?.items().is_some_and(<[_]>::is_empty) {
+            return self.reject(&field.at, "the list is empty");
+        }
+        // Parse all elements before collecting the results, so that the error of each one is recorded.
+        let values: Vec<_> = field.elements().iter().map(|element| self.parsed(element, &parser)).collect();
+        values.into_iter().collect()
     }
 
     /// Reads a string. Numbers and booleans are accepted as written, as in HALO.
-    pub(super) fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub fn text<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node?.is_null() {
             return self.reject_with_hint(
                 &field.at,
@@ -260,7 +274,7 @@ impl Reader {
 
     /// Reads a string for which `fits` returns true. For any other string, reports an error whose text is the
     /// value followed by `complaint`.
-    pub(super) fn text_matching<'a>(
+    pub fn text_matching<'a>(
         &mut self,
         field: &Field<'a>,
         complaint: &str,
@@ -273,7 +287,7 @@ impl Reader {
     }
 
     /// Reads a required name.
-    pub(super) fn required_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub fn required_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         if field.node.is_none() {
             self.error(&field.at, "this required key is missing");
         }
@@ -281,7 +295,7 @@ impl Reader {
     }
 
     /// Reads an optional name, which must not be empty if it is present.
-    pub(super) fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
+    pub fn optional_name<'a>(&mut self, field: &Field<'a>) -> Option<&'a str> {
         const MAX_NAME_BYTES: usize = 255;
         self.text_matching(
             field,
@@ -295,7 +309,7 @@ impl Reader {
     }
 
     /// Reads a list of strings with their locations.
-    pub(super) fn string_list(&mut self, field: &Field<'_>) -> Names {
+    pub fn string_list(&mut self, field: &Field<'_>) -> Names {
         let mut names = Names::new();
         for item in self.list(field).unwrap_or_default() {
             if let Some(text) = self.text(&item) {
@@ -306,14 +320,14 @@ impl Reader {
     }
 
     /// Like [`Self::string_list`], but also accepts a single string.
-    pub(super) fn one_or_more(&mut self, field: &Field<'_>) -> Names {
+    pub fn one_or_more(&mut self, field: &Field<'_>) -> Names {
         match field.node.and_then(Node::text) {
             Some(text) => vec![(field.at.clone(), text.to_owned())],
             None => self.string_list(field),
         }
     }
 
-    pub(super) fn boolean(&mut self, field: &Field<'_>) -> Option<bool> {
+    pub fn boolean(&mut self, field: &Field<'_>) -> Option<bool> {
         self.value(field, "true or false", |node| match node.text()?.to_ascii_lowercase().as_str() {
             "true" | "yes" | "on" => Some(true),
             "false" | "no" | "off" => Some(false),
@@ -321,7 +335,7 @@ impl Reader {
         })
     }
 
-    pub(super) fn integer<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
+    pub fn integer<T>(&mut self, field: &Field<'_>, range: RangeInclusive<T>) -> Option<T>
     where
         T: std::str::FromStr + PartialOrd + Display,
     {
@@ -331,21 +345,23 @@ impl Reader {
     }
 
     /// Reads a duration between `min` and [`MAX_DURATION`].
-    pub(super) fn duration(&mut self, field: &Field<'_>, min: Duration) -> Option<Duration> {
+    pub fn duration(&mut self, field: &Field<'_>, min: Duration) -> Option<Duration> {
         let node = field.node?;
         let (range, hint) = match node.text().and_then(duration::parse) {
             Some(time) if (min..=MAX_DURATION).contains(&time) => return Some(time),
-            Some(_) => (format!(" from {} to {}", format_duration(min), format_duration(MAX_DURATION)), None),
+            Some(_) => (
+                format!(" from {} to {}", duration::exact_short(min), duration::exact_short(MAX_DURATION)),
+                None,
+            ),
             None => (String::new(), Some("use 500ms, 30s, 2m, 1h or a number of seconds")),
         };
         self.reject_with_hint(&field.at, format!("{} is not a duration{range}", node.describe()), hint)
     }
 
     /// Reads a mapping of strings, with the location of each key.
-    pub(super) fn string_map(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
+    pub fn string_map(&mut self, field: &Field<'_>) -> BTreeMap<String, (Location, String)> {
         let mut texts = BTreeMap::new();
-        for (key, node) in self.value(field, "a mapping", Node::entries).unwrap_or_default() {
-            let value = Field::new(node, field.at.key(&sanitized(&key.text)).path);
+        for (key, value) in self.entries(field).unwrap_or_default() {
             if let Some(text) = self.text(&value) {
                 texts.insert(key.text.clone(), (Location { place: key.place, ..value.at }, text.to_owned()));
             }
@@ -357,6 +373,50 @@ impl Reader {
 #[cfg(test)]
 mod tests {
     use super::*;
+    use crate::{ErrorLocation, NullValue};
+
+    const LENIENT: Dialect = Dialect {
+        null: NullValue::Missing,
+        errors_at: ErrorLocation::ValueWithPath,
+        allows_extension_keys: true,
+        max_errors: usize::MAX,
+    };
+    const STRICT: Dialect = Dialect {
+        null: NullValue::Invalid,
+        errors_at: ErrorLocation::Key,
+        allows_extension_keys: false,
+        max_errors: 2,
+    };
+
+    /// Reads `rules: [{size: NUMBER}]`, and returns the line, the column and the key of each error.
+    fn errors(dialect: &'static Dialect, text: &str) -> Vec<(usize, usize, String)> {
+        let mut reader = Reader::new(dialect, Vec::new());
+        let root = reader.parse(text, 0).unwrap();
+        for rule in reader.list(&reader.root(&root).get("rules")).unwrap_or_default() {
+            if let Some(rule) = reader.mapping_with_keys(rule, &["size"]) {
+                reader.parsed(&rule.get("size"), str::parse::<u8>);
+            }
+        }
+        reader.errors.into_iter().map(|error| (error.line, error.column.unwrap(), error.key)).collect()
+    }
+
+    #[test]
+    fn the_dialect_decides_about_null_and_extension_keys() {
+        for text in ["rules:", "rules: [{size: ~}]", "rules: [{x-note: a}]"] {
+            assert_eq!((errors(&LENIENT, text).len(), errors(&STRICT, text).len()), (0, 1), "{text}");
+        }
+    }
+
+    #[test]
+    fn the_dialect_decides_where_and_how_many_errors_are_reported() {
+        let text = "rules:\n- size:\n    big\n- sise: 1\n- 7";
+        let at = |line, column, key: &str| (line, column, key.to_owned());
+        assert_eq!(
+            errors(&LENIENT, text),
+            [at(3, 5, "rules[0].size"), at(4, 3, "rules[1].sise"), at(5, 3, "rules[2]")]
+        );
+        assert_eq!(errors(&STRICT, text), [at(2, 3, "size"), at(4, 3, "sise")]);
+    }
 
     #[test]
     fn durations_are_parsed_and_formatted() {
@@ -384,7 +444,7 @@ mod tests {
             let time = duration::parse(text);
             assert_eq!(time, millis.map(Duration::from_millis), "{text:?}");
             if let Some(time) = time {
-                assert_eq!(duration::parse(&format_duration(time)), Some(time), "{text:?}");
+                assert_eq!(duration::parse(&duration::exact_short(time)), Some(time), "{text:?}");
             }
         }
     }
