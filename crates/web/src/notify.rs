@@ -8,8 +8,7 @@ use std::time::Duration;
 
 use coordinatool_alert::AlertId;
 use coordinatool_alert::notices::{NotifiedAlert, OpenAlert};
-use coordinatool_alert::receiver::Notify;
-use coordinatool_ha_model::config::load_receivers;
+use coordinatool_alert::receiver::{Notify, load_receivers};
 use coordinatool_notify::{AlertExtras, Origin, Receiver};
 use coordinatool_system::clock::Clock;
 

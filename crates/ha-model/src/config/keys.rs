@@ -466,40 +466,7 @@ pub const VDEV_DISK: Section = Section {
 };
 
 /// A receiver of notifications.
-pub const NOTIFY: Section = Section {
-    path: "notify[]",
-    keys: &[
-        ("mail", "A mail address or a list of addresses."),
-        ("from", "Sender address of the mail. Default: chosen by sendmail."),
-        ("sendmail", "The program that sends the mail. Default: /usr/sbin/sendmail."),
-        ("webhook", "A URL that receives notifications in Alertmanager's webhook format."),
-        (
-            "secrets",
-            "A mapping from `webhook` (the URL) or `authorization` (the HTTP header) to the file that holds \
-             the value. The file must be readable only by root.",
-        ),
-        (
-            "program",
-            "A program, or a list of the program and its arguments. It reads the webhook payload from \
-             standard input.",
-        ),
-        (
-            "about",
-            "List of topics: `alerts`, `failovers`, `fencing`. If this key is set, the receiver is also \
-             notified of planned work, such as a move, in these topics. Default: all topics, but planned \
-             work only if it fails or takes too long.",
-        ),
-        (
-            "severity",
-            "Minimum severity of alerts: `critical` or `warning`. The receiver gets alerts that are caused \
-             by planned work, such as a move, only if this key is set. Default: warning.",
-        ),
-        (
-            "per_hour",
-            "Maximum number of messages per hour. Above this rate, notifications are combined. Default: 20.",
-        ),
-    ],
-};
+pub const NOTIFY: Section = Section { path: "notify[]", keys: coordinatool_alert::receiver::KEYS };
 
 #[cfg(test)]
 mod tests {

@@ -2,13 +2,14 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_alert::receiver::read_receivers;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_yaml::{Field, Location, Node, Place, Problem, Reader};
 
 use super::check::Locations;
 use super::file_systems::Systems;
 use super::model::Config;
-use super::{check, clones, etcd, groups, halo_pairs, host, keys, notify, resource, settings};
+use super::{check, clones, etcd, groups, halo_pairs, host, keys, resource, settings};
 
 /// A valid configuration, with its warnings and source locations.
 #[derive(Debug, Clone)]
@@ -174,7 +175,7 @@ fn read_sections(
     extra_roots: &[Node],
 ) -> (Config, Locations) {
     let settings = settings::read(reader, fields.get("cluster"));
-    let notify = notify::read(reader, &fields.get("notify"));
+    let notify = read_receivers(reader, &fields.get("notify"));
     let mut config = Config { settings, notify, ..Config::default() };
 
     let groups = fields.get("resource_groups");

@@ -35,7 +35,7 @@ pub use file_systems::mount_options::mount_options_to_copy;
 pub use host::DEFAULT_PORT;
 pub use load::{File, Loaded, load, load_with};
 pub use model::*;
-pub use notify::{ExplicitTopics, load_receivers};
+pub use notify::ExplicitTopics;
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use secrets::{displayed_value, is_secret, may_be_secret};
 pub use shared_fencing::{SharedFenceDevice, shared_fence_devices};

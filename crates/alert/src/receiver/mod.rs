@@ -1,5 +1,10 @@
 //! The settings of a receiver of notifications.
 
+mod parse;
+
+pub use self::parse::{
+    DEFAULT_MESSAGES_PER_HOUR, DEFAULT_SENDMAIL, KEYS, load_receivers, read_receiver, read_receivers,
+};
 use crate::Severity;
 
 /// A receiver of notifications.
