@@ -49,3 +49,34 @@ impl KnownDamage {
         self.0.lock().remove(&fid);
     }
 }
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+    use crate::{Attributes, Readiness};
+
+    #[test]
+    fn a_recalled_copy_is_not_taken_for_the_damaged_one_with_the_same_description() {
+        let copy = CopyInfo {
+            fid: Fid::default(),
+            location: "the same in both destinations".to_owned(),
+            attributes: Attributes::default(),
+            version: None,
+            mtime_was_reset: false,
+            has_mover_mtime_mark: true,
+            copied_reference: None,
+            readiness: Readiness::Online,
+        };
+        let candidate = || Ok(Candidate { copy: copy.clone(), version: None, other_copy_checksum: None });
+
+        for destination in [0, 1] {
+            let damage = KnownDamage::default();
+            let error = Error::Damaged("wrong checksum".to_owned());
+            damage.remember(DamagedCopy { destination, copy: copy.clone(), error });
+
+            let mut candidates = [candidate(), candidate()];
+            damage.rule_out(&mut candidates);
+            assert!(candidates[destination].is_err() && candidates[1 - destination].is_ok(), "{destination}");
+        }
+    }
+}

@@ -3,18 +3,19 @@
 use std::collections::BTreeSet;
 
 use coordinatool_archive::{Error, Fid};
+use coordinatool_sim_common::violation::Violation;
 
-use super::Check;
 use super::administrator::Source;
 use super::calls::Condition;
 use super::lustre::{LustreFile, Tool};
 use super::storage::{Contents, Kind};
 use super::world::World;
+use super::{Check, Exemption};
 
 /// What the simulator itself has done to the copies.
 #[derive(Debug, Default)]
 pub struct Checker {
-    pub violation: Option<String>,
+    pub violation: Option<Violation>,
     /// The copies whose loss is no violation. Each entry has the index of a destination, a file and its
     /// bytes.
     destroyed: BTreeSet<(usize, Fid, Vec<u8>)>,
@@ -29,7 +30,7 @@ pub struct Checker {
 }
 
 impl World {
-    fn fail(&mut self, violation: String) {
+    fn fail(&mut self, violation: Violation) {
         self.log("VIOLATION:", format_args!("{violation}"));
         self.checker.violation.get_or_insert(violation);
     }
@@ -45,30 +46,41 @@ impl World {
         // may be impossible to identify, so wrong bytes are tolerated.
         if file.archiver != Tool::Mover && self.checker.tampered.contains(&fid) {
             if bytes != file.bytes {
-                self.report.unchecked_restores += 1;
+                Exemption::WrongBytesOfOtherTool.count();
                 self.lustre.files.remove(&fid);
             }
             return;
         }
 
-        match file.archiver {
-            Tool::Mover => Check::RestoredBytesAreRight.reached(),
-            Tool::PreviousMover | Tool::LhsmtoolPosix => Check::OtherToolsBytesAreRight.reached(),
-        }
+        let check = match file.archiver {
+            Tool::Mover => Check::RestoredBytesAreRight,
+            Tool::PreviousMover | Tool::LhsmtoolPosix => Check::OtherToolsBytesAreRight,
+        };
+        check.reached();
         if bytes != file.bytes {
             let (restored, right) = (bytes.escape_ascii(), file.bytes.escape_ascii());
-            self.fail(format!("file {} was restored as {restored}, but it held {right}", fid.oid));
+            self.fail(
+                check.violated(format!("file {} was restored as {restored}, but it held {right}", fid.oid)),
+            );
         }
     }
 
     pub fn check_failed_restore(&mut self, fid: Fid, error: &Error) {
-        if self.condition() != Condition::Undisturbed {
+        if Exemption::RestoreFailsUnderFault.count_if(self.condition() != Condition::Undisturbed) {
             return;
         }
 
         self.report.refused_restores += 1;
-        if self.must_be_restorable(fid, &self.lustre.files[&fid]) {
-            self.fail(format!("file {} has a good copy, but its restore failed: {error}", fid.oid));
+        let file = &self.lustre.files[&fid];
+        if self.must_be_restorable(fid, file) {
+            self.fail(
+                Check::RestoreSucceeds
+                    .violated(format!("file {} has a good copy, but its restore failed: {error}", fid.oid)),
+            );
+        } else if self.responsible_destinations(fid, file).next().is_none() {
+            Exemption::RestoreFailsWithoutCopy.count();
+        } else {
+            Exemption::RestoreFailsWithoutEvidence.count();
         }
     }
 
@@ -79,6 +91,7 @@ impl World {
         let has_doubts =
             [tampered, without_records, archived_by_other_tools].iter().any(|set| set.contains(&fid));
         if has_doubts || self.condition() != Condition::Undisturbed {
+            Exemption::RecallWithDoubts.count();
             return;
         }
 
@@ -90,10 +103,10 @@ impl World {
             self.intact_copies(index, fid, &file.bytes).all(|name| !self.storages[index].is_cold(name))
         });
         if let Some(index) = warm {
-            self.fail(format!(
+            self.fail(Check::WarmCopyIsPreferred.violated(format!(
                 "file {} needs a recall, although destination {index} has a warm copy",
                 fid.oid
-            ));
+            )));
         }
     }
 
@@ -126,29 +139,39 @@ impl World {
         }
     }
 
-    fn find_missing_copy(&self) -> Option<String> {
+    fn find_missing_copy(&self) -> Option<Violation> {
         for (fid, file) in &self.lustre.files {
             let is_identifiable = file.archiver == Tool::Mover || !self.checker.tampered.contains(fid);
             let is_placeholder = self.rebinding.contains(fid) && file.holds_only_zeros();
-            if !file.is_or_can_be_released() || !is_identifiable || is_placeholder {
+            if !file.is_or_can_be_released()
+                || Exemption::CopyOfOtherTool.count_if(!is_identifiable)
+                || Exemption::CopyOfPlaceholder.count_if(is_placeholder)
+            {
                 continue;
             }
 
             for index in self.responsible_destinations(*fid, file) {
                 Check::NeededCopyExists.reached();
                 if self.intact_copies(index, *fid, &file.bytes).next().is_none() {
-                    return Some(format!("destination {index} has lost the last copy of file {}", fid.oid));
+                    return Some(Check::NeededCopyExists.violated(format!(
+                        "destination {index} has lost the last copy of file {}",
+                        fid.oid
+                    )));
                 }
             }
         }
         None
     }
 
-    fn find_changed_foreign_archive(&self) -> Option<String> {
+    fn find_changed_foreign_archive(&self) -> Option<Violation> {
         for (index, contents) in self.checker.foreign_contents.iter().flatten() {
             Check::ForeignArchiveIsUnchanged.reached();
             if self.storages[*index].contents != *contents {
-                return Some(format!("a new file system has changed destination {index} of the old one"));
+                return Some(
+                    Check::ForeignArchiveIsUnchanged.violated(format!(
+                        "a new file system has changed destination {index} of the old one"
+                    )),
+                );
             }
         }
         None
@@ -157,7 +180,12 @@ impl World {
     pub fn check_rebind_to_file_with_data(&mut self, fid: Fid, is_accepted: bool) {
         Check::RebindNeedsPlaceholder.reached();
         if is_accepted {
-            self.fail(format!("file {} is not released, but has got the copy of another file", fid.oid));
+            self.fail(
+                Check::RebindNeedsPlaceholder.violated(format!(
+                    "file {} is not released, but has got the copy of another file",
+                    fid.oid
+                )),
+            );
         }
     }
 
@@ -183,7 +211,10 @@ impl World {
             trashed.find(|(_, copy)| !self.lustre.files.contains_key(&copy.fid)).map(|(name, _)| name.clone())
         });
         if let Some(name) = leftover {
-            self.fail(format!("the copy {name} of a deleted file stays in the trash"));
+            self.fail(
+                Check::TrashIsEmptied
+                    .violated(format!("the copy {name} of a deleted file stays in the trash")),
+            );
         }
     }
 
@@ -196,7 +227,11 @@ impl World {
         // have decided to delete that copy.
         let file = self.lustre.files.get(&fid);
         let is_needed = file.is_some_and(|file| file.is_or_can_be_released() && file.bytes == bytes);
-        if !(is_needed && self.is_idle() && self.has_spare_copy(index, fid, &bytes)) {
+        let has_spare_copy = is_needed && self.has_spare_copy(index, fid, &bytes);
+        Exemption::UnusableSpareCopy.count_if(
+            is_needed && !has_spare_copy && self.intact_copies(index, fid, &bytes).next().is_some(),
+        );
+        if !has_spare_copy || Exemption::SpareCopyWhileMoverWorks.count_if(!self.is_idle()) {
             self.checker.destroyed.insert((index, fid, bytes));
         }
     }
@@ -217,6 +252,7 @@ impl World {
         // another tool.
         for (fid, file) in &mut self.lustre.files {
             if self.checker.archived_by_other_tools.contains(fid) && file.archiver == Tool::Mover {
+                Exemption::ArchiverAfterMdtBackup.count();
                 file.archiver = Tool::PreviousMover;
             }
         }
@@ -225,6 +261,7 @@ impl World {
             self.checker.tampered.insert(*fid);
             for index in 0..self.storages.len() {
                 if file.is_released && !self.has_spare_copy(index, *fid, &file.bytes) {
+                    Exemption::CopyDeletedBeforeMdtBackup.count();
                     self.checker.destroyed.insert((index, *fid, file.bytes.clone()));
                 }
             }
@@ -239,6 +276,8 @@ impl World {
             let is_in_use = storage.contents.copies.keys().any(|name| storage.is_visible(name));
             if storage.owner.is_some() || is_in_use {
                 foreign.push((index, storage.contents.clone()));
+            } else {
+                Exemption::UnownedDestination.count();
             }
         }
         self.checker.foreign_contents = Some(foreign);

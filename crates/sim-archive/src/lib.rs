@@ -12,6 +12,7 @@ mod checks;
 mod cold;
 mod destination;
 mod directory;
+mod exemptions;
 mod faults;
 mod lustre;
 mod mover;
@@ -23,8 +24,11 @@ mod users;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 
 pub const ARCHIVE: Simulator<Report> = Simulator {
@@ -32,14 +36,14 @@ pub const ARCHIVE: Simulator<Report> = Simulator {
     long_run_seeds: 2000,
     lustre: Some(LustreVersion::V2_15),
     run,
-    take_coverage: Check::take_coverage,
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 /// Runs one seed, and finally restores all files. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report> {
     world::Site::new(seed, lustre, trace).run()
 }
 

@@ -9,6 +9,7 @@ use coordinatool_archive::reference::{References, store_and_refer};
 use coordinatool_archive::{
     Archive, Attributes, Control, Destination, Error, Expected, Fid, Metadata, Result,
 };
+use coordinatool_sim_common::violation::GeneralCheck;
 use rustix::fs::{MemfdFlags, memfd_create};
 
 use super::calls::{Caller, Condition, Task};
@@ -72,7 +73,10 @@ impl Site {
             .with_clock(move || site.world().clock());
 
         let volatile = world.volatile_file().map_err(|error| {
-            world.checker.violation = Some(format!("the simulator cannot create a file in memory: {error}"));
+            world.checker.violation = Some(
+                GeneralCheck::NoUnexpectedError
+                    .violated(format!("the simulator cannot create a file in memory: {error}")),
+            );
             Error::Cancelled
         })?;
         Ok(Mover { archive, control: Control::default(), volatile, clock_lead: world.clock_lead() })

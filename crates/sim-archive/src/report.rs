@@ -22,7 +22,6 @@ report! {
     new_references: "  with a new reference", true;
     recalls: "recalls from cold storage", true;
     refused_restores: "restores that failed without a fault of their own", true;
-    unchecked_restores: "allowed: wrong bytes after another tool and a fault", false;
     removes: "removes", true;
     stray_removes: "removes without a request", true;
     deleted: "copies deleted from the trash", true;

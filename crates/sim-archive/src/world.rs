@@ -7,6 +7,7 @@ use std::sync::Arc;
 use coordinatool_archive::Fid;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Violation;
 use parking_lot::{Mutex, MutexGuard};
 
 use super::Report;
@@ -130,7 +131,7 @@ impl Site {
         self.0.lock()
     }
 
-    pub fn run(&self) -> Result<Report, String> {
+    pub fn run(&self) -> Result<Report, Violation> {
         let scenario = self.world().scenario.clone();
         self.world().log("scenario", format_args!("{scenario:?}"));
 

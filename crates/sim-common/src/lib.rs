@@ -11,3 +11,4 @@ pub mod rng;
 pub mod seeds;
 pub mod simulator;
 pub mod streams;
+pub mod violation;

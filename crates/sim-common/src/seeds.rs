@@ -25,6 +25,16 @@ impl Seeds {
         &self,
         check: impl Fn(u64) -> Result<R, String> + Sync,
     ) -> Vec<(u64, Result<R, String>)> {
+        self.run_until(check, |result| result.is_err() && !self.all)
+    }
+
+    /// Like [`Self::run`], but starts no further seed once `is_last` has returned true for a result. All lower
+    /// seeds still run to their end.
+    pub(crate) fn run_until<T: Send>(
+        &self,
+        check: impl Fn(u64) -> T + Sync,
+        is_last: impl Fn(&T) -> bool + Sync,
+    ) -> Vec<(u64, T)> {
         let next = AtomicU64::new(self.first);
         let stop = AtomicBool::new(false);
         let end = self.first.saturating_add(self.count);
@@ -36,7 +46,7 @@ impl Seeds {
                     break;
                 }
                 let result = check(seed);
-                if result.is_err() && !self.all {
+                if is_last(&result) {
                     stop.store(true, Ordering::Relaxed);
                 }
                 results.push((seed, result));

@@ -5,6 +5,7 @@ use std::fmt;
 use crate::coverage::Coverage;
 use crate::lustre_version::LustreVersion;
 use crate::seeds::Seeds;
+use crate::violation::{GeneralCheck, Result, Violation};
 
 /// The operations that the `Report` types of all simulators have in common.
 pub trait Counters: Default + fmt::Display + Send {
@@ -27,7 +28,7 @@ pub struct Simulator<R> {
     pub long_run_seeds: u64,
     /// `None` for a simulator without a model of Lustre's HSM.
     pub lustre: Option<LustreVersion>,
-    pub run: fn(seed: u64, lustre: LustreVersion, trace: bool) -> Result<R, String>,
+    pub run: fn(seed: u64, lustre: LustreVersion, trace: bool) -> Result<R>,
     pub take_coverage: fn() -> Coverage,
 }
 
@@ -55,10 +56,10 @@ pub struct Summary<R> {
     pub seeds: u64,
     /// The sum over the seeds that passed.
     pub report: R,
-    /// The checks that were made in the seeds that passed.
+    /// The checks and exemptions in the seeds that passed.
     pub coverage: Coverage,
     /// The seeds that failed.
-    pub failures: Vec<(u64, String)>,
+    pub failures: Vec<(u64, Violation)>,
 }
 
 impl<R: Counters> Simulator<R> {
@@ -70,7 +71,19 @@ impl<R: Counters> Simulator<R> {
 
     /// Runs a range of seeds. `trace` prints every event.
     pub fn run_seeds(&self, seeds: Seeds, repeat: Repeat, trace: bool) -> Summary<R> {
-        let results = seeds.run(|seed| self.run_seed(seed, repeat, trace));
+        self.run_seeds_until(seeds, repeat, trace, &|_| !seeds.all)
+    }
+
+    /// Runs a range of seeds until one has a violation for which `is_last` returns true.
+    pub fn run_seeds_until(
+        &self,
+        seeds: Seeds,
+        repeat: Repeat,
+        trace: bool,
+        is_last: &(dyn Fn(&Violation) -> bool + Sync),
+    ) -> Summary<R> {
+        let run_seed = |seed| self.run_seed(seed, repeat, trace);
+        let results = seeds.run_until(run_seed, |result| result.as_ref().is_err_and(is_last));
 
         let mut summary = Summary::<R>::default();
         for (seed, result) in results {
@@ -80,7 +93,7 @@ impl<R: Counters> Simulator<R> {
                     summary.report.add(&report);
                     summary.coverage.add(&coverage);
                 }
-                Err(description) => summary.failures.push((seed, description)),
+                Err(violation) => summary.failures.push((seed, violation)),
             }
         }
         summary
@@ -107,7 +120,7 @@ impl<R: Counters> Simulator<R> {
     ///
     /// # Errors
     /// Returns the violated invariant, or an error if the seed is repeated and the two runs differ.
-    pub fn run_seed(&self, seed: u64, repeat: Repeat, trace: bool) -> Result<(R, Coverage), String> {
+    pub fn run_seed(&self, seed: u64, repeat: Repeat, trace: bool) -> Result<(R, Coverage)> {
         // Discard the counts that an earlier run has left in this thread.
         (self.take_coverage)();
         let report = self.run_catching_panics(seed, trace)?;
@@ -117,20 +130,20 @@ impl<R: Counters> Simulator<R> {
             let first = report.fingerprint();
             let second = self.run_catching_panics(seed, false)?.fingerprint();
             if first != second {
-                return Err(format!(
-                    "the run is not deterministic: fingerprint {first:#x} in the first run, {second:#x} in the \
-                     second"
-                ));
+                return Err(GeneralCheck::RunIsDeterministic.violated(format!(
+                    "the first run has the fingerprint {first:#x}, and the second {second:#x}"
+                )));
             }
         }
         Ok((report, coverage))
     }
 
-    fn run_catching_panics(&self, seed: u64, trace: bool) -> Result<R, String> {
+    fn run_catching_panics(&self, seed: u64, trace: bool) -> Result<R> {
         let run = self.run;
         let lustre = self.lustre.unwrap_or_default();
         std::panic::catch_unwind(|| run(seed, lustre, trace)).unwrap_or_else(|_| {
-            Err("an assertion in a state machine failed; see the panic message above".to_owned())
+            Err(GeneralCheck::NoAssertionFails
+                .violated("an assertion in a state machine failed; see the panic message above"))
         })
     }
 

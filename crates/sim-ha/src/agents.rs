@@ -7,6 +7,7 @@ use coordinatool_ha_api::ids::{Epoch, LinkId, ManagerId, ManagerRun};
 use coordinatool_ha_api::status::Isolation;
 use coordinatool_ha_core::agent::{Agent, Effect, Event, Identity, IntentRecord};
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::Check;
 use super::clock::{MILLI, SECOND};
@@ -70,7 +71,10 @@ impl World {
         };
         let found = machine.file.read::<IntentRecord>();
         if !found.damaged.is_empty() {
-            self.fail("simulator bug: the disk damaged synced records".to_owned());
+            self.fail(
+                GeneralCheck::NoUnexpectedError,
+                "simulator bug: the disk damaged synced records".to_owned(),
+            );
         }
         let alive = self.hosts[host].cgroups.keys().copied().collect();
         let incarnation = self.hosts[host].agents;
@@ -235,7 +239,10 @@ impl World {
 
         Check::AgentHandlesItsDeadline.reached();
         if due <= at && agent.machine.next_deadline() <= now.mono {
-            return self.fail(format!("h{host}: the agent's deadline is still due after it was handled"));
+            return self.fail(
+                Check::AgentHandlesItsDeadline,
+                format!("h{host}: the agent's deadline is still due after it was handled"),
+            );
         }
 
         if agent.wake.is_none_or(|wake| due < wake) {
@@ -255,7 +262,7 @@ impl World {
                 self.check_from_agent(host, &message);
                 match frame::encode(&message) {
                     Ok(bytes) => self.send_bytes(link.0, MANAGER, bytes),
-                    Err(error) => self.fail(format!("h{host}: {error}")),
+                    Err(error) => self.fail(GeneralCheck::NoUnexpectedError, format!("h{host}: {error}")),
                 }
             }
             Effect::Close { link } => {

@@ -3,6 +3,7 @@
 use std::fmt::Write as _;
 
 use coordinatool_ha_api::status::Phase;
+use coordinatool_sim_common::violation::{CheckId, Violation};
 
 use super::Check;
 use super::device_names::disk_of;
@@ -25,7 +26,7 @@ impl World {
                 self.report.frozen += 1;
                 Check::FrozenGroupHasAlert.reached();
                 if !status.alerts.iter().any(|alert| alert.object == group.id.as_str()) {
-                    self.fail(format!("{} is frozen without an alert", group.id));
+                    self.fail(Check::FrozenGroupHasAlert, format!("{} is frozen without an alert", group.id));
                 }
             }
 
@@ -49,17 +50,17 @@ impl World {
     }
 
     /// Describes each reason why the cluster has not converged yet.
-    fn convergence_problems(&self) -> Vec<String> {
+    fn convergence_problems(&self) -> Vec<Violation> {
         let mut found = self.client_mount_problems();
         let manager = &self.managers[self.leader];
         let Some(process) = manager.process.as_ref().filter(|process| !process.is_stopped()) else {
-            return vec!["no manager is running".to_owned()];
+            return vec![Check::ClusterRecovers.violated("no manager is running")];
         };
         let status = process.engine.status(manager.clock.now(self.now));
         if !manager.manage {
             if status.hosts.iter().any(|host| host.state != coordinatool_ha_api::status::HostState::Connected)
             {
-                found.push("not all hosts are connected".to_owned());
+                found.push(Check::ClusterRecovers.violated("not all hosts are connected"));
             }
             return found;
         }
@@ -77,16 +78,26 @@ impl World {
             let shown = status.groups.iter().find(|shown| shown.id == group.id);
             if !whole || shown.is_none_or(|shown| shown.phase != Phase::Running) {
                 let shown = shown.map(|shown| (shown.phase, shown.waits_for.clone()));
-                found.push(format!("{}: active on hosts {places:?}, status {shown:?}", group.id));
+                found.push(
+                    Check::ClusterRecovers
+                        .violated(format!("{}: active on hosts {places:?}, status {shown:?}", group.id)),
+                );
             }
         }
         found.extend(self.protection_alert_problems(&status));
         found
     }
 
+    /// Returns the check behind the first reason why the cluster has not converged.
+    pub(super) fn check_that_prevents_recovery(&self) -> CheckId {
+        self.convergence_problems().first().map_or(Check::ClusterRecovers.into(), |problem| problem.check)
+    }
+
     /// Describes the convergence problems, alerts and host states for a failure report.
     pub(super) fn describe_problems(&self) -> String {
-        let mut text = self.convergence_problems().join("\n");
+        let problems: Vec<_> =
+            self.convergence_problems().into_iter().map(|problem| problem.message).collect();
+        let mut text = problems.join("\n");
         let manager = &self.managers[self.leader];
         if let Some(process) = &manager.process {
             let status = process.engine.status(manager.clock.now(self.now));

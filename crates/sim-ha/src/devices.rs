@@ -9,11 +9,11 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
-use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::managers::ManagerInput;
 use super::world::{ManagerTask, Task, World};
+use super::{Check, Exemption};
 
 /// A power switch of a host: its BMC or one outlet.
 #[derive(Debug, Clone)]
@@ -200,7 +200,10 @@ impl World {
         Check::ConfirmOffEndsFenceCalls.reached();
         let mut calls = self.managers[manager].calls.values();
         if calls.any(|call| call.host == number && call.action == DeviceAction::Off) {
-            self.fail(format!("a fence agent can still power {host} off after confirm-off"));
+            self.fail(
+                Check::ConfirmOffEndsFenceCalls,
+                format!("a fence agent can still power {host} off after confirm-off"),
+            );
         }
     }
 
@@ -232,7 +235,7 @@ impl World {
         {
             // The device lied or is wired to another machine. The manager cannot detect that, so exempt the
             // host from the safety checks.
-            self.checker.exempt_hosts.insert(entry.host);
+            Exemption::HostFalselyReportedOff.count_if(self.checker.exempt_hosts.insert(entry.host));
             self.log_trace(format_args!(
                 "the checker exempts h{}: its fence device wrongly reported off",
                 entry.host
@@ -269,7 +272,7 @@ impl World {
             }
             DeviceStep::ConfirmedWithoutCheck => {
                 // The manager cannot detect the mistake, so only the disk protects the host's volumes.
-                self.checker.exempt_hosts.insert(host);
+                Exemption::HostWronglyConfirmedOff.count_if(self.checker.exempt_hosts.insert(host));
                 self.report.wrong_confirmations += u64::from(self.hosts[host].is_on());
                 self.command(self.leader, Command::ConfirmOff { host: self.hosts[host].id.clone() });
             }

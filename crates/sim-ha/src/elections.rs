@@ -4,6 +4,7 @@ use coordinatool_ha_core::election::etcd::{Error, Response};
 use coordinatool_ha_core::election::{LocalCopy, Member, Output, Standby, resign, restore};
 use coordinatool_ha_core::engine::LostState;
 use coordinatool_ha_model::state::{State, log};
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::clock::SECOND;
 use super::journals::File;
@@ -57,7 +58,9 @@ impl World {
                 manager.file.current.extend(lines);
                 manager.file.synced(manager.file.length());
             }
-            Output::Elected(stored) => self.take_over(number, &stored).unwrap_or_else(|why| self.fail(why)),
+            Output::Elected(stored) => self
+                .take_over(number, &stored)
+                .unwrap_or_else(|why| self.fail(GeneralCheck::NoUnexpectedError, why)),
             Output::Confirmed(effect) => self.manager_effect(number, effect),
             Output::Stored(commit) => {
                 self.check_stored(number);

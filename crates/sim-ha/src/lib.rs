@@ -13,6 +13,7 @@ mod device_names;
 mod devices;
 mod elections;
 mod etcd;
+mod exemptions;
 mod faults;
 pub mod jobs;
 mod journals;
@@ -29,15 +30,18 @@ mod scripts;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 
 pub const HA: Simulator<Report> = Simulator {
     name: "ha",
     long_run_seeds: 200,
     lustre: None,
-    run: |seed, _, trace| run(seed, trace),
-    take_coverage: Check::take_coverage,
+    run: |seed, _, trace| simulate(seed, trace),
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 /// Runs one seed until the cluster has recovered from the last fault. `trace` prints every event.
@@ -45,6 +49,10 @@ pub const HA: Simulator<Report> = Simulator {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
+    simulate(seed, trace).map_err(|violation| violation.to_string())
+}
+
+fn simulate(seed: u64, trace: bool) -> Result<Report> {
     let mut world = world::World::new(seed, scenario::Scenario::generate(seed), trace);
     world.run()?;
     Ok(world.report)

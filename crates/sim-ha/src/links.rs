@@ -8,6 +8,7 @@ use coordinatool_ha_core::engine::ConnectError;
 use coordinatool_ha_model::protocol::frame::Decoder;
 use coordinatool_sim_common::network::End;
 use coordinatool_sim_common::streams::Piece;
+use coordinatool_sim_common::violation::GeneralCheck;
 use serde::de::DeserializeOwned;
 
 use super::agents::AgentInput;
@@ -202,7 +203,12 @@ impl World {
         decoder.push(bytes);
         let messages: Result<_, _> = std::iter::from_fn(|| decoder.pop().transpose()).collect();
         messages
-            .inspect_err(|error| self.fail(format!("connection {key}: cannot decode the stream: {error}")))
+            .inspect_err(|error| {
+                self.fail(
+                    GeneralCheck::NoUnexpectedError,
+                    format!("connection {key}: cannot decode the stream: {error}"),
+                )
+            })
             .unwrap_or_default()
     }
 

@@ -13,6 +13,7 @@ use coordinatool_ha_model::command::{Denied, DeniedKind};
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::protocol::{FromAgent, ToAgent, frame};
 use coordinatool_ha_model::state::{State, log};
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Call;
@@ -120,11 +121,15 @@ impl World {
         let (state, lost) = match log::recover(&manager.file.current) {
             _ if absent => (State::default(), LostState::Absent),
             Ok(found) => (found.state, found.damage.map_or(LostState::No, LostState::Damaged)),
-            Err(why) => return self.fail(format!("manager {number}: {why}")),
+            Err(why) => {
+                return self.fail(GeneralCheck::NoUnexpectedError, format!("manager {number}: {why}"));
+            }
         };
         match log::file(&state) {
             Ok(bytes) => manager.file = File::new(bytes),
-            Err(why) => return self.fail(format!("manager {number}: {why}")),
+            Err(why) => {
+                return self.fail(GeneralCheck::NoUnexpectedError, format!("manager {number}: {why}"));
+            }
         }
         manager.run = ManagerRun(self.rng.managers.next_u64());
         match (self.scenario.lease(), manager.config.clone()) {
@@ -424,7 +429,9 @@ impl World {
                 self.check_to_agent(number, &message);
                 match frame::encode(&message) {
                     Ok(bytes) => self.send_bytes(key, AGENT, bytes),
-                    Err(error) => self.fail(format!("manager {number}: {error}")),
+                    Err(error) => {
+                        self.fail(GeneralCheck::NoUnexpectedError, format!("manager {number}: {error}"))
+                    }
                 }
             }
             Effect::Close { link } => {

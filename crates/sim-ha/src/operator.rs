@@ -7,6 +7,7 @@ use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_core::engine::Event;
 use coordinatool_ha_model::command::{Command, PowerCommand, Request};
 
+use super::Exemption;
 use super::clock::SECOND;
 use super::device_names::disk_of;
 use super::devices::Behaviour;
@@ -231,6 +232,7 @@ impl World {
             .filter(|_| self.now > self.faults_over_since + 300 * SECOND)
             .collect();
         for command in commands {
+            Exemption::OperatorRepairsCluster.count();
             self.command(self.leader, command);
         }
         let frozen: Vec<GroupId> =
@@ -240,6 +242,7 @@ impl World {
         }
         self.stop_unconfigured();
         for host in stuck {
+            Exemption::HostRebootedByHand.count();
             self.report.rebooted_by_hand += 1;
             self.reset_host(host, "an administrator reboots it");
         }

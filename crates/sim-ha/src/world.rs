@@ -8,7 +8,9 @@ use coordinatool_ha_model::config::Config;
 use coordinatool_sim_common::network::End;
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::streams::Connections;
+use coordinatool_sim_common::violation::{CheckId, Violation};
 
+use super::Check;
 use super::agents::AgentInput;
 use super::checker::Checker;
 use super::clock::SECOND;
@@ -197,7 +199,7 @@ pub(super) struct World {
     pub(super) faults_over_since: u64,
     pub(super) report: Report,
     pub(super) trace: bool,
-    failure: Option<String>,
+    failure: Option<Violation>,
 }
 
 impl World {
@@ -286,11 +288,11 @@ impl World {
     }
 
     /// Fails the run. Only the first failure is reported.
-    pub(super) fn fail(&mut self, why: String) {
+    pub(super) fn fail(&mut self, check: impl Into<CheckId>, message: String) {
         if self.trace {
-            println!("{:>12.6} FAILED: {why}", self.now as f64 / 1e9);
+            println!("{:>12.6} FAILED: {message}", self.now as f64 / 1e9);
         }
-        self.failure.get_or_insert(why);
+        self.failure.get_or_insert(Violation { check: check.into(), message });
     }
 
     /// Prints a line if tracing is on.
@@ -301,35 +303,51 @@ impl World {
     }
 
     /// Runs the event loop until the cluster has converged or a check fails.
-    pub(super) fn run(&mut self) -> Result<(), String> {
+    pub(super) fn run(&mut self) -> Result<(), Violation> {
+        self.run_until(&|world| world.faults_over && world.has_converged())?;
+        Check::ClusterRecovers.reached();
+        self.report.seconds = self.now / SECOND;
+        Ok(())
+    }
+
+    /// Runs the event loop until `is_done` returns true or a check fails.
+    pub(super) fn run_until(&mut self, is_done: &dyn Fn(&Self) -> bool) -> Result<(), Violation> {
         loop {
-            if let Some(why) = self.failure.take() {
-                return Err(format!("after {:.3} s: {why}", self.now as f64 / 1e9));
+            if let Some(Violation { check, message }) = self.failure.take() {
+                let message = format!("after {:.3} s: {message}", self.now as f64 / 1e9);
+                return Err(Violation { check, message });
             }
-            if self.faults_over && self.has_converged() {
-                super::Check::ClusterRecovers.reached();
-                break;
+            if is_done(self) {
+                return Ok(());
             }
             if self.faults_over && self.now > self.faults_over_since + RECOVERY_TIMEOUT_NS {
+                let seconds = RECOVERY_TIMEOUT_NS / SECOND;
                 let why = self.describe_problems();
-                return Err(format!(
-                    "the cluster has not recovered {} s after the last fault:\n{why}",
-                    RECOVERY_TIMEOUT_NS / SECOND
-                ));
+                let message =
+                    format!("the cluster has not recovered {seconds} s after the last fault:\n{why}");
+                return Err(Violation { check: self.check_that_prevents_recovery(), message });
             }
             let Some(((at, _), task)) = self.schedule.pop_first() else {
-                return Err("the simulation is stuck: no event is scheduled".to_owned());
+                return Err(Check::ClusterRecovers.violated("the simulation is stuck: no event is scheduled"));
             };
             self.now = at;
             self.report.events += 1;
             if self.report.events > 2_000_000 {
-                return Err(format!("the run exceeded the event limit:\n{}", self.describe_problems()));
+                return Err(Check::ClusterRecovers
+                    .violated(format!("the run exceeded the event limit:\n{}", self.describe_problems())));
             }
             let kind = self.perform(task);
             self.report.mix(self.now ^ kind.rotate_left(40));
         }
-        self.report.seconds = self.now / SECOND;
-        Ok(())
+    }
+
+    /// Makes all running scripts take `delay` nanoseconds longer.
+    #[cfg(test)]
+    pub(super) fn delay_scripts(&mut self, delay: u64) {
+        for ((at, number), task) in std::mem::take(&mut self.schedule) {
+            let is_script = matches!(task, Task::OnHost { what: HostTask::Script { .. }, .. });
+            self.schedule.insert((if is_script { at + delay } else { at }, number), task);
+        }
     }
 
     /// Executes a task and returns a number that identifies its kind in the fingerprint.

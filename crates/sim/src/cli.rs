@@ -5,15 +5,18 @@ use std::process::ExitCode;
 
 use clap::{Parser, Subcommand};
 use coordinatool_sim_archive::ARCHIVE;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::seeds::Seeds;
 use coordinatool_sim_common::simulator::{Counters, Repeat, Simulator, Summary};
+use coordinatool_sim_common::violation::Violation;
 use coordinatool_sim_ha::jobs::{self, JOBS};
 use coordinatool_sim_ha::{self as ha, HA};
 use coordinatool_sim_hsm::failover::FAILOVER;
 use coordinatool_sim_hsm::hsm::{self, HSM};
 use coordinatool_sim_policy::policy::POLICY;
 use coordinatool_sim_policy::purge::PURGE;
+use serde_json::{Value, json};
 use tracing_subscriber::Layer;
 use tracing_subscriber::filter::Targets;
 use tracing_subscriber::layer::SubscriberExt;
@@ -48,6 +51,12 @@ struct SeedArgs {
     /// Continue after a failure and list all failing seeds
     #[arg(long)]
     all: bool,
+    /// Continue after failures of other checks, and stop at the first seed that violates this one
+    #[arg(long, value_name = "CHECK", conflicts_with = "all")]
+    until: Option<String>,
+    /// Print the failures, the counts of checks and exemptions, and the fingerprint as JSON
+    #[arg(long, conflicts_with = "trace")]
+    json: bool,
     /// Number of seeds to run in parallel
     #[arg(long, default_value_t = default_jobs())]
     jobs: u64,
@@ -140,9 +149,14 @@ fn show_logs() {
 }
 
 fn run<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs) -> ExitCode {
-    let summary = simulator.run_seeds(args.seeds(), args.repeat(), args.trace);
+    let is_last = |violation: &Violation| match &args.until {
+        Some(check) => violation.check.name == check,
+        None => !args.all,
+    };
+    let summary = simulator.run_seeds_until(args.seeds(), args.repeat(), args.trace, &is_last);
+
     // The reader of a pipe may have exited. The exit code is valid all the same.
-    let _ = print_summary(&summary);
+    let _ = if args.json { print_json(&summary) } else { print_summary(&summary) };
 
     let errors = find_errors(simulator, args, &summary);
     for error in &errors {
@@ -156,11 +170,24 @@ fn print_summary<R: Counters>(summary: &Summary<R>) -> std::io::Result<()> {
     write!(out, "{} seeds\n{}{}", summary.seeds, summary.coverage, summary.report)
 }
 
+fn print_json<R: Counters>(summary: &Summary<R>) -> std::io::Result<()> {
+    let failures = summary.failures.iter().map(|(seed, Violation { check, message })| json!({ "seed": seed, "check": check.name, "message": message }));
+    let Coverage { checks, exemptions } = &summary.coverage;
+    let object = json!({
+        "seeds": summary.seeds,
+        "failures": Value::from_iter(failures),
+        "checks": Value::from_iter(checks.iter().map(|check| (check.name, check.count))),
+        "exemptions": Value::from_iter(exemptions.iter().map(|exemption| (exemption.name, exemption.count))),
+        "fingerprint": format!("{:#x}", summary.report.fingerprint()),
+    });
+    writeln!(std::io::stdout(), "{object}")
+}
+
 /// Returns a message for each reason why the run has failed.
 fn find_errors<R: Counters>(simulator: &Simulator<R>, args: &SeedArgs, summary: &Summary<R>) -> Vec<String> {
     let mut errors = Vec::new();
-    for (seed, description) in &summary.failures {
-        errors.push(format!("seed {seed}: {description}\nto reproduce: {}", simulator.trace_command(*seed)));
+    for (seed, violation) in &summary.failures {
+        errors.push(format!("seed {seed}: {violation}\nto reproduce: {}", simulator.trace_command(*seed)));
     }
     // The totals lack the seeds that failed or were not run, so there is no point in checking them.
     if !errors.is_empty() {
@@ -214,5 +241,8 @@ pub fn check_seed(seed: u64, trace: bool, once: bool) -> Result<hsm::Report, Str
 
 fn check<R: Counters>(simulator: &Simulator<R>, seed: u64, trace: bool, once: bool) -> Result<R, String> {
     let repeat = if once { Repeat::Never } else { Repeat::Every(1) };
-    simulator.run_seed(seed, repeat, trace).map(|(report, _)| report)
+    simulator
+        .run_seed(seed, repeat, trace)
+        .map(|(report, _)| report)
+        .map_err(|violation| violation.to_string())
 }

@@ -508,3 +508,25 @@ impl Write {
 fn put(key: &str, value: Vec<u8>) -> Change {
     Change::Put(key.to_owned(), value, None)
 }
+
+#[cfg(test)]
+mod tests {
+    use coordinatool_ha_api::ids::ManagerRun;
+
+    use super::*;
+    use crate::election::etcd::Condition;
+
+    /// A restored etcd can still name this manager as the leader, although it has lost the latest batches.
+    #[test]
+    fn a_write_is_conditional_on_the_last_stored_batch() {
+        let lease = Lease::new(ManagerRun(1), Duration::from_secs(10));
+        let head = b"the last stored batch".to_vec();
+        let mut leader =
+            Leader::new(lease, b"this manager".to_vec(), Some(head.clone()), Position::default());
+        leader.append(1, &[Record::Reset { host: "h0".into() }]);
+
+        let write = leader.begin_transaction(Mono(0), &State::default(), &EventDetails::default());
+        assert!(!write.changes.is_empty());
+        assert!(write.conditions.contains(&Condition::Equals(HEAD.to_owned(), head)), "{write:?}");
+    }
+}

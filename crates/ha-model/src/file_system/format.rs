@@ -310,6 +310,17 @@ mod tests {
     }
 
     #[test]
+    fn an_old_format_does_not_pass_for_the_new_one_if_mkfs_has_written_nothing() {
+        let signature = Some(Signature { kind: "ext4".to_owned(), label: "fs:OST0001".to_owned() });
+        let old = Content { signature, has_mountdata: true, ..Content::default() };
+        let wanted = format("fs-OST0001", "new");
+
+        let [before_mkfs, _] = FormatIntent::around_mkfs(&wanted, &old, None);
+        let found = examine(&wanted, &old, Some(&before_mkfs));
+        assert_eq!(found, Condition::Unused);
+    }
+
+    #[test]
     fn only_own_devices_that_never_held_data_are_reformatted() {
         use Stage::{Formatting, MountFailed, Mounted, Mounting};
         // Columns: the device's label and flags; the intent's label, argument and stage; the expected

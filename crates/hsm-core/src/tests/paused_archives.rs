@@ -100,6 +100,15 @@ fn a_request_that_is_being_cancelled_can_show_that_the_archive_is_full() {
 }
 
 #[test]
+fn a_request_that_the_mdt_has_forgotten_can_show_that_the_archive_is_full() {
+    let mut s = Session::with_mover(with_keepalives());
+    s.runs(archive(1, ""));
+    s.alive(1, ENOENT);
+    s.done(1, 1, 1, ENOSPC);
+    assert_eq!(paused(&s).errno, ENOSPC);
+}
+
+#[test]
 fn a_pause_lasts_from_the_latest_error() {
     let mut s = Session::with_mover(config());
     s.lustre((1..=3).map(|oid| archive(oid, "")).collect());

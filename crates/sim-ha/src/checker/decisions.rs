@@ -5,8 +5,8 @@ use coordinatool_ha_api::ids::{GroupId, ReplyToken};
 use coordinatool_ha_model::command::{Command, Denied};
 
 use super::Decisions;
-use crate::Check;
 use crate::world::World;
+use crate::{Check, Exemption};
 
 impl World {
     pub(super) fn decisions_in_force(&self, manager: usize) -> Decisions {
@@ -31,7 +31,9 @@ impl World {
         let found = self.decisions_in_force(manager);
         let decided = &self.checker.managers[manager].decided;
         // A command without a reply may already have reversed a decision.
-        if *decided == Decisions::default() || !self.checker.unanswered.is_empty() {
+        if *decided == Decisions::default()
+            || Exemption::DecisionsWithOpenCommand.count_if(!self.checker.unanswered.is_empty())
+        {
             return;
         }
 
@@ -39,13 +41,13 @@ impl World {
         // The state may also contain decisions that are not acknowledged yet.
         let kept = decided.unmanaged.is_subset(&found.unmanaged)
             // Jobs may start groups that an operator stopped.
-            && (decided.stopped.is_subset(&found.stopped) || self.jobs.are_simulated())
+            && (decided.stopped.is_subset(&found.stopped) || Exemption::StopDecisionInJobsRun.count_if(self.jobs.are_simulated()))
             && decided.deactivated.is_subset(&found.deactivated);
         if !kept {
             let why = format!(
                 "manager {manager} lost acknowledged decisions: expected {decided:?}, found {found:?}"
             );
-            self.fail(why);
+            self.fail(Check::DecisionsAreKept, why);
         }
     }
 
@@ -63,6 +65,7 @@ impl World {
         if self.scenario.lease().is_some() && manager != self.leader {
             // This is a late reply from a former leader. Its successor started with this decision already in
             // effect.
+            Exemption::DecisionsAfterLateReply.count();
             self.checker.managers[self.leader].decided = Decisions::default();
         }
         let decided = &mut self.checker.managers[manager].decided;

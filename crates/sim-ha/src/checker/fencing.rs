@@ -8,12 +8,13 @@ use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::state::{FenceAction, JobRecord, Record};
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::{Attempt, Intent};
-use crate::Check;
 use crate::clock::SECOND;
 use crate::machines::Kernel;
 use crate::world::World;
+use crate::{Check, Exemption};
 
 /// The cause of an attempt to power a host off.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -103,7 +104,7 @@ impl World {
     /// Checks that the manager distrusts a device that has failed its regular checks. Status queries from
     /// operators are not such checks, so runs with operators are skipped.
     fn check_distrust(&mut self, manager: usize, host: usize) {
-        if self.scenario.faults.operator > 0 {
+        if Exemption::LyingDeviceWithOperator.count_if(self.scenario.faults.operator > 0) {
             return;
         }
         let Some(process) = &self.managers[manager].process else { return };
@@ -113,10 +114,13 @@ impl World {
         let id = &self.hosts[host].id;
         let is_trusted = !state.distrusted_devices.contains_key(id) && !state.distrusted.contains_key(id);
         if is_trusted {
-            self.fail(format!(
-                "the fence device of h{host} repeatedly reports the running host as off but is \
+            self.fail(
+                Check::LyingDeviceIsDistrusted,
+                format!(
+                    "the fence device of h{host} repeatedly reports the running host as off but is \
                      still trusted"
-            ));
+                ),
+            );
         }
     }
 
@@ -128,7 +132,10 @@ impl World {
                     Some(FenceAction::Confirm) => return,
                     Some(action) => action,
                     None => {
-                        return self.fail(format!("the intent for {host} has the unknown action {action:?}"));
+                        return self.fail(
+                            GeneralCheck::NoUnexpectedError,
+                            format!("the intent for {host} has the unknown action {action:?}"),
+                        );
                     }
                 };
 
@@ -153,7 +160,10 @@ impl World {
                         self.check_fenced_host_is_silent(manager, host, reason);
                         self.check_most_hosts_are_visible(manager, host, reason);
                     }
-                    Some(FenceOrigin::Retry) => self.check_fence_has_cause(host, reason),
+                    Some(FenceOrigin::Retry) => {
+                        Exemption::FenceRetry.count();
+                        self.check_fence_has_cause(host, reason);
+                    }
                     Some(FenceOrigin::Operator) | None => {}
                 }
             }
@@ -219,7 +229,10 @@ impl World {
         let count = times.iter().filter(|(_, at)| self.now - at < window).count();
         Check::FencingIsWithinLimit.reached();
         if count > limit {
-            self.fail(format!("{host} is fenced automatically {count} times without a reset"));
+            self.fail(
+                Check::FencingIsWithinLimit,
+                format!("{host} is fenced automatically {count} times without a reset"),
+            );
         }
     }
 
@@ -230,9 +243,15 @@ impl World {
 
         Check::FencedHostHadFault.reached();
         if !self.is_anything_in_service() {
-            self.fail(format!("{host} is fenced although no target is in service: {reason}"));
-        } else if self.is_steady(self.number_of(host)) {
-            self.fail(format!("{host} is fenced although it had no fault: {reason}"));
+            self.fail(
+                Check::FencedHostHadFault,
+                format!("{host} is fenced although no target is in service: {reason}"),
+            );
+        } else if !Exemption::FenceInDisturbedRun.count_if(!self.is_steady(self.number_of(host))) {
+            self.fail(
+                Check::FencedHostHadFault,
+                format!("{host} is fenced although it had no fault: {reason}"),
+            );
         }
     }
 
@@ -247,6 +266,7 @@ impl World {
         // fencing. Without this condition, any earlier script failure would switch off the check below, and a
         // manager could wrongly consider the host lost without being noticed.
         if self.had_trouble_with_scripts(number) && self.demands_fencing(manager, host) {
+            Exemption::FenceAfterScriptTrouble.count();
             return;
         }
 
@@ -254,10 +274,14 @@ impl World {
         // before.
         Check::FencedHostIsSilent.reached();
         let series = self.checker.managers[manager].beating.get(&number);
-        if series
-            .is_some_and(|(since, last)| self.now - last < 2 * beat && last - since > detection + 5 * SECOND)
+        if let Some((since, last)) = series
+            && self.now - last < 2 * beat
+            && !Exemption::FenceOfRecoveredHost.count_if(last - since <= detection + 5 * SECOND)
         {
-            self.fail(format!("{host} is fenced although its heartbeats arrive: {reason}"));
+            self.fail(
+                Check::FencedHostIsSilent,
+                format!("{host} is fenced although its heartbeats arrive: {reason}"),
+            );
         }
     }
 
@@ -291,7 +315,7 @@ impl World {
             if facts.last_received.get(&number).is_some_and(|at| self.now - at < max_silence)
                 || matches!(machine.kernel, Kernel::Off | Kernel::Booting)
                 || facts.left.contains(&number)
-                || self.checker.exempt_hosts.contains(&number)
+                || Exemption::ExemptHostCountsAsVisible.count_if(self.checker.exempt_hosts.contains(&number))
             {
                 visible += 1;
             }
@@ -302,7 +326,10 @@ impl World {
         let all = process.engine.config().hosts.len();
         Check::MostHostsAreVisible.reached();
         if visible * 2 < all {
-            self.fail(format!("{host} is fenced while only {visible} of {all} hosts are visible: {reason}"));
+            self.fail(
+                Check::MostHostsAreVisible,
+                format!("{host} is fenced while only {visible} of {all} hosts are visible: {reason}"),
+            );
         }
     }
 
@@ -320,22 +347,29 @@ impl World {
         if let Some(until) = earlier.map(|attempt| attempt.until).max() {
             Check::EarlierAttemptHasExpired.reached();
             if until > self.now + SECOND {
-                return self.fail(format!(
-                    "{host} is powered {word} while an earlier fence attempt may still take effect"
-                ));
+                return self.fail(
+                    Check::EarlierAttemptHasExpired,
+                    format!("{host} is powered {word} while an earlier fence attempt may still take effect"),
+                );
             }
         }
 
         Check::ObserverSwitchesNoPower.reached();
         if !self.managers[manager].manage {
-            return self.fail(format!("manager {manager} is in observe mode but powers {host} {word}"));
+            return self.fail(
+                Check::ObserverSwitchesNoPower,
+                format!("manager {manager} is in observe mode but powers {host} {word}"),
+            );
         }
 
         Check::PowerChangeHasDurableIntent.reached();
         let is_matching =
             |intent: &Intent| intent.host == *host && intent.action == action && intent.until >= self.now;
         if !self.checker.managers[manager].intents.iter().any(is_matching) {
-            self.fail(format!("{host} is powered {word} without a durable intent"));
+            self.fail(
+                Check::PowerChangeHasDurableIntent,
+                format!("{host} is powered {word} without a durable intent"),
+            );
         }
     }
 }

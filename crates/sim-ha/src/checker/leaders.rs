@@ -13,9 +13,9 @@ use serde::Deserialize;
 
 use super::changes_a_host;
 use super::fencing::StepFacts;
-use crate::Check;
 use crate::clock::SECOND;
 use crate::world::World;
+use crate::{Check, Exemption};
 
 /// The checker's observations of etcd.
 #[derive(Debug, Default)]
@@ -101,13 +101,19 @@ impl World {
 
         Check::OnlyLeaderWrites.reached();
         if !self.leads(run) {
-            return self.fail(format!("{head:?} is stored by a manager that is not the leader"));
+            return self.fail(
+                Check::OnlyLeaderWrites,
+                format!("{head:?} is stored by a manager that is not the leader"),
+            );
         }
 
         if is_batch {
             Check::BatchesAreInSequence.reached();
             if head != (Position { batch: before.batch + 1, ..before }) {
-                self.fail(format!("{head:?} is stored out of sequence after {before:?}"));
+                self.fail(
+                    Check::BatchesAreInSequence,
+                    format!("{head:?} is stored out of sequence after {before:?}"),
+                );
             }
         }
     }
@@ -123,7 +129,10 @@ impl World {
             .filter_map(|&position| log::lines(&[Record::Batch { position, detached: false }]).ok());
         Check::StoredBatchIsInEtcd.reached();
         if !ends.any(|end| copy.ends_with(&end)) {
-            self.fail(format!("manager {manager} treats a batch as stored that is not in etcd"));
+            self.fail(
+                Check::StoredBatchIsInEtcd,
+                format!("manager {manager} treats a batch as stored that is not in etcd"),
+            );
         }
     }
 
@@ -151,14 +160,18 @@ impl World {
         let last_batches = last_batches(state);
         let lacks_records = facts.written.iter().any(|written| !includes(&last_batches, *written));
         if facts.went_back() || !leads {
+            Exemption::ElectionAfterRollback.count();
             self.checker.forget_decisions.insert(manager);
         } else {
             Check::ElectedWithFullState.reached();
             if lacks_records || state.went_back.is_some() {
-                return self.fail(format!(
-                    "manager {manager} was elected without the full state from etcd: {:?}",
-                    state.went_back
-                ));
+                return self.fail(
+                    Check::ElectedWithFullState,
+                    format!(
+                        "manager {manager} was elected without the full state from etcd: {:?}",
+                        state.went_back
+                    ),
+                );
             }
         }
 
@@ -170,13 +183,14 @@ impl World {
             && lacks_records
             && (faults.reloads || faults.operator > 0 || self.scenario.floats())
         {
+            Exemption::HostsAfterEtcdRollback.count();
             self.checker.exempt_hosts.extend(0..self.hosts.len());
         }
 
         if copy.lineage.last().is_some_and(|last| facts.has_lost(last)) {
             let is_first = facts.aware.is_empty();
             facts.aware.insert(run);
-            if is_first {
+            if !Exemption::CandidatesOfLaterLeader.count_if(!is_first) {
                 self.check_candidates_are_kept(manager, copy, state);
             }
         }
@@ -188,9 +202,10 @@ impl World {
             for host in hosts.keys() {
                 Check::CandidatesSurviveRollback.reached();
                 if !state.candidates.get(identity).is_some_and(|kept| kept.contains_key(host)) {
-                    return self.fail(format!(
-                        "manager {manager} drops candidate hosts that its local copy records"
-                    ));
+                    return self.fail(
+                        Check::CandidatesSurviveRollback,
+                        format!("manager {manager} drops candidate hosts that its local copy records"),
+                    );
                 }
             }
         }
@@ -220,9 +235,10 @@ impl World {
         }
 
         if let Some(host) = too_early {
-            self.fail(format!(
-                "manager {manager} relies on the watchdog of {host} too soon after its election"
-            ));
+            self.fail(
+                Check::WatchdogHadTime,
+                format!("manager {manager} relies on the watchdog of {host} too soon after its election"),
+            );
         }
     }
 
@@ -264,7 +280,10 @@ impl World {
 
         Check::RollbackSuspendsActions.reached();
         if effects.iter().any(changes_a_host) {
-            self.fail(format!("manager {manager} acts although it has evidence that etcd was rolled back"));
+            self.fail(
+                Check::RollbackSuspendsActions,
+                format!("manager {manager} acts although it has evidence that etcd was rolled back"),
+            );
         }
     }
 
@@ -277,15 +296,19 @@ impl World {
 
         Check::LeadershipWasConfirmed.reached();
         if facts.confirmed.get(&run).is_none_or(|at| *at < decided) {
-            return self.fail(format!(
-                "manager {manager} acts before etcd has confirmed its leadership: {effect:?}"
-            ));
+            return self.fail(
+                Check::LeadershipWasConfirmed,
+                format!("manager {manager} acts before etcd has confirmed its leadership: {effect:?}"),
+            );
         }
 
         if changes_a_host(effect) {
             Check::LeaseIsValid.reached();
             if facts.renewed.get(&run).is_none_or(|at| self.now > at + lease.as_secs() * SECOND) {
-                self.fail(format!("manager {manager} acts after its lease has expired: {effect:?}"));
+                self.fail(
+                    Check::LeaseIsValid,
+                    format!("manager {manager} acts after its lease has expired: {effect:?}"),
+                );
             }
         }
     }

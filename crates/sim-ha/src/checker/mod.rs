@@ -23,12 +23,12 @@ use coordinatool_ha_model::state::FenceAction;
 
 use self::fencing::{FenceOrigin, StepFacts};
 use self::multi_mount::RefusalFacts;
-use super::Check;
 use super::clock::{MILLI, SECOND};
 use super::machines::{Cause, Volume};
 use super::scenario::Scenario;
 use super::scripts::Cgroup;
 use super::world::World;
+use super::{Check, Exemption};
 use crate::device_names::disk_of;
 
 /// The checker's state.
@@ -219,25 +219,31 @@ impl World {
     /// Checks that a volume that is active or starting on `host` is neither active nor starting on any other
     /// host.
     pub(super) fn check_single_host(&mut self, host: usize, volume: &str, cause: Cause) {
-        if cause == Cause::Manual || self.checker.exempt_hosts.contains(&host) {
-            return;
-        }
         for (other, machine) in self.hosts.iter().enumerate() {
-            if other == host || self.checker.exempt_hosts.contains(&other) {
+            if other == host {
                 continue;
             }
             let active = machine.active.get(volume);
-            if matches!(active, Some((Cause::Manual, _))) {
+            let is_double = active.is_some() || machine.is_starting(volume);
+            if cause == Cause::Manual || matches!(active, Some((Cause::Manual, _))) {
+                Exemption::DoubleStartByHand.count_if(is_double);
+                continue;
+            }
+            if self.checker.exempt_hosts.contains(&host) || self.checker.exempt_hosts.contains(&other) {
+                Exemption::DoubleStartOnExemptHost.count_if(is_double);
                 continue;
             }
 
             Check::ActiveOnOneHost.reached();
-            if active.is_some() || machine.is_starting(volume) {
+            if is_double {
                 let how = if active.is_some() { "is active" } else { "is being started" };
-                return self.fail(format!(
-                    "double start: {volume} is started on h{host} by {cause:?} while it {how} on \
+                return self.fail(
+                    Check::ActiveOnOneHost,
+                    format!(
+                        "double start: {volume} is started on h{host} by {cause:?} while it {how} on \
                          h{other}"
-                ));
+                    ),
+                );
             }
         }
     }
@@ -252,18 +258,22 @@ impl World {
     ) {
         Check::OperationHasRegisteredEpoch.reached();
         let Some((epoch, run)) = self.checker.hosts[host].sealed else {
-            return self
-                .fail(format!("h{host} executes {order} although no manager has registered an epoch"));
+            return self.fail(
+                Check::OperationHasRegisteredEpoch,
+                format!("h{host} executes {order} although no manager has registered an epoch"),
+            );
         };
         if order.epoch < epoch || (order.epoch == epoch && order.run != run) {
-            return self.fail(format!(
-                "h{host} executes {order} although it has registered the superseding epoch {epoch}"
-            ));
+            return self.fail(
+                Check::OperationHasRegisteredEpoch,
+                format!("h{host} executes {order} although it has registered the superseding epoch {epoch}"),
+            );
         }
 
         Check::OperationWasSent.reached();
         let Some(recorded) = self.checker.orders.get(&order) else {
-            return self.fail(format!("h{host} executes {order}, which no manager sent"));
+            return self
+                .fail(Check::OperationWasSent, format!("h{host} executes {order}, which no manager sent"));
         };
 
         if operation.action == Action::Start {
@@ -278,9 +288,10 @@ impl World {
             let sent = self.checker.hosts[host].beats.get(&recorded.heartbeat).copied();
             Check::StartHasFreshHeartbeat.reached();
             if sent.is_none_or(|sent| now.since(sent) > fresh) {
-                return self.fail(format!(
-                    "h{host} starts {volume} although the operation refers to an expired heartbeat"
-                ));
+                return self.fail(
+                    Check::StartHasFreshHeartbeat,
+                    format!("h{host} starts {volume} although the operation refers to an expired heartbeat"),
+                );
             }
             self.check_mount(host, volume);
         }
@@ -288,13 +299,18 @@ impl World {
         if operation.action == Action::Stop {
             self.report.stops += 1;
             self.check_pool_move(host, volume);
-            if self.hosts[host].active.contains_key(volume) && !self.may_be_unmounted(volume) {
+            if self.hosts[host].active.contains_key(volume)
+                && !Exemption::StopInRunWithStopJob.count_if(self.may_be_unmounted(volume))
+            {
                 Check::StopHasCause.reached();
-                if self.is_steady(host) {
-                    self.fail(format!(
-                        "{volume} is stopped on h{host} although the host had no fault and no operator \
+                if !Exemption::StopInDisturbedRun.count_if(!self.is_steady(host)) {
+                    self.fail(
+                        Check::StopHasCause,
+                        format!(
+                            "{volume} is stopped on h{host} although the host had no fault and no operator \
                          requested a stop"
-                    ));
+                        ),
+                    );
                 }
             }
         }
@@ -350,9 +366,12 @@ impl World {
 
         Check::EffectIsTimely.reached();
         if self.now - decided > 5 * SECOND {
-            self.fail(format!(
-                "manager {manager} executes an effect more than 5 s after deciding on it: {effect:?}"
-            ));
+            self.fail(
+                Check::EffectIsTimely,
+                format!(
+                    "manager {manager} executes an effect more than 5 s after deciding on it: {effect:?}"
+                ),
+            );
         }
     }
 
@@ -362,8 +381,10 @@ impl World {
         if !self.managers[manager].manage {
             Check::ObserverSendsNoChange.reached();
             if is_change(order.operation.action) {
-                return self
-                    .fail(format!("manager {manager} is in observe mode but sends {:?}", order.operation));
+                return self.fail(
+                    Check::ObserverSendsNoChange,
+                    format!("manager {manager} is in observe mode but sends {:?}", order.operation),
+                );
             }
         }
 
@@ -397,7 +418,12 @@ impl World {
 
                 let mut hidden = None;
                 for (order, cgroup) in &self.hosts[host].cgroups {
-                    if cgroup.is_changing() && !adopted(cgroup) {
+                    if !cgroup.is_changing() {
+                        continue;
+                    }
+                    if adopted(cgroup) {
+                        Exemption::AdoptedStartScript.count_if(!is_listed(order));
+                    } else {
                         Check::RunningScriptsAreListed.reached();
                         if !is_listed(order) {
                             hidden.get_or_insert(*order);
@@ -405,9 +431,12 @@ impl World {
                     }
                 }
                 if let Some(order) = hidden {
-                    self.fail(format!(
-                        "h{host} confirms an epoch without listing {order}, whose script is still running"
-                    ));
+                    self.fail(
+                        Check::RunningScriptsAreListed,
+                        format!(
+                            "h{host} confirms an epoch without listing {order}, whose script is still running"
+                        ),
+                    );
                 }
             }
             FromAgent::Finished(finished)
@@ -452,9 +481,10 @@ impl World {
 
             Check::NewManagerWasConfirmed.reached();
             if !self.checker.takeovers.contains(&manager) {
-                self.fail(format!(
-                    "h{host} accepts a different manager although no operator confirmed a takeover"
-                ));
+                self.fail(
+                    Check::NewManagerWasConfirmed,
+                    format!("h{host} accepts a different manager although no operator confirmed a takeover"),
+                );
             }
         }
     }
@@ -507,6 +537,7 @@ impl World {
         let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
         for (host, times) in &mut facts.automatic {
             let stored = || state.and_then(|state| state.fences.get(host)).into_iter().flatten();
+            let attempts = times.len();
             times.retain(|(id, _)| {
                 facts.intents.iter().any(|intent| intent.id == *id)
                     || stored().any(|attempt| attempt.id == *id)
@@ -514,6 +545,7 @@ impl World {
             if stored().any(|attempt| attempt.is(FenceAction::Off) && attempt.is_open()) {
                 times.pop();
             }
+            Exemption::FenceAttemptOfCrashedManager.count_if(times.len() < attempts);
         }
 
         for (_, attempt) in std::mem::take(&mut facts.open) {
@@ -538,6 +570,7 @@ impl World {
 
     /// Adopts the decisions in a manager's state as the new baseline after the state was replaced.
     pub(super) fn observe_state_replaced(&mut self, manager: usize) {
+        Exemption::StateWasReplaced.count();
         let decided = self.decisions_in_force(manager);
         let facts = &mut self.checker.managers[manager];
         facts.decided = decided;

@@ -9,10 +9,11 @@ use coordinatool_ha_core::engine::{Effect, Event};
 use coordinatool_ha_model::command::{Command, Request};
 use coordinatool_ha_model::multi_mount::ldiskfs::MmpBlock;
 use coordinatool_ha_model::protocol::{Action, Finished, FromAgent, ToAgent};
+use coordinatool_sim_common::violation::Violation;
 
-use crate::Check;
 use crate::device_names::disk_of;
 use crate::world::World;
+use crate::{Check, Exemption};
 
 /// What one manager process has been told about starts that a disk refused.
 #[derive(Debug, Clone, Default)]
@@ -49,10 +50,10 @@ impl World {
 
         Check::ReportedDiskUserIsAlive.reached();
         if block.update_time < start.began || block.node == machine.id.as_str() {
-            self.fail(format!(
-                "h{host} reports that {} is in use by {}, which is false",
-                start.volume, block.node
-            ));
+            self.fail(
+                Check::ReportedDiskUserIsAlive,
+                format!("h{host} reports that {} is in use by {}, which is false", start.volume, block.node),
+            );
         }
     }
 
@@ -81,9 +82,10 @@ impl World {
                     let facts = &mut self.checker.managers[manager].refusals;
                     facts.seen_running.remove(resource);
                     if facts.blocked.contains(resource) {
-                        self.fail(format!(
-                            "manager {manager} starts {resource} again after its disk refused"
-                        ));
+                        self.fail(
+                            Check::RefusedStartIsNotRepeated,
+                            format!("manager {manager} starts {resource} again after its disk refused"),
+                        );
                     }
                 }
                 _ => {}
@@ -98,7 +100,9 @@ impl World {
 
         let process = self.managers[manager].process.as_ref();
         let is_configured = process.is_some_and(|it| it.engine.config().resources.contains_key(&resource));
-        if is_configured && !facts.seen_running.contains(&resource) {
+        if !Exemption::RefusalOfRunningResource
+            .count_if(!is_configured || facts.seen_running.contains(&resource))
+        {
             Check::RefusedStartIsNotRepeated.reached();
             facts.blocked.insert(resource);
         }
@@ -114,14 +118,17 @@ impl World {
 
             Check::RefusedStartHasAlert.reached();
             if count_alerts(status, AlertKind::DiskInUse, group.id.as_str()) == 0 {
-                self.fail(format!("a disk of {} has refused a start, but there is no alert", group.id));
+                self.fail(
+                    Check::RefusedStartHasAlert,
+                    format!("a disk of {} has refused a start, but there is no alert", group.id),
+                );
             }
         }
     }
 
     /// Describes each group that has the wrong number of `DiskUnprotected` alerts. A group with a failover
     /// host must have one alert for each target without multi-mount protection. Other groups must have none.
-    pub(crate) fn protection_alert_problems(&self, status: &Status) -> Vec<String> {
+    pub(crate) fn protection_alert_problems(&self, status: &Status) -> Vec<Violation> {
         if self.scenario.protected_volumes.is_empty() && !self.jobs.are_simulated() {
             return Vec::new();
         }
@@ -139,7 +146,12 @@ impl World {
             Check::UnprotectedDiskHasAlert.reached();
             let found = count_alerts(status, AlertKind::DiskUnprotected, group.id.as_str());
             if found != expected {
-                problems.push(format!("{} has {expected} unprotected disks and {found} alerts", group.id));
+                problems.push(
+                    Check::UnprotectedDiskHasAlert.violated(format!(
+                        "{} has {expected} unprotected disks and {found} alerts",
+                        group.id
+                    )),
+                );
             }
         }
         problems

@@ -13,9 +13,10 @@ use coordinatool_ha_model::file_system::zfs::creation::PoolChange;
 use coordinatool_ha_model::jobs::order::{JobOrder, Steering};
 use coordinatool_ha_model::jobs::task::{Change, TASK};
 use coordinatool_ha_model::protocol::{Action, Operation, ToAgent};
+use coordinatool_sim_common::violation::{GeneralCheck, Violation};
 
-use super::Check;
 use super::tasks::{Running, Window};
+use super::{Check, Exemption};
 use crate::world::World;
 
 /// The checker's state in addition to the disks.
@@ -43,14 +44,18 @@ impl World {
     /// Checks that an agent may write to a disk: the disk must be unused and hold no foreign data.
     pub(super) fn check_access(&mut self, host: usize, disk: usize, change: &Change, window: Window) {
         Check::WrittenDiskIsUnused.reached();
-        if let Some(other) = self.other_user(host, disk).or_else(|| self.missed_incident(window)) {
-            return self.fail(format!("h{host} runs `{change}` while {other}"));
+        let user = self.other_user(host, disk).map(|user| (Check::WrittenDiskIsUnused, user));
+        if let Some((check, other)) = user.or_else(|| self.missed_incident(window)) {
+            return self.fail(check, format!("h{host} runs `{change}` while {other}"));
         }
 
         if let Some(pool) = self.jobs.disks[disk].dataset_of() {
             Check::WrittenPoolIsOnOneHost.reached();
             if let Some(other) = self.other_importer(host, pool) {
-                return self.fail(format!("h{host} runs `{change}` while h{other} has or imports its pool"));
+                return self.fail(
+                    Check::WrittenPoolIsOnOneHost,
+                    format!("h{host} runs `{change}` while h{other} has or imports its pool"),
+                );
             }
         }
 
@@ -60,23 +65,32 @@ impl World {
         if matches!(change, Change::Format(_)) {
             Check::FormatWasRequested.reached();
             if !self.jobs.facts.ordered.contains(&found.serial) {
-                self.fail(format!("h{host} runs `{change}`, which no operator requested"));
+                self.fail(
+                    Check::FormatWasRequested,
+                    format!("h{host} runs `{change}`, which no operator requested"),
+                );
             }
             return;
         }
 
         Check::ForeignDataIsUntouched.reached();
         if found.has_data && !found.in_service {
-            return self.fail(format!("h{host} runs `{change}` on a disk with foreign data"));
+            return self.fail(
+                Check::ForeignDataIsUntouched,
+                format!("h{host} runs `{change}` on a disk with foreign data"),
+            );
         }
 
         if let Change::FirstMount(format) = change {
             Check::FirstMountMatchesFormat.reached();
             if found.mountdata.as_ref() != Some(&format.arguments) {
-                self.fail(format!(
-                    "h{host} runs `{change}` on a disk that was formatted with {:?}",
-                    found.mountdata
-                ));
+                self.fail(
+                    Check::FirstMountMatchesFormat,
+                    format!(
+                        "h{host} runs `{change}` on a disk that was formatted with {:?}",
+                        found.mountdata
+                    ),
+                );
             }
         }
     }
@@ -85,13 +99,15 @@ impl World {
     pub(super) fn check_pool_access(&mut self, host: usize, pool: usize, change: &PoolChange) {
         for disk in self.jobs.pools[pool].members.clone() {
             Check::PoolDisksAreFree.reached();
-            if let Some(other) =
-                self.other_user(host, disk).or_else(|| self.missed_incident(Window::Formatting))
-            {
-                return self.fail(format!("h{host} runs `{change}` on disk s{disk} while {other}"));
+            let user = self.other_user(host, disk).map(|user| (Check::PoolDisksAreFree, user));
+            if let Some((check, other)) = user.or_else(|| self.missed_incident(Window::Formatting)) {
+                return self.fail(check, format!("h{host} runs `{change}` on disk s{disk} while {other}"));
             }
             if !self.jobs.facts.ordered.contains(&self.jobs.disks[disk].serial) {
-                return self.fail(format!("h{host} runs `{change}`, which no operator requested"));
+                return self.fail(
+                    Check::PoolDisksAreFree,
+                    format!("h{host} runs `{change}`, which no operator requested"),
+                );
             }
         }
     }
@@ -102,8 +118,8 @@ impl World {
         let name = &self.jobs.pools[pool].config.name;
         (0..self.hosts.len()).find(|other| {
             *other != host
-                && self.checker.exempt_hosts.is_disjoint(&[host, *other].into())
                 && (self.has_imported(*other, pool) || self.hosts[*other].is_starting(name))
+                && !self.excuse_shared_use(host, *other)
         })
     }
 
@@ -116,32 +132,43 @@ impl World {
 
         Check::MovedPoolHasNoWriter.reached();
         if let Some(writer) = disks.find_map(|disk| self.writer(host, disk)) {
-            self.fail(format!("h{host} imports or exports {volume} while {writer}"));
+            self.fail(
+                Check::MovedPoolHasNoWriter,
+                format!("h{host} imports or exports {volume} while {writer}"),
+            );
         }
     }
 
     /// Describes a host that has the disk mounted, is mounting it or is writing to it. Hosts whose fence
     /// devices have lied are ignored.
     fn other_user(&self, host: usize, disk: usize) -> Option<String> {
-        let counts =
-            |other: usize| other == host || self.checker.exempt_hosts.is_disjoint(&[host, other].into());
-        let mounts = (0..self.hosts.len()).filter(|other| counts(*other)).find_map(|other| {
+        let mounts = (0..self.hosts.len()).find_map(|other| {
             let is_starting =
                 self.jobs.disks[disk].paths.iter().any(|path| self.hosts[other].is_starting(path));
             let how = self.use_of(other, disk).or_else(|| is_starting.then(|| "being started".to_owned()))?;
+            if self.excuse_shared_use(host, other) {
+                return None;
+            }
             Some(format!("the disk is in use on h{other}: {how}"))
         });
         mounts.or_else(|| self.writer(host, disk))
+    }
+
+    /// Counts that two hosts use the same disk, and returns true, if one of them is an exempt host.
+    fn excuse_shared_use(&self, host: usize, other: usize) -> bool {
+        let has_exempt_host = !self.checker.exempt_hosts.is_disjoint(&[host, other].into());
+        Exemption::DiskUserOnExemptHost.count_if(other != host && has_exempt_host)
     }
 
     fn writer(&self, host: usize, disk: usize) -> Option<String> {
         // `zpool create` writes to all disks of a pool, but its task names only the first.
         let first =
             self.jobs.disks[disk].member().map_or(disk, |member| self.jobs.pools[member.pool].members[0]);
-        let counts =
-            |other: usize| other == host || self.checker.exempt_hosts.is_disjoint(&[host, other].into());
-        self.tasks().filter(|(other, ..)| counts(*other)).find_map(|(other, order, task)| {
+        self.tasks().find_map(|(other, order, task)| {
             let (_, window) = task.at.filter(|(own, _)| *own == first)?;
+            if self.excuse_shared_use(host, other) {
+                return None;
+            }
             Some(format!("operation {order} has the disk open on h{other} ({window:?})"))
         })
     }
@@ -151,8 +178,10 @@ impl World {
         if let Some(pool) = self.pool_named(path) {
             Check::ImportedPoolIsReady.reached();
             if self.jobs.pools[pool].is_foreign || !self.finds_pool(host, pool) {
-                return self
-                    .fail(format!("h{host} imports {path}, which is foreign or which it cannot find"));
+                return self.fail(
+                    Check::ImportedPoolIsReady,
+                    format!("h{host} imports {path}, which is foreign or which it cannot find"),
+                );
             }
             return self.check_pool_move(host, path);
         }
@@ -161,12 +190,15 @@ impl World {
 
         Check::StartedTargetIsInService.reached();
         if !self.jobs.disks[disk].in_service || self.jobs.disks[disk].paths[0] != path {
-            return self.fail(format!("h{host} starts {path}, which is not in service"));
+            return self.fail(
+                Check::StartedTargetIsInService,
+                format!("h{host} starts {path}, which is not in service"),
+            );
         }
 
         Check::StartedTargetHasNoWriter.reached();
         if let Some(writer) = self.writer(host, disk) {
-            self.fail(format!("h{host} starts {path} while {writer}"));
+            self.fail(Check::StartedTargetHasNoWriter, format!("h{host} starts {path} while {writer}"));
         }
     }
 
@@ -176,7 +208,10 @@ impl World {
         self.jobs.report.reformats += u64::from(found.label.is_some());
         Check::FormatDestroysNoData.reached();
         if found.has_data {
-            self.fail(format!("disk s{disk} is formatted although it holds data: {:?}", found.label));
+            self.fail(
+                Check::FormatDestroysNoData,
+                format!("disk s{disk} is formatted although it holds data: {:?}", found.label),
+            );
         }
     }
 
@@ -185,12 +220,13 @@ impl World {
         let facts = &mut self.jobs.facts;
         let is_first = facts.formatted.insert(disk);
         if facts.edited.contains(&disk) {
+            Exemption::FormatAfterEditedDraft.count_if(!is_first);
             return;
         }
 
         Check::FormattedOnce.reached();
         if !is_first {
-            self.fail(format!("disk s{disk} is fully formatted a second time"));
+            self.fail(Check::FormattedOnce, format!("disk s{disk} is fully formatted a second time"));
         }
     }
 
@@ -199,7 +235,10 @@ impl World {
         let owner = self.jobs.facts.owners.entry(name.clone()).or_insert_with(|| serial.clone()).clone();
         Check::IndexHasOneOwner.reached();
         if owner != serial {
-            self.fail(format!("disk {serial} takes the index of {name} from disk {owner}"));
+            self.fail(
+                Check::IndexHasOneOwner,
+                format!("disk {serial} takes the index of {name} from disk {owner}"),
+            );
         }
     }
 
@@ -211,12 +250,15 @@ impl World {
             disk.is_some_and(|disk| disk.label != disk.name())
         };
         if let Some(lost) = serials.find(|serial| !comes_back(serial))
-            && !self.repeats_writeconf()
+            && !Exemption::WriteconfMustBeRepeated.count_if(self.repeats_writeconf())
         {
-            self.fail(format!(
-                "the writeconf of MDT0000 erases disk {lost} from the MGS, and that disk will not \
+            self.fail(
+                Check::ErasedTargetsRegisterAgain,
+                format!(
+                    "the writeconf of MDT0000 erases disk {lost} from the MGS, and that disk will not \
                  register again"
-            ));
+                ),
+            );
         }
     }
 
@@ -236,10 +278,13 @@ impl World {
             ToAgent::Order(order) => {
                 Check::OldAgentGetsNoTask.reached();
                 if self.first_version_with(&order.operation) > version {
-                    self.fail(format!(
-                        "the agent on h{host} supports only protocol version {version} but receives {:?}",
-                        order.operation
-                    ));
+                    self.fail(
+                        Check::OldAgentGetsNoTask,
+                        format!(
+                            "the agent on h{host} supports only protocol version {version} but receives {:?}",
+                            order.operation
+                        ),
+                    );
                 }
             }
             _ => {}
@@ -327,10 +372,10 @@ impl World {
                 jobs.flat_map(|job| job.steps).any(|step| step.order == order.id)
             };
             if let Some(command) = self.checker.managers[manager].halted.iter().find(owns) {
-                self.fail(format!(
-                    "command {command} is paused or cancelled but still sends {:?}",
-                    order.operation
-                ));
+                self.fail(
+                    Check::HaltedCommandSendsNoStep,
+                    format!("command {command} is paused or cancelled but still sends {:?}", order.operation),
+                );
             }
         }
     }
@@ -346,19 +391,28 @@ impl World {
 
         // A new kind of step must not escape this rule just because the checker does not know it.
         let Some(writes_to_disk) = step_writes_to_disk(operation) else {
-            return self.fail(format!("{host} receives a step that the checker cannot parse: {operation:?}"));
+            return self.fail(
+                GeneralCheck::NoUnexpectedError,
+                format!("{host} receives a step that the checker cannot parse: {operation:?}"),
+            );
         };
 
         let deactivated = &self.checker.managers[manager].decided.deactivated;
         let is_being_activated =
             self.checker.unanswered.values().any(|command| matches!(command, Command::Activate { .. }));
-        if deactivated.is_empty() || !writes_to_disk || is_being_activated {
+        if deactivated.is_empty()
+            || !writes_to_disk
+            || Exemption::StepDuringActivation.count_if(is_being_activated)
+        {
             return;
         }
 
         Check::DeactivatedHostWritesNothing.reached();
         if deactivated.contains(&host) {
-            self.fail(format!("{host} is deactivated but receives {operation:?}"));
+            self.fail(
+                Check::DeactivatedHostWritesNothing,
+                format!("{host} is deactivated but receives {operation:?}"),
+            );
         }
     }
 
@@ -374,7 +428,10 @@ impl World {
         let wrong =
             self.engine().and_then(|engine| engine.state().in_service.iter().find(|one| !label_matches(one)));
         if let Some((name, serial)) = wrong {
-            self.fail(format!("disk {serial} is recorded as {name} but has a different label"));
+            self.fail(
+                Check::RecordedNameMatchesLabel,
+                format!("disk {serial} is recorded as {name} but has a different label"),
+            );
         }
     }
 
@@ -391,7 +448,10 @@ impl World {
                 .filter(|job| !matches!(job.state, JobState::Done | JobState::Failed));
             for object in open.map(|job| job.object).collect::<BTreeSet<_>>() {
                 if !taken.insert(object.clone()) {
-                    return self.fail(format!("two commands work on {object} at the same time"));
+                    return self.fail(
+                        Check::OneCommandPerObject,
+                        format!("two commands work on {object} at the same time"),
+                    );
                 }
             }
         }
@@ -399,7 +459,7 @@ impl World {
 
     /// Lists the reasons why a client could not mount the file system, now or after a failover. The HA
     /// checker verifies separately that the targets are running.
-    pub(crate) fn client_mount_problems(&self) -> Vec<String> {
+    pub(crate) fn client_mount_problems(&self) -> Vec<Violation> {
         let targets = self.jobs.plan.last.iter().flat_map(|system| &system.targets);
         let missing = targets.filter_map(|target| {
             let disk = &self.jobs.disks[self.disk_at(&target.device)?];
@@ -415,7 +475,10 @@ impl World {
                 None
             }
         });
-        missing.chain(self.remaining_work()).collect()
+        let missing = missing.map(|problem| Check::TargetsAreMountable.violated(problem));
+        missing
+            .chain(self.remaining_work().map(|work| crate::Check::ClusterRecovers.violated(work)))
+            .collect()
     }
 }
 

@@ -342,29 +342,34 @@ impl World {
         match self.disk_that_is_down() {
             None if self.now > since + SECOND => self.end_incident(Incident::Outage),
             Some(disk) if self.now > since + self.detection_time() + MAX_FAILOVER_NS => {
-                self.fail(format!("disk s{disk} did not fail over in time:\n{}", self.describe_problems()));
+                self.fail(
+                    Check::FailoverIsTimely,
+                    format!("disk s{disk} did not fail over in time:\n{}", self.describe_problems()),
+                );
             }
             _ => {}
         }
     }
 
     /// Checks a job step that is entering the phase `window`. If the manager should have delayed or rejected
-    /// the step because of the incident, returns the reason.
-    pub(super) fn missed_incident(&self, window: Window) -> Option<String> {
+    /// the step because of the incident, returns the violated check and the reason.
+    pub(super) fn missed_incident(&self, window: Window) -> Option<(Check, String)> {
         let has_twin = self.jobs.disks[self.affected_disk()].twin_on.is_some();
         match (self.incident()?, window) {
             ((Incident::NotCabled, _), _) if window == Window::Mounting || !has_twin => {
-                Some("the failover host does not see the disk".to_owned())
+                Some((Check::UncabledDiskIsRejected, "the failover host does not see the disk".to_owned()))
             }
-            ((Incident::OtherDisk, IncidentPhase::Unattended(_)), _) => {
-                Some("another disk has already been in service as this target".to_owned())
-            }
+            ((Incident::OtherDisk, IncidentPhase::Unattended(_)), _) => Some((
+                Check::SecondDiskIsRejected,
+                "another disk has already been in service as this target".to_owned(),
+            )),
             // The MGS would block the mount while it waits for the dead server, which would delay the
             // failover too.
             ((Incident::Outage, IncidentPhase::Begun(since)), Window::Mounting)
                 if self.now > since + self.detection_time() =>
             {
-                self.disk_that_is_down().map(|disk| format!("disk s{disk} has not failed over yet"))
+                let disk = self.disk_that_is_down()?;
+                Some((Check::FirstMountAwaitsFailover, format!("disk s{disk} has not failed over yet")))
             }
             _ => None,
         }

@@ -6,12 +6,15 @@
 mod checker;
 mod checks;
 mod disks;
+mod exemptions;
 mod incidents;
 mod operator;
 mod plan;
 mod pool_plan;
 mod pools;
 mod report;
+#[cfg(test)]
+mod scripted;
 mod site;
 mod targeted_faults;
 mod tasks;
@@ -20,8 +23,11 @@ use std::collections::BTreeMap;
 
 pub(crate) use checks::Check;
 use coordinatool_ha_model::file_system::format::FormatIntent;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 pub(super) use targeted_faults::TargetedFault;
 pub(super) use tasks::Running;
@@ -34,8 +40,12 @@ pub const JOBS: Simulator<Report> = Simulator {
     // Many seeds are needed, because each kind of fault must hit each phase of a task.
     long_run_seeds: 2000,
     lustre: None,
-    run: |seed, _, trace| run(seed, trace),
-    take_coverage: Check::take_coverage,
+    run: |seed, _, trace| simulate(seed, trace),
+    take_coverage: || Coverage {
+        checks: Check::take_counts(),
+        // The HA checker runs too, with its exemptions.
+        exemptions: [Exemption::take_counts(), crate::Exemption::take_counts()].concat(),
+    },
 };
 
 /// The state of the jobs simulator. It is empty in a plain HA simulation.
@@ -85,6 +95,10 @@ impl Jobs {
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
+    simulate(seed, trace).map_err(|violation| violation.to_string())
+}
+
+fn simulate(seed: u64, trace: bool) -> Result<Report> {
     let (scenario, plan, disks, pools) = plan::generate(seed);
     let mut world = World::new(seed, scenario, trace);
     world.log_trace(format_args!("{plan:#?}\n{disks:#?}\n{pools:#?}"));

@@ -213,7 +213,7 @@ impl World {
         }
     }
 
-    fn submit_job(&mut self, PlannedJob { order, system }: PlannedJob, reason: String) {
+    pub(super) fn submit_job(&mut self, PlannedJob { order, system }: PlannedJob, reason: String) {
         let config = system.map(|system| Box::new(self.write_draft(system)));
         self.command_for(self.leader, Command::Jobs { order: Box::new(order), config }, reason);
     }

@@ -165,6 +165,20 @@ pub(super) fn generate(seed: u64) -> (Scenario, JobPlan, Vec<Disk>, Vec<Pool>) {
     (scenario, plan, disks, pools)
 }
 
+/// Returns a site for a scripted scenario: three hosts without faults, and a file system in production. The
+/// last disk is blank, and the returned draft adds an OST on it.
+#[cfg(test)]
+pub(super) fn site_with_draft() -> (Scenario, FileSystem, Vec<Disk>) {
+    let mut rng = Rng::stream(1, "scripted");
+    // A site that is generated for an incident has no random faults.
+    let mut scenario = site(3, Some(Incident::Outage), &mut rng);
+    let mut generator = TargetGenerator { rng, hosts: 3, targets: Vec::new(), disks: Vec::new() };
+    scenario.config = configuration(&scenario.config, &generator.first_system(true), &[]);
+
+    generator.add(Role::Ost, false);
+    (scenario, generator.system(), generator.disks)
+}
+
 /// Returns the jobs that shut the site down and start it again.
 fn site_restart() -> Vec<PlannedJob> {
     let orders = [JobOrder::ShutDownSite { except: Vec::new() }, JobOrder::StartSite { except: Vec::new() }];

@@ -7,7 +7,7 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::jobs::job::JobGoal;
 use coordinatool_ha_model::jobs::order::JobOrder;
 
-use super::Check;
+use super::{Check, Exemption};
 use crate::clock::SECOND;
 use crate::device_names::disk_of;
 use crate::devices::DeviceStep;
@@ -53,10 +53,15 @@ impl World {
     pub(super) fn power_off(&mut self, host: usize) {
         let serves =
             |other: &usize| self.hosts[*other].is_responsive() && !self.hosts[*other].active.is_empty();
-        if self.is_undisturbed() && self.jobs.plan.fault_odds == 0 {
+        if !Exemption::ShutdownInDisturbedRun
+            .count_if(!self.is_undisturbed() || self.jobs.plan.fault_odds > 0)
+        {
             Check::TargetsStopBeforeShutdown.reached();
             if let Some(other) = (0..self.hosts.len()).find(serves) {
-                self.fail(format!("h{host} is shut down while h{other} has targets mounted"));
+                self.fail(
+                    Check::TargetsStopBeforeShutdown,
+                    format!("h{host} is shut down while h{other} has targets mounted"),
+                );
             }
         }
 
@@ -76,22 +81,28 @@ impl World {
     /// The check must run at that moment. A later check would miss a host that has been fenced or has
     /// returned in the meantime. The checker asks the engine only which volume the job stops.
     pub(crate) fn check_stop_job(&mut self, manager: usize, command: CommandId, job: usize) {
+        let Some(volume) = self.volume_to_stop(command, job) else { return };
+
         // A manager cannot know where a volume is active if scripts lie, or if another manager has started
         // the volume.
         if manager != self.leader || self.scenario.faults.scripts > 0 || self.was_state_replaced() {
+            Exemption::StopJobInDisturbedRun.count();
             return;
         }
-        let Some(volume) = self.volume_to_stop(command, job) else { return };
 
         // Ignore manual mounts, and hosts whose fence device has lied, because the manager cannot detect
         // them.
         let has_volume = |host: &usize| {
-            !self.checker.exempt_hosts.contains(host)
-                && matches!(self.hosts[*host].active.get(&volume), Some((Cause::Operation(_), _)))
+            let Some((cause, _)) = self.hosts[*host].active.get(&volume) else { return false };
+            !Exemption::StoppedTargetOnExemptHost.count_if(self.checker.exempt_hosts.contains(host))
+                && !Exemption::StoppedTargetMountedByHand.count_if(!matches!(cause, Cause::Operation(_)))
         };
         Check::StoppedTargetIsUnmounted.reached();
         if let Some(host) = (0..self.hosts.len()).find(has_volume) {
-            self.fail(format!("a job reports {volume} as stopped, but it is active on h{host}"));
+            self.fail(
+                Check::StoppedTargetIsUnmounted,
+                format!("a job reports {volume} as stopped, but it is active on h{host}"),
+            );
         }
     }
 
@@ -111,29 +122,38 @@ impl World {
                     self.check_host_was_off(host);
                 }
             }
-            JobOrder::Stop(_) if self.is_undisturbed() => {
+            JobOrder::Stop(_) => {
+                if Exemption::ResultInDisturbedRun.count_if(!self.is_undisturbed()) {
+                    return;
+                }
+
                 let serves = |host: &usize| {
                     let mut volumes = self.hosts[*host].active.keys();
                     volumes.any(|volume| self.pool_named(volume).is_none())
-                        && !self.checker.exempt_hosts.contains(host)
+                        && !Exemption::StoppedTargetOnExemptHost
+                            .count_if(self.checker.exempt_hosts.contains(host))
                 };
                 Check::StoppedFileSystemIsUnmounted.reached();
                 if let Some(host) = (0..self.hosts.len()).find(serves) {
-                    self.fail(format!(
-                        "the file system is reported as stopped, but h{host} has targets mounted"
-                    ));
+                    self.fail(
+                        Check::StoppedFileSystemIsUnmounted,
+                        format!("the file system is reported as stopped, but h{host} has targets mounted"),
+                    );
                 }
             }
             JobOrder::StartSite { .. } => {
                 self.jobs.report.sites += 1;
-                if !self.is_undisturbed() {
+                if Exemption::ResultInDisturbedRun.count_if(!self.is_undisturbed()) {
                     return;
                 }
                 let Some(engine) = self.engine() else { return };
 
                 Check::StartedSiteHasNoStoppedGroup.reached();
                 if let Some((group, _)) = engine.state().groups.iter().find(|(_, flags)| flags.stopped) {
-                    self.fail(format!("the site is reported as started, but {group} is still stopped"));
+                    self.fail(
+                        Check::StartedSiteHasNoStoppedGroup,
+                        format!("the site is reported as started, but {group} is still stopped"),
+                    );
                 }
             }
             _ => {}
@@ -142,11 +162,14 @@ impl World {
 
     /// Checks that a host was off at some time after the shutdown of the site was submitted.
     fn check_host_was_off(&mut self, host: usize) {
+        let was_off = self.jobs.facts.were_off.contains(&host);
+
         // Without a fence device, the manager can only observe that the host stopped responding.
         let machine = &self.hosts[host];
         if self.checker.exempt_hosts.contains(&host)
             || self.scenario.config.hosts[&machine.id].fencing.is_empty()
         {
+            Exemption::ShutdownOfUnobservableHost.count_if(!was_off);
             return;
         }
 
@@ -157,13 +180,17 @@ impl World {
             // The host may also have been reset before it could respond.
             let has_rebooted = machine.boot != self.jobs.facts.boots[host];
             if is_first_boot || has_rebooted {
+                Exemption::ShutdownOfConfirmedHost.count_if(!was_off);
                 return;
             }
         }
 
         Check::ShutDownHostsWereOff.reached();
-        if !self.jobs.facts.were_off.contains(&host) {
-            self.fail(format!("the site is reported as shut down, but h{host} was never off"));
+        if !was_off {
+            self.fail(
+                Check::ShutDownHostsWereOff,
+                format!("the site is reported as shut down, but h{host} was never off"),
+            );
         }
     }
 }

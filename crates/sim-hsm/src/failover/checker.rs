@@ -5,16 +5,16 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::failover::Epoch;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_sim_common::violation::Result;
 
-use super::Check;
 use super::duplicates::{Dispatch, Takeover};
 use super::redis::MasterId;
 use super::report::Report;
 use super::scenario::{MAX_DRIFT_PERCENT, Scenario, TIMEOUT};
 use super::world::{Step, TermId};
+use super::{Check, Exemption};
 
 /// The history of one term.
 #[derive(Debug)]
@@ -124,10 +124,9 @@ impl Checker {
         if self.shown[node] != Epoch::default() {
             Check::EpochIsNotBelowSeenOnes.reached();
             if epoch < self.shown[node] {
-                return Err(format!(
+                return Err(Check::EpochIsNotBelowSeenOnes.violated(format!(
                     "daemon{node} begins a term with epoch {epoch}, although it has seen a later one"
-                )
-                .into());
+                )));
             }
         }
 
@@ -135,15 +134,19 @@ impl Checker {
             if earlier.master == master {
                 Check::EpochGrowsOnOneMaster.reached();
                 if epoch <= earlier.epoch {
-                    return Err(format!("epoch {epoch} is not the highest on its redis master").into());
+                    return Err(Check::EpochGrowsOnOneMaster
+                        .violated(format!("epoch {epoch} is not the highest on its redis master")));
                 }
             }
-            if !self.scenario.has_wrong_clocks && earlier.began + TIMEOUT < now {
+            let is_much_earlier = earlier.began + TIMEOUT < now;
+            if self.scenario.has_wrong_clocks {
+                Exemption::EpochWithWrongClocks.count_if(is_much_earlier && epoch <= earlier.epoch);
+            } else if is_much_earlier {
                 Check::EpochFollowsTheClock.reached();
                 if epoch <= earlier.epoch {
-                    return Err(
-                        format!("epoch {epoch} is not the highest, although the clocks are right").into()
-                    );
+                    return Err(Check::EpochFollowsTheClock.violated(format!(
+                        "epoch {epoch} is not the highest, although the clocks are right"
+                    )));
                 }
             }
         }
@@ -184,6 +187,7 @@ impl Checker {
 
     pub fn paused(&mut self, term: TermId, from: u64, until: u64) {
         if let Some(tested) = &mut self.terms[term.0].tested {
+            Exemption::PauseAfterEpochTest.count();
             *tested += until - from;
         }
     }
@@ -197,30 +201,32 @@ impl Checker {
             Check::SenderIsNotSuperseded.reached();
         }
 
-        let problem = if self.has_successor(id) {
-            "after its redis master has granted the lease to a later term"
+        let (check, problem) = if self.has_successor(id) {
+            (Check::SenderHasLease, "after its redis master has granted the lease to a later term")
         } else if now - term.renewed > at_most(TIMEOUT * 9 / 10) {
-            "more than nine tenths of the timeout after its last confirmed renewal"
+            (Check::SenderHasLease, "more than nine tenths of the timeout after its last confirmed renewal")
         } else if term.is_superseded {
-            "after it has found another daemon's epoch in Lustre that is not lower"
+            (
+                Check::SenderIsNotSuperseded,
+                "after it has found another daemon's epoch in Lustre that is not lower",
+            )
         } else {
             return Ok(());
         };
-        Err(format!("term {} sends a message {problem}", id.0).into())
+        Err(check.violated(format!("term {} sends a message {problem}", id.0)))
     }
 
     /// Records and checks a coordinator's decision to dispatch a request.
     pub fn dispatched(&mut self, now: u64, term: TermId, mover: usize, item: &ActionItem) -> Step {
         let is_remove = item.action == Action::Remove;
-        if is_remove && self.scenario.has_epoch_locks {
+        if is_remove && !Exemption::RemoveWithoutEpochLocks.count_if(!self.scenario.has_epoch_locks) {
             Check::RemoveFollowsEpochTest.reached();
             let is_tested = self.terms[term.0].tested.is_some_and(|tested| now <= tested + at_most(TIMEOUT));
             if !is_tested {
-                return Err(format!(
+                return Err(Check::RemoveFollowsEpochTest.violated(format!(
                     "term {} dispatches a REMOVE without a recent test for higher epochs",
                     term.0
-                )
-                .into());
+                )));
             }
         }
 
@@ -235,14 +241,17 @@ impl Checker {
         };
         Check::ReceivedRequestWasDispatched.reached();
         let dispatch = self.dispatches.iter().rfind(matches);
-        let dispatch = dispatch
-            .ok_or_else(|| format!("mover{mover} receives {key}, which no valid term has dispatched"))?;
+        let dispatch = dispatch.ok_or_else(|| {
+            Check::ReceivedRequestWasDispatched
+                .violated(format!("mover{mover} receives {key}, which no valid term has dispatched"))
+        })?;
 
         if self.has_accepted_an_epoch(mover) {
             Check::RequestHasCurrentEpoch.reached();
         }
         if self.is_outdated_for(mover, dispatch.term) {
-            return Err(format!("mover{mover} receives {key} under an old epoch").into());
+            return Err(Check::RequestHasCurrentEpoch
+                .violated(format!("mover{mover} receives {key} under an old epoch")));
         }
         Ok(*dispatch)
     }
@@ -261,11 +270,12 @@ impl Checker {
             Check::DaemonHasCurrentEpoch.reached();
         }
         if self.is_outdated_for(mover, term) {
-            return Err(format!("mover{mover} accepts term {}, which has an old epoch", term.0).into());
+            return Err(Check::DaemonHasCurrentEpoch
+                .violated(format!("mover{mover} accepts term {}, which has an old epoch", term.0)));
         }
 
         // The C library ignores epochs.
-        if self.scenario.movers[mover].is_none() {
+        if !Exemption::CLibraryIgnoresEpochs.count_if(self.scenario.movers[mover].is_some()) {
             self.accepted[mover] = self.terms[term.0].epoch;
         }
         Ok(())

@@ -10,6 +10,7 @@ use coordinatool_hsm_core::failover::records::Identity;
 use coordinatool_hsm_core::failover::{Config, Effect, Election, Epoch, Event, Interruption};
 use coordinatool_sim_common::rng::Rng;
 
+use super::Check;
 use super::faults::Fault;
 use super::redis::MasterId;
 use super::scenario::{MAX_DRIFT_PERCENT, MILLI, SECOND, Scenario, TIMEOUT};
@@ -225,7 +226,9 @@ impl World {
             // Changes of the term.
             (Effect::Lead(elected), None) => return self.begin_term(node, elected),
             (Effect::Lead(_), Some(_)) => {
-                return Err(format!("daemon{node} begins a term within a term").into());
+                return Err(
+                    Check::TermBeginsWithLease.violated(format!("daemon{node} begins a term within a term"))
+                );
             }
             (Effect::Extend(until), _) => {
                 if self.enforce_tenure(node)

@@ -10,12 +10,12 @@ use std::collections::BTreeSet;
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 
-use super::Check;
 use super::checker::{Checker, TermFacts};
 use super::redis::{MasterId, Queue};
 use super::report::Report;
 use super::scenario::MAX_DRIFT_PERCENT;
 use super::world::{Step, TermId};
+use super::{Check, Exemption};
 
 /// A coordinator's decision to send a request to a mover.
 #[derive(Debug, Clone, Copy)]
@@ -74,7 +74,7 @@ impl Checker {
             Check::FinishedRemoveIsNotRepeated.reached();
         }
         match self.completed.get(&dispatch.key).copied() {
-            Some(earlier) => self.runs_twice(&earlier, dispatch, report),
+            Some(earlier) => self.runs_twice(Check::FinishedRemoveIsNotRepeated, &earlier, dispatch, report),
             None => Ok(()),
         }
     }
@@ -93,23 +93,37 @@ impl Checker {
             | LustreCall::Released { key, .. }
             | LustreCall::Logged { key, .. } => *key,
         };
-        if is_wanted || self.excused.contains(&key) {
+        let is_resubmission =
+            matches!(call, LustreCall::Request { item, .. } if item.action == Action::Remove);
+        if self.excused.contains(&key) {
+            Exemption::ResubmissionOfDuplicate.count_if(is_resubmission);
+            return Ok(());
+        }
+        if is_wanted {
+            Exemption::ResubmissionOfWantedRemove.count_if(is_resubmission);
             return Ok(());
         }
 
         if self.completed.get(&key).is_some_and(|dispatch| dispatch.is_remove) {
             Check::FinishedRemoveIsNotResubmitted.reached();
         }
-        if matches!(call, LustreCall::Request { item, .. } if item.action == Action::Remove) {
-            return Err(format!("REMOVE {key} is resubmitted after it has completed").into());
+        if is_resubmission {
+            return Err(Check::FinishedRemoveIsNotResubmitted
+                .violated(format!("REMOVE {key} is resubmitted after it has completed")));
         }
         Ok(())
     }
 
-    /// Handles two attempts at one request. Fails unless the manual lists the case.
-    pub fn runs_twice(&mut self, one: &Dispatch, other: &Dispatch, report: &mut Report) -> Step {
+    /// Handles two attempts at one request. Fails with `check` unless the manual lists the case.
+    pub fn runs_twice(
+        &mut self,
+        check: Check,
+        one: &Dispatch,
+        other: &Dispatch,
+        report: &mut Report,
+    ) -> Step {
         let (first, second) = if one.at <= other.at { (one, other) } else { (other, one) };
-        if self.excused.contains(&first.key) {
+        if Exemption::FurtherDuplicate.count_if(self.excused.contains(&first.key)) {
             return Ok(());
         }
 
@@ -117,39 +131,40 @@ impl Checker {
         let rivals = self.rivals(first, second);
         let is_split = !rivals.is_empty();
         let is_c = |dispatch: &Dispatch| self.scenario.movers[dispatch.mover].is_some();
-        let counter = if self.terms[second.term.0].overwritten.contains(&first.key) {
-            &mut report.twice_after_late_write
+        let exemption = if self.terms[second.term.0].overwritten.contains(&first.key) {
+            Exemption::TwiceAfterLateWrite
         } else if (is_c(first)
             && (is_split
                 || self.loss_between(first, second).is_some()
                 || self.outlasted_grace(first, second)))
             || (is_c(second) && is_split)
         {
-            &mut report.twice_on_c_mover
+            report.twice_on_c_mover += 1;
+            Exemption::TwiceOnCMover
         } else if !first.is_remove && is_split {
-            &mut report.twice_with_two_masters
+            report.twice_with_two_masters += 1;
+            Exemption::CopyTwiceWithTwoMasters
         } else if !first.is_remove && self.was_absent_after_loss(first, second) {
-            &mut report.twice_after_lost_writes
+            Exemption::CopyTwiceAfterLostWrites
         } else if first.is_remove && is_split && !self.scenario.has_epoch_locks {
-            &mut report.removed_twice_without_flock
+            Exemption::RemoveTwiceWithoutFlock
         } else if first.is_remove
             && second.at - first.at >= at_least(self.scenario.lease)
             && rivals
                 .iter()
                 .any(|rival| self.missed_lustre(rival) || self.missed_lustre(&self.terms[second.term.0]))
         {
-            &mut report.removed_twice_without_mdt
+            Exemption::RemoveTwiceWithoutMdt
         } else if self.was_claimed_late(first, second) {
-            &mut report.twice_after_late_claim
+            Exemption::TwiceAfterLateClaim
         } else {
             let action = if first.is_remove { "REMOVE" } else { "request" };
-            return Err(format!(
+            return Err(check.violated(format!(
                 "{action} {} runs twice: on mover{} for term {}, and on mover{} for term {}",
                 first.key, first.mover, first.term.0, second.mover, second.term.0
-            )
-            .into());
+            )));
         };
-        *counter += 1;
+        exemption.count();
         self.excused.insert(first.key);
         Ok(())
     }

@@ -6,6 +6,7 @@ use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecor
 use coordinatool_hsm_core::{Effect, Event, OperatorCommandId};
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::GeneralCheck;
 use lustre_sim::mdt::{
     self, Action, Answer, Call, ClientId, Cred, Errno, FileSystem, FsConfig, FsEvent, NewFile, Outcome,
     Params, RecordStatus, StateSet, Time, UserRequest,
@@ -175,7 +176,10 @@ impl World {
                 }
             }
             Effect::Operator { .. } => return Ok(()),
-            other => return Err(format!("unexpected effect from daemon{node}: {other:?}").into()),
+            other => {
+                return Err(GeneralCheck::NoUnexpectedError
+                    .violated(format!("unexpected effect from daemon{node}: {other:?}")));
+            }
         };
         let delay = self.rng.below(2 * MILLI);
         self.after(delay, Task::Term(id, TermTask::Feed(Box::new(event))));

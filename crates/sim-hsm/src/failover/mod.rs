@@ -7,6 +7,7 @@ mod checker;
 mod checks;
 mod daemon;
 mod duplicates;
+mod exemptions;
 mod faults;
 mod links;
 mod lustre;
@@ -20,8 +21,11 @@ mod term;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 
 pub const FAILOVER: Simulator<Report> = Simulator {
@@ -30,15 +34,15 @@ pub const FAILOVER: Simulator<Report> = Simulator {
     long_run_seeds: 5000,
     lustre: Some(LustreVersion::V2_15),
     run,
-    take_coverage: Check::take_coverage,
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 /// Runs one seed until all requests have completed. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, lustre, trace).run().map_err(|violation| violation.to_string())
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report> {
+    world::World::new(seed, lustre, trace).run()
 }
 
 #[cfg(test)]

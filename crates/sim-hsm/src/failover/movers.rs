@@ -9,6 +9,7 @@ use coordinatool_hsm_protocol::message::{Features, Message};
 use coordinatool_hsm_protocol::shim::{Effect, Event, MoverCompletion, Shim, ShimConfig};
 use coordinatool_hsm_protocol::wire::{Decoder, Limits, parse_message};
 use coordinatool_sim_common::network::LinkId;
+use coordinatool_sim_common::violation::GeneralCheck;
 use libc::ENOENT;
 use lustre_sim::mdt::{Answer, Call, NewFile};
 use lustreapi_sys::hal::ActionList;
@@ -175,7 +176,8 @@ impl World {
             Effect::Log { text, .. } => self.note(format_args!("mover{mover}: {text}")),
             Effect::Revived { .. } => {}
             Effect::Probe { .. } | Effect::EndAtLustre { .. } => {
-                return Err(format!("mover{mover} treats a request as never begun: {effect:?}").into());
+                return Err(GeneralCheck::NoUnexpectedError
+                    .violated(format!("mover{mover} treats a request as never begun: {effect:?}")));
             }
         }
         Ok(())
@@ -229,7 +231,12 @@ impl World {
             Check::OneMoverPerRequest.reached();
             let is_same = |own: &&Attempt| own.dispatch.key == other.dispatch.key;
             if let Some(own) = self.movers[mover].running(self.now).find(is_same) {
-                self.checker.runs_twice(&own.dispatch, &other.dispatch, &mut self.report)?;
+                self.checker.runs_twice(
+                    Check::OneMoverPerRequest,
+                    &own.dispatch,
+                    &other.dispatch,
+                    &mut self.report,
+                )?;
             }
         }
         Ok(())

@@ -36,12 +36,7 @@ report! {
     pauses: "active daemons paused", true;
     witness_failures: "failed witness checks", true;
     twice_with_two_masters: "copies run twice: two masters", true;
-    twice_after_lost_writes: "copies run twice: mover absent after lost writes", false;
-    twice_after_late_write: "requests run twice: late write", false;
-    twice_after_late_claim: "requests run twice: claim after an expired lease", false;
     twice_on_c_mover: "requests run twice: C library", true;
-    removed_twice_without_mdt: "removes run twice: two masters, MDT 0 unreachable", false;
-    removed_twice_without_flock: "removes run twice: two masters, no flock", false;
 }
 
 impl Report {

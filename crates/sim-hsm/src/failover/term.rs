@@ -17,6 +17,7 @@ use coordinatool_hsm_protocol::failover::Leadership;
 use coordinatool_hsm_protocol::store_op::StoreOp;
 use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
 use coordinatool_sim_common::network::LinkId;
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::Check;
 use super::presence::WorkingMovers;
@@ -122,7 +123,8 @@ impl World {
 
         Check::TermBeginsWithLease.reached();
         let Some((master, sent, _)) = process.last_exchange else {
-            return Err(format!("daemon{node} begins a term without a reply from redis").into());
+            return Err(Check::TermBeginsWithLease
+                .violated(format!("daemon{node} begins a term without a reply from redis")));
         };
         let id = self.checker.term_began(self.now, node, master, sent, elected.epoch, &mut self.report)?;
         if let Some(data) = self.redis.data(master) {
@@ -336,7 +338,10 @@ impl World {
                     }
                     Next::Wait => break,
                     Next::Close(_) => break closed.push(*link),
-                    Next::Produce(_) => return Err(format!("daemon{node} sends a status to a mover").into()),
+                    Next::Produce(_) => {
+                        return Err(GeneralCheck::NoUnexpectedError
+                            .violated(format!("daemon{node} sends a status to a mover")));
+                    }
                 }
             }
         }

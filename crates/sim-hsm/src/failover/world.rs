@@ -3,7 +3,6 @@
 use std::collections::BTreeMap;
 use std::fmt::Write as _;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::failover::{self, Epoch};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::failover::Exchange;
@@ -11,8 +10,8 @@ use coordinatool_hsm_protocol::shim;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::network::LinkId;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 
-use super::Check;
 use super::checker::Checker;
 use super::daemon::Node;
 use super::faults::Fault;
@@ -23,6 +22,7 @@ use super::redis::Redis;
 use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::term::TermTask;
+use super::{Check, Exemption};
 
 /// The wall-clock time at which a run starts, in seconds.
 pub const START_WALL: i64 = 1_795_216_572;
@@ -184,7 +184,7 @@ impl World {
             }
 
             if self.report.events > MAX_EVENTS {
-                return Err("the run exceeded the event limit".into());
+                return Err(Check::AllWorkCompletes.violated("the run exceeded the event limit"));
             }
 
             // After the last fault, check twice per second whether all work has completed.
@@ -193,14 +193,14 @@ impl World {
                 let is_overdue = self.now > self.scenario.faults_end + LIVENESS_LIMIT;
                 if self.is_finished(is_overdue) {
                     Check::AllWorkCompletes.reached();
+                    Exemption::RestoreStaysQueued.count_if(!self.is_finished(false));
                     break;
                 }
                 if is_overdue {
-                    return Err(format!(
+                    return Err(Check::AllWorkCompletes.violated(format!(
                         "work is unfinished long after the last fault: {}",
                         self.outstanding()
-                    )
-                    .into());
+                    )));
                 }
             }
         }
@@ -236,7 +236,7 @@ impl World {
     /// Performs the first scheduled task.
     fn perform_next(&mut self) -> Step {
         let Some((_, task)) = self.schedule.pop_first() else {
-            return Err("the simulation is stuck: no event is scheduled".into());
+            return Err(Check::AllWorkCompletes.violated("the simulation is stuck: no event is scheduled"));
         };
 
         // A task for a paused daemon waits. If the task's process or term has ended, no node is found, and

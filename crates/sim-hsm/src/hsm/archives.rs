@@ -6,15 +6,15 @@
 use std::collections::BTreeMap;
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use libc::{EACCES, ENOSPC};
 
-use super::Check;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::World;
+use super::{Check, Exemption};
 
 /// The archive faults of a run.
 #[derive(Debug)]
@@ -43,6 +43,7 @@ impl Archives {
     /// Forgets all reports of full archives when a mover connects. The daemon may immediately send that mover
     /// a request to test whether an archive has space again, and another mover may take over this request.
     pub(super) fn mover_connected(&mut self) {
+        Exemption::FullArchiveAfterConnect.count_if(!self.full.is_empty());
         self.full.clear();
     }
 
@@ -112,13 +113,17 @@ impl World {
         let reported_at = self.archives.full.get(&(mover, item.archive_id)).copied();
         let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
         let pause = self.scenario.config.archive_pause.as_nanos() as u64;
-        if !quiet || item.action != Action::Archive {
+        if item.action != Action::Archive {
             return Ok(());
         }
         let Some(reported_at) = reported_at else { return Ok(()) };
+        if Exemption::FullArchiveUnderFaults.count_if(!quiet) {
+            return Ok(());
+        }
 
         // The mover's report may still have been in transit at the time of the dispatch.
         if dispatched < reported_at + 3 * SECOND {
+            Exemption::FullArchiveReportInTransit.count();
             return Ok(());
         }
 
@@ -127,12 +132,11 @@ impl World {
             self.archives.full.remove(&(mover, item.archive_id));
             return Ok(());
         }
-        Err(format!(
+        Err(Check::FullArchiveIsPaused.violated(format!(
             "mover{mover} receives ARCHIVE {} only {} s after it reported archive {} as full",
             item.key(),
             (dispatched - reported_at) / SECOND,
             item.archive_id
-        )
-        .into())
+        )))
     }
 }

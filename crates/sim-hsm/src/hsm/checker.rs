@@ -2,14 +2,14 @@
 
 use std::fmt::Write as _;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Action, LedgerEntry, RecordStatus};
 
-use super::Check;
 use super::scenario::SECOND;
 use super::users::UserFile;
 use super::world::World;
+use super::{Check, Exemption};
 
 /// Formats a request for a failure message.
 pub(super) fn describe_entry(entry: &LedgerEntry) -> String {
@@ -108,7 +108,8 @@ impl World {
         for entry in self.fs.ledger() {
             self.report.requests += 1;
             let forgotten = self.forgotten.contains(&(entry.mdt, entry.cookie));
-            let status = if self.only_times_out(entry) { RecordStatus::Canceled } else { entry.status };
+            let is_left = Exemption::RequestLeftToTimeout.count_if(self.only_times_out(entry));
+            let status = if is_left { RecordStatus::Canceled } else { entry.status };
             match status {
                 RecordStatus::Succeed => self.report.succeeded += 1,
                 RecordStatus::Failed => self.report.failed += 1,
@@ -119,19 +120,19 @@ impl World {
                         self.report.requested_again += u64::from(self.check_resubmitted(entry)?);
                     } else if self.is_cancelled(entry)
                         || entry.action == Action::Cancel
-                        || self.is_bound_unknown(entry)
+                        || Exemption::BoundRestoreTimesOut.count_if(self.is_bound_unknown(entry))
                     {
                         self.report.cancelled += 1;
                     } else {
-                        return Err(format!(
+                        return Err(Check::NoRequestTimesOut.violated(format!(
                             "{} timed out at the MDT because it made no progress",
                             describe_entry(entry)
-                        )
-                        .into());
+                        )));
                     }
                 }
                 status => {
-                    return Err(format!("the request for {} has not completed: {status:?}", entry.fid).into());
+                    return Err(Check::AllWorkCompletes
+                        .violated(format!("the request for {} has not completed: {status:?}", entry.fid)));
                 }
             }
 
@@ -139,22 +140,33 @@ impl World {
 
             Check::OneCompletionPerStart.reached();
             if entry.accepted_ends > entry.started.max(1) {
-                return Err(
-                    format!("{} cookie {:#x} was completed more than once", entry.fid, entry.cookie).into()
-                );
+                return Err(Check::OneCompletionPerStart.violated(format!(
+                    "{} cookie {:#x} was completed more than once",
+                    entry.fid, entry.cookie
+                )));
             }
         }
 
         self.report.unaided += u64::from(self.unaided());
-        self.report.hung_in_lustre +=
-            self.users.iter().filter(|f| f.reading && self.hangs_in_lustre(f)).count() as u64;
+        Exemption::OperatorRecoversRequests.count_if(!self.unaided());
 
-        for file in self.users.iter().filter(|file| !file.retired && !file.reading) {
+        for file in &self.users {
+            if file.reading {
+                let is_hung = Exemption::ReaderHangsAfterCancel.count_if(self.hangs_in_lustre(file));
+                self.report.hung_in_lustre += u64::from(is_hung);
+                continue;
+            }
             let Some(fid) = file.fid else { continue };
             let Some(state) = self.fs.file(fid) else { continue };
+            if file.retired {
+                Exemption::RetiredFileIsNotRead.count_if(state.released());
+                continue;
+            }
+
             Check::ReadersGetTheirData.reached();
             if state.released() {
-                return Err(format!("{fid} is still released although its user tried to read it").into());
+                return Err(Check::ReadersGetTheirData
+                    .violated(format!("{fid} is still released although its user tried to read it")));
             }
         }
         Ok(())

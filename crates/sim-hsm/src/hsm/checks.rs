@@ -70,6 +70,8 @@ coordinatool_sim_common::checks! {
     /// Without other faults, a copy that the first mover can restore is not reported as lost.
     NoFalseLoss: Rare,
 
+    /// After a mover has handled a deadline, its next deadline is in the future.
+    MoverHandlesItsDeadline: Common,
     /// The daemon removes only report files that exist.
     RemovedReportExists: Common,
     /// A client command gets the reply that belongs to it.

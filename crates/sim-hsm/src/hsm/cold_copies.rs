@@ -5,17 +5,17 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::recall::{self, DeferralCause, DeferredRestore};
 use coordinatool_hsm_protocol::report::MoverReport;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::{GeneralCheck, Result};
 use lustre_sim::mdt::Call;
 
-use super::Check;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Continuation;
 use super::world::World;
+use super::{Check, Exemption};
 
 const DAY: i64 = 86_400 * SECOND as i64;
 const MAX_COPY_BYTES: u64 = 3;
@@ -120,7 +120,8 @@ impl World {
         // The daemon can enforce the daily recall limit only if its store loses nothing and its clock does
         // not jump.
         let has_memory = self.boots == 1 || (self.scenario.store && !self.scenario.redis);
-        let must_keep_limit = has_memory && self.report.clock_jumps == 0 && !self.is_recall_limit_lifted();
+        let can_keep_limit = has_memory && self.report.clock_jumps == 0;
+        let is_lifted = self.is_recall_limit_lifted();
         let (Some(cold), Some(&content)) = (&mut self.cold_storage, self.backend.get(&restore.fid)) else {
             return Ok(());
         };
@@ -128,18 +129,17 @@ impl World {
         cold.ready_at.insert(content, self.now + cold.rng.below(60 * SECOND));
         cold.recalled_bytes += restore.bytes;
         self.report.recalls += 1;
-        if !must_keep_limit {
+        if is_lifted || Exemption::RecallAfterLostCount.count_if(!can_keep_limit) {
             return Ok(());
         }
 
         Check::RecallLimitIsKept.reached();
         let days = if self.now < cold.midnight { 1 } else { 2 };
         if cold.recalled_bytes > days * cold.daily_limit_bytes {
-            return Err(format!(
+            return Err(Check::RecallLimitIsKept.violated(format!(
                 "{} bytes were recalled in {days} days, but the daily limit is {}",
                 cold.recalled_bytes, cold.daily_limit_bytes
-            )
-            .into());
+            )));
         }
         Ok(())
     }
@@ -154,7 +154,8 @@ impl World {
         let report = MoverReport { cold_restores: shim.take_deferrals(), ..MoverReport::default() };
         match shim.report(&report) {
             Some(effect) => self.shim_effect(mover, effect),
-            None => Err(format!("mover{mover} has deferred restores, but cannot send a report").into()),
+            None => Err(GeneralCheck::NoUnexpectedError
+                .violated(format!("mover{mover} has deferred restores, but cannot send a report"))),
         }
     }
 }

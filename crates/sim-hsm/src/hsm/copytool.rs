@@ -1,22 +1,23 @@
 //! Drives the simulated movers: their connections and the steps of each copy.
 
-use coordinatool_base::error::{Context, Result};
+use coordinatool_base::error::Context;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::errno::NO_COPY;
 use coordinatool_hsm_protocol::shim::{Effect, Event, MoverCompletion};
 use coordinatool_sim_common::network::End;
-use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSYS};
+use coordinatool_sim_common::violation::Result;
+use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSPC, ENOSYS};
 use lustre_sim::mdt::{self, Call, CopyEnd, CopyStart, Extent, NewFile, Progress};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HS_ARCHIVED, HS_DIRTY};
 use lustreapi_sys::hal::ActionList;
 
-use super::Check;
 use super::mover::{Attempt, Mover};
 use super::quirks::as_c;
 use super::scenario::OnCancel;
 use super::tasks::{Continuation, Task};
 use super::world::{Owner, World};
+use super::{Check, Exemption};
 
 pub(crate) fn start_of(item: &ActionItem) -> CopyStart {
     let extent = Extent { offset: item.extent_offset, length: item.extent_length };
@@ -54,12 +55,11 @@ fn check_serves_archive(number: usize, mover: &Mover, item: &ActionItem) -> Resu
 
     Check::MoverServesArchive.reached();
     if !mover.plan.archives.contains(&item.archive_id) {
-        return Err(format!(
+        return Err(Check::MoverServesArchive.violated(format!(
             "mover{number} received {} for archive {}, which it does not serve",
             item.key(),
             item.archive_id
-        )
-        .into());
+        )));
     }
     Ok(())
 }
@@ -78,11 +78,13 @@ fn check_limit(number: usize, mover: &Mover, action: Action, since: u64) -> Resu
     Check::MoverLimitIsKept.reached();
     let holding = mover.holding(action, since);
     if holding > limit as usize {
-        return Err(format!(
+        return Err(Check::MoverLimitIsKept.violated(format!(
             "mover{number} holds {holding} {action} requests, more than its limit of {limit}"
-        )
-        .into());
+        )));
     }
+
+    let all = mover.attempts.values().filter(|attempt| attempt.item.action == action && !attempt.dead);
+    Exemption::MoverLimitExceeded.count_if(all.count() > limit as usize);
     Ok(())
 }
 
@@ -198,7 +200,7 @@ impl World {
             Effect::EndAtLustre { item, errno } => {
                 let client = state.client;
                 // The library itself reports the request to the MDT as failed; the copytool does not.
-                self.excused_requests.insert(item.key());
+                self.excuse_request(item.key(), Exemption::FailedOnMover);
                 let end = end_of(&item, item.fid, errno, 0);
                 self.call(client, Call::CopyEnd(end), Continuation::Ignore);
             }
@@ -299,7 +301,7 @@ impl World {
         if !attempt.begun {
             // A paused mover may read a request from an earlier daemon process that the current process has
             // no record of. Skip the checks in that case.
-            if attempt.boot >= self.known_since() {
+            if !Exemption::WorkOfLostAssignment.count_if(attempt.boot < self.known_since()) {
                 self.check_exclusive_begin(mover, item)?;
                 self.check_not_bound(mover, item)?;
             }
@@ -350,14 +352,18 @@ impl World {
             return Ok(());
         }
 
-        if item.action == Action::Remove && !c_library {
-            Check::NoRemoveAfterCancel.reached();
-            if attempt.cancel_acked && !attempt.cannot_cancel {
-                return Err(format!(
+        if item.action == Action::Remove {
+            if !c_library {
+                Check::NoRemoveAfterCancel.reached();
+            }
+            if attempt.cancel_acked
+                && !attempt.cannot_cancel
+                && !Exemption::CLibraryRemovesAfterCancel.count_if(c_library)
+            {
+                return Err(Check::NoRemoveAfterCancel.violated(format!(
                     "mover{mover} executes REMOVE {} after it acknowledged the cancel",
                     item.key()
-                )
-                .into());
+                )));
             }
         }
 
@@ -511,6 +517,7 @@ impl World {
 
         // An acknowledged cancel has ended the request in the daemon, and `done` does not name the archive.
         let has_ended = attempt.cancel_received && self.movers[mover].plan.cancels == OnCancel::Acknowledge;
+        Exemption::FullArchiveAfterCancel.count_if(has_ended && status == ENOSPC);
         self.archive_ended(mover, &attempt.item, if has_ended { ECANCELED } else { status });
 
         let key = attempt.item.key();
@@ -521,7 +528,7 @@ impl World {
         if (attempt.error != 0 || errno == EBUSY) && attempt.item.action != Action::Restore {
             // The copy failed or the file had changed. The daemon need not resubmit the request, even if the
             // MDT has lost it.
-            self.excused_requests.insert(key);
+            self.excuse_request(key, Exemption::FailedOnMover);
         }
 
         // C movers cannot report that the MDT rejected the completion.

@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, BTreeSet, VecDeque};
 
 use coordinatool_base::commit::Gate;
-use coordinatool_base::error::{Context, Result};
+use coordinatool_base::error::Context;
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::commit::Peers;
 use coordinatool_hsm_core::{
@@ -19,6 +19,7 @@ use coordinatool_hsm_protocol::wire::outbox::{Next, Outbox};
 use coordinatool_hsm_protocol::wire::request::parse_message;
 use coordinatool_hsm_store::{Snapshot, Store};
 use coordinatool_sim_common::network::LinkId;
+use coordinatool_sim_common::violation::Result;
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
@@ -122,11 +123,10 @@ impl Daemon {
                 store.recover(&mut |item, mover| found.push((item, mover))).context("recovery failed")?;
             Check::NothingIsQuarantined.reached();
             if !recovery.quarantined.is_empty() {
-                return Err(format!(
+                return Err(Check::NothingIsQuarantined.violated(format!(
                     "the store quarantined records after an ordinary crash: {:?}",
                     recovery.quarantined
-                )
-                .into());
+                )));
             }
 
             // Recovered requests are already durable. Record them with the commit number 0, which means
@@ -353,7 +353,8 @@ impl Daemon {
                 for item in list.items.iter().filter(|item| item.action != Action::Cancel) {
                     Check::StoredBeforeDispatch.reached();
                     if !self.put.contains_key(&item.key()) {
-                        return Err(format!("{} is dispatched but was never stored", item.key()).into());
+                        return Err(Check::StoredBeforeDispatch
+                            .violated(format!("{} is dispatched but was never stored", item.key())));
                     }
                     self.dispatched.push(item.clone());
                 }
@@ -447,7 +448,9 @@ impl Daemon {
             Check::DurableBeforeSending.reached();
         }
         if !self.has_synced(commit) {
-            return Err(format!("{key} is dispatched before it is durable").into());
+            return Err(
+                Check::DurableBeforeSending.violated(format!("{key} is dispatched before it is durable"))
+            );
         }
         self.sent.push((key, commit));
         Ok(())
@@ -488,7 +491,8 @@ impl Daemon {
                 Effect::RemoveReport { name } => {
                     Check::RemovedReportExists.reached();
                     if !self.reports.remove(&name) {
-                        return Err(format!("report {name} is removed but does not exist").into());
+                        return Err(Check::RemovedReportExists
+                            .violated(format!("report {name} is removed but does not exist")));
                     }
                 }
                 other => self.outputs.push_back(Output::Effect(other)),

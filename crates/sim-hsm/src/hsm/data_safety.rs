@@ -1,17 +1,17 @@
 //! Checks the rules that prevent data loss: which requests may be dispatched, and what movers may do to the
 //! archive.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::Counters;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{LedgerEntry, mdt_index_of};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
 
-use super::Check;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
+use super::{Check, Exemption};
 
 /// The documented maximum age of the file state on which the daemon bases the dispatch of a REMOVE.
 const MAX_FILE_STATE_AGE_NS: u64 = 10 * SECOND;
@@ -40,14 +40,13 @@ impl World {
 
         Check::NoRemoveOfReleasedFile.reached();
         if let Some(since) = self.released_since(item.fid)
-            && since + MAX_FILE_STATE_AGE_NS < self.now
+            && !Exemption::RemoveSoonAfterRelease.count_if(self.now <= since + MAX_FILE_STATE_AGE_NS)
         {
             let seconds = (self.now - since) / SECOND;
-            return Err(format!(
+            return Err(Check::NoRemoveOfReleasedFile.violated(format!(
                 "REMOVE {} is dispatched although the file was released {seconds} s ago",
                 item.key()
-            )
-            .into());
+            )));
         }
         Ok(())
     }
@@ -56,11 +55,10 @@ impl World {
     /// result. Restores are exempt, because repeating one only wastes work.
     fn check_not_completed(&self, item: &ActionItem) -> Result {
         let Some(daemon) = &self.daemon else { return Ok(()) };
-        if item.action == Action::Restore || !daemon.holders.has_done_reports() {
-            return Ok(());
+        let is_restore = item.action == Action::Restore;
+        if !is_restore && daemon.holders.has_done_reports() {
+            Check::NoDispatchAfterCompletion.reached();
         }
-
-        Check::NoDispatchAfterCompletion.reached();
         if !daemon.holders.is_reported_done(item.key()) {
             return Ok(());
         }
@@ -71,8 +69,16 @@ impl World {
         // cancel arrives.
         let same = |e: &&LedgerEntry| e.fid == item.fid && e.cookie == item.cookie && e.action == action;
         let last = self.fs.ledger().filter(same).last();
-        if last.is_some_and(|entry| entry.status.is_final() && entry.accepted_ends > 0) {
-            return Err(format!("{} {} is dispatched after it has completed", item.action, item.key()).into());
+        if let Some(entry) = last
+            && entry.status.is_final()
+            && !Exemption::DispatchAfterMdtCancel.count_if(entry.accepted_ends == 0)
+            && !Exemption::RestoreRepeated.count_if(is_restore)
+        {
+            return Err(Check::NoDispatchAfterCompletion.violated(format!(
+                "{} {} is dispatched after it has completed",
+                item.action,
+                item.key()
+            )));
         }
         Ok(())
     }
@@ -91,7 +97,9 @@ impl World {
         if let Some(since) = self.released_since(item.fid) {
             let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
             if since + MAX_FILE_STATE_AGE_NS < dispatched {
-                return Err(format!("REMOVE {} destroys the only copy", item.key()).into());
+                return Err(
+                    Check::OnlyCopyIsKept.violated(format!("REMOVE {} destroys the only copy", item.key()))
+                );
             }
             self.lost_to_a_release(item.fid);
         }
@@ -109,9 +117,11 @@ impl World {
         Check::DaemonReportsTrueSuccess.reached();
         self.report.removes_told += 1;
         if item.action != Action::Remove {
-            return Err(
-                format!("the daemon itself reports {} {} as succeeded", item.action, item.key()).into()
-            );
+            return Err(Check::DaemonReportsTrueSuccess.violated(format!(
+                "the daemon itself reports {} {} as succeeded",
+                item.action,
+                item.key()
+            )));
         }
 
         // A paused mover can report a removal after a newer copy was written. A daemon that started after the
@@ -120,12 +130,11 @@ impl World {
         let is_reported =
             self.daemon.as_ref().is_some_and(|daemon| daemon.holders.has_unheard_report(item.fid));
         let is_order_unknown = is_reported && self.is_copy_older_than_daemon(item.fid);
-        if self.backend.contains_key(&item.fid) && !is_order_unknown {
-            return Err(format!(
+        if self.backend.contains_key(&item.fid) && !Exemption::LateRemoveReport.count_if(is_order_unknown) {
+            return Err(Check::DaemonReportsTrueSuccess.violated(format!(
                 "the daemon reports REMOVE {} as succeeded, but the archive copy still exists",
                 item.key()
-            )
-            .into());
+            )));
         }
         Ok(())
     }
@@ -156,8 +165,10 @@ impl World {
             return Ok(());
         }
         if !by_c_library {
-            return Err(format!("a completion marked the released file {fid} dirty").into());
+            return Err(Check::ReleasedFileStaysClean
+                .violated(format!("a completion marked the released file {fid} dirty")));
         }
+        Exemption::CLibraryDirtiesReleasedFile.count();
         self.report.locked_by_lustre += 1;
         self.retire(fid);
         Ok(())
@@ -187,19 +198,20 @@ impl World {
         // with bit 31 of the object id set.
         let is_earlier_file = |e: &LedgerEntry| e.fid.seq == dfid.seq && e.fid.oid == dfid.oid & !(1 << 31);
         if self.fs.ledger().any(|e| e.cookie == item.cookie && is_earlier_file(e)) {
+            Exemption::RestoreBoundByReusedCookie.count();
             self.report.bound_by_reuse += 1;
-        } else if self.scenario.redis && self.excused_requests.contains(&item.key())
+        } else if self.scenario.redis && self.excused_requests.contains_key(&item.key())
             || !self.scenario.store && self.boots > 1
         {
             // A mover without a lease held the restore, but the daemon has lost its record of that. The
             // daemon cannot learn it from `hsm.actions`, which does not show data FIDs.
+            Exemption::RestoreBoundToUnknownMover.count();
             self.bound_unknown.insert(item.key());
         } else {
-            return Err(format!(
+            return Err(Check::RestoreIsNotBound.violated(format!(
                 "mover{mover} begins RESTORE {}, which is bound to another mover",
                 item.key()
-            )
-            .into());
+            )));
         }
         Ok(())
     }
@@ -221,12 +233,14 @@ impl World {
             return Ok(());
         }
 
-        Err(format!("{fid} was restored with contents {restored:?} instead of {expected:?}").into())
+        Err(Check::RestoredContentIsRight
+            .violated(format!("{fid} was restored with contents {restored:?} instead of {expected:?}")))
     }
 
     /// Records the loss of a file that a user released while its archive copy was being removed.
     pub(super) fn lost_to_a_release(&mut self, fid: Fid) {
         self.note(format_args!("{fid} is lost: it was released while its copy was removed"));
+        Exemption::FileLostToRelease.count();
         self.report.lost_to_releases += 1;
         self.retire(fid);
     }

@@ -1,12 +1,12 @@
 //! Checks durability: a request that was acknowledged or dispatched must survive a crash.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_sim_common::network::LinkId;
+use coordinatool_sim_common::violation::Result;
 
-use super::Check;
 use super::daemon::Daemon;
 use super::world::World;
+use super::{Check, Exemption};
 
 impl World {
     /// Checks the requests whose queuing is acknowledged to an operator. The acknowledgement does not cover a
@@ -16,7 +16,8 @@ impl World {
         for (key, commit) in daemon.acknowledges(link) {
             Check::DurableBeforeAcknowledgement.reached();
             if !daemon.has_synced(commit) {
-                return Err(format!("{key} is acknowledged before it is durable").into());
+                return Err(Check::DurableBeforeAcknowledgement
+                    .violated(format!("{key} is acknowledged before it is durable")));
             }
             // The request may have completed in the meantime.
             if daemon.has_stored_since(&key, commit) {
@@ -44,7 +45,9 @@ impl World {
     pub(super) fn excuse_not_durable(&mut self, daemon: &Daemon) {
         let unseen = daemon.not_durable();
         self.report.lost_unseen += unseen.len() as u64;
-        self.excused_requests.extend(unseen);
+        for key in unseen {
+            self.excuse_request(key, Exemption::LostBeforeDurable);
+        }
     }
 
     /// Removes completed requests from the set that must survive a crash.
@@ -59,9 +62,9 @@ impl World {
         for key in &self.must_survive {
             Check::RequestSurvivesRestart.reached();
             if !daemon.has_stored(key) {
-                return Err(
-                    format!("{key} was acknowledged or dispatched but is missing after a restart").into()
-                );
+                return Err(Check::RequestSurvivesRestart.violated(format!(
+                    "{key} was acknowledged or dispatched but is missing after a restart"
+                )));
             }
         }
         self.report.kept_over_crashes += self.must_survive.len() as u64;
@@ -72,11 +75,10 @@ impl World {
             Check::AllStoredRequestsAreRecovered.reached();
         }
         if known != daemon.stored() as u64 {
-            return Err(format!(
+            return Err(Check::AllStoredRequestsAreRecovered.violated(format!(
                 "the store held {} requests, but the daemon recovered {known}",
                 daemon.stored()
-            )
-            .into());
+            )));
         }
         Ok(())
     }

@@ -2,12 +2,12 @@
 
 use std::collections::BTreeSet;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_sim_common::violation::Result;
 
-use super::Check;
 use super::mover::Attempt;
 use super::world::World;
+use super::{Check, Exemption};
 
 /// The initial state of the current daemon process.
 #[derive(Debug, Default)]
@@ -42,13 +42,17 @@ impl World {
             if number != mover && other.has_running_work(since) {
                 Check::NoConflictAtBegin.reached();
             }
-            if let Some(key) = other.conflicts_with(item, since).filter(|key| !self.is_over(key)) {
-                return Err(format!(
+            let conflict = other.conflicts_with(item, since);
+            Exemption::ConflictAfterLostAssignments
+                .count_if(conflict.is_none() && other.conflicts_with(item, 0).is_some());
+            if let Some(key) = conflict
+                && !Exemption::ConflictWithCompletedRequest.count_if(self.is_over(&key))
+            {
+                return Err(Check::NoConflictAtBegin.violated(format!(
                     "mover{mover} begins {} {} while mover{number} works on {key}",
                     item.action,
                     item.key()
-                )
-                .into());
+                )));
             }
 
             if number != mover {
@@ -82,20 +86,22 @@ impl World {
         if dispatched >= settled || self.movers[other].conflicts_with(item, 0) != Some(key) {
             return Ok(());
         }
-        Err(format!(
+        Err(Check::RecoveredRequestWaitsForClaims.violated(format!(
             "mover{mover} begins {} {key} while mover{other} works on it: the request was \
                  recovered from the store and dispatched only {} ms after the daemon started",
             item.action,
             (dispatched - self.boot_state.at) / 1_000_000
-        )
-        .into())
+        )))
     }
 
     /// Checks that no other mover has begun a request that `mover` continues to work on.
     pub(super) fn check_exclusive_progress(&self, mover: usize, attempt: &Attempt) -> Result {
         let now = self.clock().mono;
         let since = self.known_since();
-        if !attempt.begun || attempt.cancel_acked || attempt.boot < since {
+        if !attempt.begun
+            || Exemption::WorkAfterAcknowledgedCancel.count_if(attempt.cancel_acked)
+            || Exemption::WorkOfLostAssignment.count_if(attempt.boot < since)
+        {
             return Ok(());
         }
         let item = &attempt.item;
@@ -110,11 +116,10 @@ impl World {
             // Compare only the request key, because a restore may overlap an archive of the same file in
             // either order.
             if let Some(key) = other.conflicts_with(item, since).filter(|key| *key == item.key()) {
-                return Err(format!(
+                return Err(Check::NoConflictAtProgress.violated(format!(
                     "mover{mover} continues {} {key}, which mover{number} has begun",
                     item.action
-                )
-                .into());
+                )));
             }
         }
         Ok(())

@@ -1,7 +1,7 @@
 //! Fault injection for the HSM simulator.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::message::Lock;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::FsEvent;
 
 use super::operator::ClientCommand;

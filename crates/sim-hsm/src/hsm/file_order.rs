@@ -5,15 +5,15 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Action, File, LedgerEntry, RecordStatus};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 
-use super::Check;
 use super::checker::key_of;
 use super::world::World;
+use super::{Check, Exemption};
 
 #[derive(Debug, Default)]
 pub(super) struct RequestOrder {
@@ -70,7 +70,7 @@ impl World {
 
     /// Checks that the daemon dispatches no REMOVE for a copy that was archived after the user's last REMOVE.
     pub(super) fn check_newer_copy_is_kept(&self, item: &ActionItem) -> Result {
-        if item.action != action::Action::Remove || !self.has_kept_its_store() {
+        if item.action != action::Action::Remove {
             return Ok(());
         }
         let (Some(&older), Some(&CopyWriter { cookie, .. })) =
@@ -78,9 +78,14 @@ impl World {
         else {
             return Ok(());
         };
+        if Exemption::RemoveOrderAfterLostStore.count_if(!self.has_kept_its_store()) {
+            return Ok(());
+        }
         // A request that was lost in the kernel's pipe can be adopted at any later time, even by a later
         // daemon.
-        if self.report.frames_lost + self.report.lost_unseen > 0 {
+        if Exemption::RemoveOrderAfterLostRequest
+            .count_if(self.report.frames_lost + self.report.lost_unseen > 0)
+        {
             return Ok(());
         }
 
@@ -102,22 +107,29 @@ impl World {
         let was_held_back =
             first_sent.zip(archive.end.as_ref()).is_some_and(|((sent, _), end)| sent.mono >= end.at.mono);
         if was_held_back && self.is_copy_older_than_daemon(item.fid) {
+            Exemption::HeldBackRemove.count();
             return Ok(());
         }
 
-        Err(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key()).into())
+        Err(Check::NewerCopyIsKept
+            .violated(format!("REMOVE {} is dispatched after the newer ARCHIVE {writer}", item.key())))
     }
 
     /// Checks that an archived file has the flag `exists` after the MDT has processed a completion. Without
     /// this flag, Lustre never marks the file dirty.
     pub(super) fn check_can_become_dirty(&self, fid: Fid, file: &File) -> Result {
-        if !file.has(HS_ARCHIVED) || !self.has_kept_its_store() {
+        if !file.has(HS_ARCHIVED) {
+            return Ok(());
+        }
+        if !self.has_kept_its_store() {
+            Exemption::ExistsFlagAfterLostStore.count_if(!file.has(HS_EXISTS));
             return Ok(());
         }
 
         Check::ArchivedFileCanBecomeDirty.reached();
         if !file.has(HS_EXISTS) {
-            return Err(format!("{fid} is archived without the flag `exists`").into());
+            return Err(Check::ArchivedFileCanBecomeDirty
+                .violated(format!("{fid} is archived without the flag `exists`")));
         }
         Ok(())
     }

@@ -1,17 +1,17 @@
 //! Connects the MDT model to the simulator: client mounts, calls and the effects of the MDTs.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{self, Call, ClientId, FsEvent, Outcome};
 use lustreapi_sys::Fid;
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
-use super::Check;
 use super::scenario::SECOND;
 use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
+use super::{Check, Exemption};
 use crate::stale_pipe::StalePipe;
 
 impl World {
@@ -105,10 +105,9 @@ impl World {
                 if copy.is_none() && self.removed.contains(&fid) {
                     self.lost_to_a_release(fid);
                 } else if content.is_none() || content != copy {
-                    return Err(format!(
+                    return Err(Check::ReleasedContentIsArchived.violated(format!(
                         "{fid} is released with contents {content:?} while the archive holds {copy:?}"
-                    )
-                    .into());
+                    )));
                 }
                 self.released_at.insert(fid, self.now);
                 if let Some(content) = content {
@@ -138,8 +137,9 @@ impl World {
         self.report.frames_lost += 1;
         let Ok(Some((Frame::ActionList(list), _))) = kuc::next_frame(bytes) else { return };
         let Ok(list) = ActionList::parse(list) else { return };
-        let items = list.items.iter().filter_map(|item| ActionItem::from_list(&list, item));
-        self.excused_requests.extend(items.map(|item| item.key()));
+        for item in list.items.iter().filter_map(|item| ActionItem::from_list(&list, item)) {
+            self.excuse_request(item.key(), Exemption::LostInPipe);
+        }
     }
 
     fn new_content(&mut self, fid: Fid) {

@@ -3,19 +3,19 @@
 //!
 //! This module has its own random number stream.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::HostRule;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use libc::{EBADMSG, ENOENT};
 use lustre_sim::mdt::{Call, mdt_index_of};
 use lustreapi_sys::Fid;
 
-use super::Check;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
+use super::{Check, Exemption};
 
 /// One mover whose view of the archive is wrong until the faults end.
 #[derive(Debug, Clone, Copy)]
@@ -101,14 +101,15 @@ impl World {
         let first_finds_it = self.backend.contains_key(&fid)
             && !first.uses_wrong_mdt
             && self.bad_view.is_none_or(|view| view.mover != 0);
-        if !is_quiet || is_strict || !first_finds_it {
+        if !first_finds_it || Exemption::FalseLossUnderFaults.count_if(!is_quiet || is_strict) {
             return Ok(());
         }
         let Some(daemon) = &self.daemon else { return Ok(()) };
 
         Check::NoFalseLoss.reached();
         if daemon.core.dead_letters().iter().any(|failed| failed.key.fid == fid && failed.missing.is_some()) {
-            return Err(format!("{fid} is reported as lost, although mover0 can restore it").into());
+            return Err(Check::NoFalseLoss
+                .violated(format!("{fid} is reported as lost, although mover0 can restore it")));
         }
         Ok(())
     }

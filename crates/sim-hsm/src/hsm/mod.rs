@@ -9,6 +9,7 @@ mod daemon;
 mod data_safety;
 mod durable;
 mod exclusive;
+mod exemptions;
 mod faults;
 mod file_order;
 mod holders;
@@ -33,9 +34,12 @@ mod users;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
 pub(crate) use copytool::{end_of, start_of};
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};
 
@@ -46,7 +50,7 @@ pub const HSM: Simulator<Report> = Simulator {
     long_run_seeds: 2000,
     lustre: Some(LustreVersion::V2_15),
     run: run_on,
-    take_coverage: Check::take_coverage,
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 #[derive(Debug, Clone, Copy, Default)]
@@ -55,22 +59,16 @@ pub struct Options {
     pub trace: bool,
 }
 
-/// Like [`run_on`], with the default Lustre version.
+/// Runs one seed on the default Lustre version, until all requests have completed.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
 pub fn run(seed: u64, options: Options) -> Result<Report, String> {
-    run_on(seed, LustreVersion::default(), options.trace)
+    run_on(seed, LustreVersion::default(), options.trace).map_err(|violation| violation.to_string())
 }
 
-/// Runs one seed until all requests have completed.
-///
-/// # Errors
-/// Returns the invariant that was violated.
-pub fn run_on(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, scenario::Scenario::generate(seed, lustre), trace)
-        .run()
-        .map_err(|violation| violation.to_string())
+fn run_on(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report> {
+    world::World::new(seed, scenario::Scenario::generate(seed, lustre), trace).run()
 }
 
 #[cfg(test)]

@@ -3,7 +3,7 @@
 
 use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_base::error::{Context, Result};
+use coordinatool_base::error::Context;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_protocol::message::Lock;
 use coordinatool_hsm_protocol::wire::client::{
@@ -12,6 +12,7 @@ use coordinatool_hsm_protocol::wire::client::{
 use coordinatool_hsm_protocol::wire::decoder::{Decoder, Limits};
 use coordinatool_lustre::active_requests::{Line, State, parse_line};
 use coordinatool_sim_common::network::{Arrival, End, LinkId};
+use coordinatool_sim_common::violation::Result;
 
 use super::Check;
 use super::tasks::Task;
@@ -103,7 +104,10 @@ impl World {
             }
             (ClientCommand::Lock(_), ServerMessage::Lock(Ok(())))
             | (ClientCommand::Requeue, ServerMessage::Queue { .. }) => {}
-            _ => return Err(format!("unexpected reply to {command:?}: {reply:?}").into()),
+            _ => {
+                return Err(Check::ReplyMatchesCommand
+                    .violated(format!("unexpected reply to {command:?}: {reply:?}")));
+            }
         }
         self.note(format_args!("operator: {command:?} is done"));
         self.acknowledged(link)?;

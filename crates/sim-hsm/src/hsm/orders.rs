@@ -5,15 +5,16 @@
 
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{Limit, QuarantineConfig, Rate};
 use coordinatool_hsm_core::views::Select;
 use coordinatool_hsm_core::{OperatorCommand, OperatorReply};
 use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::reconcile::Reconciled;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::LedgerEntry;
 
+use super::Exemption;
 use super::checker::key_of;
 use super::copytool::mdt_action;
 use super::scenario::{SECOND, Scenario};
@@ -141,7 +142,7 @@ impl World {
         let is_cancelled_by_user =
             self.fs.ledger().any(|entry| key_of(entry) == key && self.is_cancelled(entry));
         if is_cancelled_by_user || self.operator.cancelled.contains(&key) {
-            self.excused_requests.insert(key);
+            self.excuse_request(key, Exemption::Cancelled);
         }
     }
 

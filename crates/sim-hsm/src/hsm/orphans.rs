@@ -5,13 +5,14 @@
 //! requests, so the daemon dispatches them again. The checker tolerates the concurrent work but still
 //! verifies its results.
 
-use coordinatool_base::error::Result;
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use libc::EBUSY;
 use lustre_sim::mdt::{Call, ClientId, Extent, Progress};
 
+use super::Exemption;
 use super::copytool::end_of;
 use super::mover::Attempt;
 use super::tasks::{Continuation, Task};
@@ -94,6 +95,7 @@ impl World {
         // A child that cannot read its file blocks until it is killed.
         let blocked = item.action == Action::Archive && self.blocks_archive(item.fid);
         if now < until && !restores_nowhere && !blocked {
+            Exemption::WorkOfOrphanedChild.count();
             if attempt.error == 0 {
                 attempt.error = self.copy(&attempt)?;
             }
@@ -129,7 +131,7 @@ impl World {
     ) {
         self.report.orphan_ends += u64::from(errno == 0);
         if failed || errno == EBUSY {
-            self.excused_requests.insert(key);
+            self.excuse_request(key, Exemption::FailedOnMover);
         }
     }
 }

@@ -4,10 +4,11 @@
 
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 
+use super::Exemption;
 use super::redis::{Backend, Loss, Redis};
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
@@ -125,10 +126,14 @@ impl World {
     pub(super) fn forget_with_redis(&mut self) {
         self.report.redis_lost += 1;
         self.note(format_args!("redis: the lost data cannot be recovered"));
-        let keys = std::mem::take(&mut self.must_survive);
-        self.excused_requests.extend(keys);
+
+        let mut keys = std::mem::take(&mut self.must_survive);
+        keys.iter().for_each(|_| Exemption::VisibleRequestLostWithRedis.count());
         let open = self.fs.ledger().filter(|e| !e.status.is_final());
-        self.excused_requests.extend(open.map(|e| RequestKey { cookie: e.cookie, fid: e.fid }));
+        keys.extend(open.map(|e| RequestKey { cookie: e.cookie, fid: e.fid }));
+        for key in keys {
+            self.excuse_request(key, Exemption::LostWithRedis);
+        }
         self.assignments_lost_boot = self.boots;
     }
 }

@@ -5,11 +5,11 @@
 
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::config::{HostRule, Locating, Priorities, ShareBy, TapeRules};
 use coordinatool_hsm_core::{Attributes, Event, LocateRequest, Located, Location, WantedAttributes};
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use lustreapi_sys::Fid;
 
 use super::scenario::{MILLI, SECOND, Scenario};

@@ -12,6 +12,7 @@ use lustre_sim::mdt::{Action, Call, FsEvent, LedgerEntry, NewFile, RecordStatus,
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_ARCHIVED;
 
+use super::Check;
 use super::checker::key_of;
 use super::orders::OrderPlan;
 use super::redis::Loss;
@@ -351,5 +352,5 @@ fn a_restore_with_wrong_data_fails_the_run() {
     world.backend.insert(fid, u64::MAX);
     world.request(UserRequest::new(Action::Restore, [fid], b""));
 
-    assert!(world.run().is_err());
+    assert_eq!(world.run().unwrap_err().check, Check::RestoredContentIsRight.into());
 }

@@ -1,7 +1,6 @@
 //! Drives the life cycle of the simulated daemon (start, registration, stop and crash) and executes its
 //! outputs.
 
-use coordinatool_base::error::Result;
 use coordinatool_base::time::Now;
 use coordinatool_hsm_core::{Effect, Event};
 use coordinatool_hsm_protocol::action::Action;
@@ -10,8 +9,10 @@ use coordinatool_hsm_store::embedded::EmbeddedStore;
 use coordinatool_hsm_store::journal::JournalOptions;
 use coordinatool_hsm_store::memory_disk::Crash;
 use coordinatool_sim_common::network::{End, LinkId};
+use coordinatool_sim_common::violation::{GeneralCheck, Result};
 use lustre_sim::mdt::{self, Call};
 
+use super::Exemption;
 use super::copytool::mdt_action;
 use super::daemon::{Daemon, Output};
 use super::redis::{Backend, Redis};
@@ -116,7 +117,8 @@ impl World {
 
             Output::Effect(Effect::Operator { reply, .. }) => self.order_answered(&reply),
             Output::Effect(other) => {
-                return Err(format!("unexpected effect from the daemon: {other:?}").into());
+                return Err(GeneralCheck::NoUnexpectedError
+                    .violated(format!("unexpected effect from the daemon: {other:?}")));
             }
         }
         Ok(())
@@ -207,6 +209,7 @@ impl World {
             self.excuse_not_durable(&daemon);
         }
         if !self.scenario.store {
+            self.must_survive.iter().for_each(|_| Exemption::VisibleRequestWithoutStore.count());
             self.must_survive.clear();
         }
         self.report.behind_at_end += u64::from(daemon.redis().is_some_and(|redis| redis.is_behind()));

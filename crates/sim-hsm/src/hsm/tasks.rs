@@ -1,13 +1,14 @@
 //! The scheduled events of the HSM simulator and their dispatch.
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
 use coordinatool_hsm_protocol::lustre_call::LustreCall;
 use coordinatool_sim_common::network::{Arrival, End, LinkId};
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{self, Call, CallId, ClientId, Cred, FsEvent};
 use lustreapi_sys::Fid;
 
+use super::Exemption;
 use super::daemon::Daemon;
 use super::operator::ClientCommand;
 use super::redis::Loss;
@@ -315,7 +316,7 @@ impl World {
             Continuation::DaemonCall { boot, call } => {
                 if let (LustreCall::Request { item, .. }, Err(_)) = (&call, &result) {
                     // The daemon is not at fault if the MDT rejects a resubmitted request.
-                    self.excused_requests.insert(item.key());
+                    self.excuse_request(item.key(), Exemption::ResubmissionRejected);
                 }
                 let answer = super::service::answer_of(&call, result);
                 self.notify_daemon(boot, Event::LustreAnswered(answer))?;

@@ -6,19 +6,19 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
-use coordinatool_base::error::Result;
 use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords};
 use coordinatool_hsm_protocol::action::{self, ActionItem, RequestKey};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Action, Errno, File, LedgerEntry, RecordStatus};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
-use super::Check;
 use super::checker::describe_entry;
 use super::operator::ClientCommand;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Task;
 use super::world::{DAEMON_UUID, World};
+use super::{Check, Exemption};
 use crate::listing::reconcile_steps;
 
 /// The generated timeout and reconciliation options of a run.
@@ -110,6 +110,11 @@ impl World {
         Ok(())
     }
 
+    /// Records that the daemon need not resubmit a request if its MDT forgets it.
+    pub(super) fn excuse_request(&mut self, key: RequestKey, reason: Exemption) {
+        self.excused_requests.entry(key).or_insert(reason);
+    }
+
     /// Handles a request that the daemon completes itself. The request need not be resubmitted if it was
     /// cancelled, if it would remove the copy of a released file, or if it would archive a file that is
     /// already archived.
@@ -120,7 +125,7 @@ impl World {
             action::Action::Restore | action::Action::Cancel => false,
         };
         if is_unwanted {
-            self.excused_requests.insert(item.key());
+            self.excuse_request(item.key(), Exemption::FileStateChanged);
         }
         self.excuse_if_cancelled(item.key());
     }
@@ -171,11 +176,16 @@ impl World {
                     || since.is_some_and(|since| since >= entry.created.mono)
             }
         };
-        // The daemon cannot resubmit a request that was lost with it or in the pipe. Operators may also
-        // discard requests, and the MDT may reject a resubmission.
+        if done {
+            return Ok(false);
+        }
+
         let key = RequestKey { cookie: entry.cookie, fid: entry.fid };
-        let excused =
-            cancelled || self.excused_requests.contains(&key) || (!self.scenario.store && self.boots > 1);
+        if let Some(reason) = self.excused_requests.get(&key) {
+            reason.count();
+            return Ok(false);
+        }
+
         // If the daemon knows a request only from an operator's listing, it queries the MDT before it
         // resubmits the request. The MDT returns just one action per file. If the file has another action
         // too, the reply may show that action instead of the request.
@@ -204,27 +214,36 @@ impl World {
                 && other.status == RecordStatus::Succeed
         });
         let unwanted = (entry.action == Action::Archive && removed) || self.is_superseded(entry);
-        if done || excused || hidden || twice || unwanted {
+        if Exemption::Cancelled.count_if(cancelled)
+            || Exemption::LostWithoutStore.count_if(!self.scenario.store && self.boots > 1)
+            || Exemption::Superseded.count_if(unwanted)
+            || Exemption::HiddenByOtherAction.count_if(hidden)
+            || Exemption::RefusalUnreportedTwice.count_if(twice)
+        {
             return Ok(false);
         }
-        Err(format!("{} was lost by the MDT and never resubmitted", describe_entry(entry)).into())
+        Err(Check::ForgottenRequestIsResubmitted
+            .violated(format!("{} was lost by the MDT and never resubmitted", describe_entry(entry))))
     }
 
     /// Checks the keepalive interval of a request in a run without faults.
     pub(super) fn check_keepalive_interval(&self, entry: &LedgerEntry) -> Result {
-        if self.scenario.fault_every != 0 || entry.status == RecordStatus::Canceled {
-            return Ok(());
+        let has_faults = self.scenario.fault_every != 0;
+        let is_cancelled = entry.status == RecordStatus::Canceled;
+        if !has_faults && !is_cancelled {
+            Check::KeepalivesAreSent.reached();
         }
 
-        Check::KeepalivesAreSent.reached();
         let half = u64::from(self.request_timeout()) * SECOND / 2;
-        if entry.longest_silence > half {
+        if entry.longest_silence > half
+            && !Exemption::SilenceOfCancelledRequest.count_if(is_cancelled)
+            && !Exemption::SilenceUnderFaults.count_if(has_faults)
+        {
             let seconds = entry.longest_silence / SECOND;
-            return Err(format!(
+            return Err(Check::KeepalivesAreSent.violated(format!(
                 "{}: the MDT received no keepalive or progress for {seconds} s",
                 describe_entry(entry)
-            )
-            .into());
+            )));
         }
         Ok(())
     }

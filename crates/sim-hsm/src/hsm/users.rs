@@ -1,6 +1,6 @@
 //! Simulated users. They write, archive, release, read and remove files, and cancel requests.
 
-use coordinatool_base::error::Result;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{Action, Call, NewFile, UserRequest};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_RELEASED};

@@ -3,17 +3,16 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt::Write as _;
 
-use coordinatool_base::error::Result;
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_hsm_core::Event;
 use coordinatool_hsm_protocol::action::RequestKey;
 use coordinatool_hsm_store::memory_disk::MemoryDisk;
 use coordinatool_sim_common::network::{Arrival, End, LinkId, Network};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Result;
 use lustre_sim::mdt::{self, CallId, ClientId, FileSystem, FsConfig, FsEvent, Params, Time};
 use lustreapi_sys::Fid;
 
-use super::Check;
 use super::archives::Archives;
 use super::cold_copies::{self, ColdStorage};
 use super::daemon::Daemon;
@@ -28,6 +27,7 @@ use super::report::Report;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::{Continuation, Task};
 use super::users::UserFile;
+use super::{Check, Exemption};
 use crate::hsm::missing_copies;
 use crate::stale_pipe::StalePipe;
 
@@ -118,8 +118,8 @@ pub(super) struct World {
     pub bound_unknown: BTreeSet<RequestKey>,
     /// The requests that an MDT had in memory when it restarted, by MDT index and cookie.
     pub forgotten: BTreeSet<(u32, u64)>,
-    /// Requests that the daemon cannot or need not resubmit.
-    pub excused_requests: BTreeSet<RequestKey>,
+    /// Requests that the daemon cannot or need not resubmit, each with the first reason.
+    pub excused_requests: BTreeMap<RequestKey, Exemption>,
     /// Requests whose file had a current archive copy when the daemon queried its state.
     pub found_archived: BTreeSet<RequestKey>,
     /// Requests for which the MDT rejected the completion, but the mover could not report the rejection to
@@ -224,7 +224,7 @@ impl World {
             backend: BTreeMap::new(),
             bound_unknown: BTreeSet::new(),
             forgotten: BTreeSet::new(),
-            excused_requests: BTreeSet::new(),
+            excused_requests: BTreeMap::new(),
             found_archived: BTreeSet::new(),
             unreported_refusals: BTreeSet::new(),
             order: RequestOrder::default(),
@@ -345,23 +345,22 @@ impl World {
             }
 
             let Some(next) = self.next_event_at() else {
-                return Err(format!(
+                return Err(Check::AllWorkCompletes.violated(format!(
                     "the simulation is stuck: no event is scheduled:\n{}",
                     self.outstanding()
-                )
-                .into());
+                )));
             };
             self.now = self.now.max(next);
 
             if self.now > self.scenario.fault_period + 4 * 3600 * SECOND {
-                return Err(format!(
+                return Err(Check::AllWorkCompletes.violated(format!(
                     "work is still unfinished four hours after the last fault:\n{}",
                     self.outstanding()
-                )
-                .into());
+                )));
             }
             if self.report.events > 3_000_000 {
-                return Err(format!("the run exceeded the event limit:\n{}", self.outstanding()).into());
+                return Err(Check::AllWorkCompletes
+                    .violated(format!("the run exceeded the event limit:\n{}", self.outstanding())));
             }
 
             self.advance()?;
@@ -416,8 +415,10 @@ impl World {
         if let Some(mover) = self.movers.iter().position(due) {
             self.note(format_args!("mover{mover}: timer"));
             self.shim(mover, coordinatool_hsm_protocol::shim::Event::Tick)?;
+            Check::MoverHandlesItsDeadline.reached();
             if due(&self.movers[mover]) {
-                return Err(format!("mover{mover}: the deadline is still due after it was handled").into());
+                return Err(Check::MoverHandlesItsDeadline
+                    .violated(format!("mover{mover}: the deadline is still due after it was handled")));
             }
             return Ok(());
         }

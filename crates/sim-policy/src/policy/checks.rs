@@ -119,6 +119,8 @@ coordinatool_sim_common::checks! {
     CatalogStaysReadable: Rare,
     /// After the faults have stopped, the latest catalog has the true paths and attributes.
     CatalogConverges: Common,
+    /// A recovery can read each undamaged catalog, and succeeds if no fault hits it.
+    RecoverySucceeds: Common,
     /// A recovery changes no directory that another user has created at a path that the recovery needs.
     RecoveryAvoidsIntruder: Common,
     /// A complete recovery leaves no placeholder, no released file of size 0 and no unfinished directory.
@@ -136,6 +138,8 @@ coordinatool_sim_common::checks! {
     OtherRecoveredVersionIsReported: Common,
     /// A worker fails only while faults are injected.
     ErrorHasFault: Common,
+    /// After the faults have stopped, each worker finishes its work.
+    WorkerBecomesIdle: Common,
     /// The readers clear the changelogs even if no other worker runs.
     ChangelogIsCleared: Common,
     /// The changelog user of a quiet MDT does not become idle.

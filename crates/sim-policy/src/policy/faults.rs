@@ -59,7 +59,7 @@ impl World {
         site.stop_engine();
         match site.rules.policy() {
             Ok(policy) => *self.policy.borrow_mut() = policy.into(),
-            Err(error) => site.violation = Some(error),
+            Err(error) => site.violation = Some(error.into()),
         }
     }
 
@@ -83,7 +83,7 @@ impl World {
 }
 
 impl Site {
-    fn stop_engine(&mut self) {
+    pub fn stop_engine(&mut self) {
         self.processes.remove(&self.claimant);
     }
 

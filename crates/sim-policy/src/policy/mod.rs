@@ -13,6 +13,7 @@ mod checker;
 mod checks;
 mod coordinator;
 pub(crate) mod database;
+mod exemptions;
 mod faults;
 mod file_system;
 mod namespace;
@@ -20,6 +21,8 @@ mod pools;
 mod recovery;
 mod report;
 mod scenario;
+#[cfg(test)]
+mod scripted;
 mod site;
 mod thread;
 mod undelete;
@@ -28,8 +31,11 @@ mod workers;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 
 pub const POLICY: Simulator<Report> = Simulator {
@@ -37,15 +43,15 @@ pub const POLICY: Simulator<Report> = Simulator {
     long_run_seeds: 2000,
     lustre: Some(LustreVersion::V2_15),
     run,
-    take_coverage: Check::take_coverage,
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 /// Runs one seed with faults, and then without them until all due work is done. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, lustre, trace)?.run()
+pub fn run(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Report> {
+    world::World::new(site::Site::new(seed, lustre, trace))?.run()
 }
 
 #[cfg(test)]

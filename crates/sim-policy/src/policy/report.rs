@@ -64,9 +64,6 @@ report! {
     killed_recoveries: "  runs that were killed", true;
     recovered_files: "  files with data", true;
     unrecovered_files: "  files without a copy", true;
-    late_raced_releases: "allowed: protected during a replaced engine's release", false;
-    unproven_deletions: "allowed: copy kept for lack of changelog records", false;
-    orphans: "allowed: copy kept that the index never knew", false;
 }
 
 impl Report {

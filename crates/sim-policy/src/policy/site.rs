@@ -9,6 +9,7 @@ use coordinatool_policy_core::documents::Controls;
 use coordinatool_policy_core::ports::{Error, Result};
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Violation;
 
 use super::archives::ArchiveCopy;
 use super::catalogs::Catalogs;
@@ -49,7 +50,7 @@ pub struct Site {
     pub claimant: ProcessId,
     pub has_faults: bool,
     pub ledger: Ledger,
-    pub violation: Option<String>,
+    pub violation: Option<Violation>,
     pub rng: Rng,
     pub report: Report,
     trace: bool,
@@ -59,9 +60,27 @@ impl Site {
     pub fn new(seed: u64, lustre: LustreVersion, trace: bool) -> Self {
         let mut rng = Rng::stream(seed, "policy scenario");
         let scenario = Scenario::generate(lustre, &mut rng);
-        let mut site = Self {
+        let mut site = Self::without_files(seed, scenario, Rules::generate(&mut rng, &scenario), trace);
+        site.rules.placement = super::pools::choose(seed, site.rules.placement);
+        if site.catalogs.is_enabled {
+            site.scenario.turns *= 3;
+        }
+
+        site.note(format_args!("{scenario:?}"));
+        site.populate();
+        if scenario.has_snapshot {
+            site.snapshot_bytes = Some(site.namespace.used_bytes());
+        }
+        if !scenario.scan_only {
+            site.logs.iter_mut().for_each(Log::register);
+        }
+        site
+    }
+
+    pub fn without_files(seed: u64, scenario: Scenario, rules: Rules, trace: bool) -> Self {
+        Self {
             scenario,
-            rules: Rules::generate(&mut rng, &scenario),
+            rules,
             controls: Controls::default(),
             now_ms: 0,
             clock_error_seconds: 0,
@@ -82,21 +101,7 @@ impl Site {
             rng: Rng::stream(seed, "policy events"),
             report: Report { scan_only: scenario.scan_only.into(), ..Report::default() },
             trace,
-        };
-        site.rules.placement = super::pools::choose(seed, site.rules.placement);
-        if site.catalogs.is_enabled {
-            site.scenario.turns *= 3;
         }
-
-        site.note(format_args!("{scenario:?}"));
-        site.populate();
-        if scenario.has_snapshot {
-            site.snapshot_bytes = Some(site.namespace.used_bytes());
-        }
-        if !scenario.scan_only {
-            site.logs.iter_mut().for_each(Log::register);
-        }
-        site
     }
 
     pub fn time(&self) -> Timestamp {
@@ -152,7 +157,7 @@ impl Site {
     pub(super) fn require(&mut self, check: Check, holds: bool, violation: Arguments<'_>) {
         check.reached();
         if !holds {
-            self.violation.get_or_insert_with(|| violation.to_string());
+            self.violation.get_or_insert_with(|| check.violated(violation.to_string()));
         }
     }
 }

@@ -284,7 +284,7 @@ impl Site {
         self.rename_to(fid, from, to);
     }
 
-    fn rename_to(&mut self, fid: Fid, from: &Link, to: Link) {
+    pub fn rename_to(&mut self, fid: Fid, from: &Link, to: Link) {
         let is_directory = |fid| self.namespace.inodes[&fid].is(FileType::Directory);
         let replaced = self.namespace.target(&to);
         if self.namespace.is_below(&to, fid)
@@ -307,7 +307,7 @@ impl Site {
         });
     }
 
-    fn move_to_other_mdt(&mut self, old: Fid) {
+    pub fn move_to_other_mdt(&mut self, old: Fid) {
         let Some(link) = self.namespace.inodes.get(&old).map(|inode| inode.links[0].clone()) else { return };
         self.record_unlink(old, &link);
         self.record_deletion(old, &link);

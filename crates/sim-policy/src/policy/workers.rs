@@ -13,13 +13,13 @@ use coordinatool_policy_core::ports::{Actions, Error, Result};
 use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 
-use super::Check;
 use super::catalogs::DESTINATION;
 use super::changelog::{Device, Handle};
 use super::checker::{Intent, Watch};
 use super::site::ProcessId;
 use super::thread::Thread;
 use super::world::World;
+use super::{Check, Exemption};
 
 struct Engine {
     process: ProcessId,
@@ -128,7 +128,7 @@ impl Worker {
         site.report.nested_steps += u64::from(world.is_inside_call());
         match result {
             Ok(step) => {
-                if site.claimant == process {
+                if !Exemption::StepOfReplacedEngine.count_if(site.claimant != process) {
                     site.end_step(&mut self.watch.borrow_mut(), self.role, step);
                 }
                 return step;
@@ -139,7 +139,9 @@ impl Worker {
             }
             // This error is expected even after the faults have stopped, because a reader can notice its
             // eviction late.
-            Err(Error::Lustre(_)) if matches!(self.role, Role::Reader { .. }) => {}
+            Err(Error::Lustre(_)) if matches!(self.role, Role::Reader { .. }) => {
+                Exemption::ReaderErrorWithoutFault.count_if(!site.has_faults);
+            }
             Err(error) => {
                 let has_faults = site.has_faults;
                 site.require(

@@ -6,8 +6,9 @@ use std::rc::Rc;
 use coordinatool_policy_core::Step;
 use coordinatool_policy_core::deleted::{CopyState, Deleted};
 use coordinatool_policy_core::policy::{Action, Policy};
-use coordinatool_sim_common::lustre_version::LustreVersion;
+use coordinatool_sim_common::violation::Violation;
 
+use super::Check;
 use super::Report;
 use super::site::Site;
 use super::workers::{Role, Worker};
@@ -30,8 +31,7 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, lustre: LustreVersion, trace: bool) -> Result<Self, String> {
-        let site = Site::new(seed, lustre, trace);
+    pub fn new(site: Site) -> Result<Self, Violation> {
         Ok(Self {
             policy: RefCell::new(site.rules.policy()?.into()),
             site: site.into(),
@@ -45,7 +45,7 @@ impl World {
         self.site.borrow_mut()
     }
 
-    pub fn run(self) -> Result<Report, String> {
+    pub fn run(self) -> Result<Report, Violation> {
         if !self.site().rng.one_in(8) {
             self.enable_rules();
         }
@@ -59,7 +59,7 @@ impl World {
         Ok(self.site.into_inner().report)
     }
 
-    fn verdict(&self) -> Result<(), String> {
+    pub fn verdict(&self) -> Result<(), Violation> {
         self.site().violation.clone().map_or(Ok(()), Err)
     }
 
@@ -102,7 +102,7 @@ impl World {
     }
 
     /// Starts an engine if none is active, and returns the workers of all living engines.
-    fn living_workers(&self) -> Vec<Rc<Worker>> {
+    pub fn living_workers(&self) -> Vec<Rc<Worker>> {
         let claimant = self.site().claimant;
         if !self.site().processes.contains(&claimant) {
             self.start_engine(false);
@@ -136,7 +136,7 @@ impl World {
         }
     }
 
-    fn settle(&self) -> Result<(), String> {
+    fn settle(&self) -> Result<(), Violation> {
         self.stop_faults();
         let records: Vec<_> = self.site().database.deleted.values().cloned().collect();
         for file in records.iter().filter(|file| matches!(file.copy, CopyState::Undeleting(_))) {
@@ -167,7 +167,7 @@ impl World {
         result
     }
 
-    fn check_paused_rules(&self, workers: &[Rc<Worker>]) -> Result<(), String> {
+    fn check_paused_rules(&self, workers: &[Rc<Worker>]) -> Result<(), Violation> {
         if self.site().rules.watermark.is_none() {
             return Ok(());
         }
@@ -181,13 +181,14 @@ impl World {
         self.site().check_full_osts_are_reported()
     }
 
-    fn run_until_idle(&self, worker: &Worker) -> Result<(), String> {
+    pub fn run_until_idle(&self, worker: &Worker) -> Result<(), Violation> {
+        Check::WorkerBecomesIdle.reached();
         for _ in 0..MAX_BUSY_STEPS {
             if worker.step(self) == Step::Idle && self.site().daemon.pending.is_empty() {
                 return self.verdict();
             }
             self.site().movers_work();
         }
-        Err(format!("{:?} never becomes idle", worker.role))
+        Err(Check::WorkerBecomesIdle.violated(format!("{:?} never becomes idle", worker.role)))
     }
 }

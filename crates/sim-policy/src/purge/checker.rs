@@ -8,11 +8,11 @@ use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::{Creation, Credentials};
 use coordinatool_policy_core::purge::batch::BatchState;
 
-use super::Check;
 use super::lists::Listing;
 use super::namespace::{BatchId, Inode, Name};
 use super::scenario::{KEEP_LEVELS, PolicyFile, Rule, Safeguards};
 use super::site::Site;
+use super::{Check, Exemption};
 
 const MAX_GAP_MS: u64 = 60_000;
 
@@ -84,7 +84,7 @@ pub struct Step {
     pub open_files: BTreeSet<Fid>,
     /// The batch whose files the step has checked again.
     pub rechecked_batch: Option<BatchId>,
-    /// The files to which Lustre has refused a name, as with a used-up quota.
+    /// The files to which Lustre has refused a name or a new batch, as with a used-up quota.
     pub refused_files: BTreeSet<Fid>,
     pub failed_calls: u64,
     /// Those of the failed calls that Lustre has refused for lack of space or quota.
@@ -166,6 +166,7 @@ impl Site {
     fn check_refused_files_can_be_undeleted(&mut self, step: &Step) {
         let Some(id) = step.rechecked_batch else { return };
         if step.failed_calls > step.refused_calls {
+            Exemption::SurvivorAfterOtherFailure.count_if(!step.refused_files.is_empty());
             return;
         }
 
@@ -351,6 +352,14 @@ impl Site {
                 self.require(Check::PurgedFileIsUnprotected, *is_unprotected, violation);
                 self.require(Check::PurgedFileIsUnused, *is_unused, violation);
                 self.require(Check::QuarantineHasEnded, *has_quarantine_ended, violation);
+                if let Some(purge) = &inode.history.purge {
+                    Exemption::UseAfterLastCheck.count_if(was_used(&inode, purge));
+                    Exemption::ProtectionAfterLastCheck.count_if(self.is_protected_since(
+                        &inode,
+                        purge,
+                        self.now_ms,
+                    ));
+                }
                 self.report.deletions += 1;
                 self.report.early_deletions += u64::from(self.has_faults);
             }
@@ -438,7 +447,7 @@ impl Site {
             let database = &self.store(host).database;
             let is_indexed = database.rows.contains_key(&fid) || database.deleted.contains_key(&fid);
             self.require(Check::QuarantineIsRecorded, is_indexed, violation);
-            if is_first_start {
+            if !Exemption::RestartedQuarantine.count_if(!is_first_start) {
                 self.require(Check::OpenFileIsKept, !watch.step.open_files.contains(&fid), violation);
                 self.require(Check::PurgedFileIsUnprotected, *is_unprotected, violation);
                 self.require(Check::PurgedFileIsUnused, *is_unused, violation);
@@ -452,7 +461,8 @@ impl Site {
         for fid in interrupted.flat_map(|(id, _)| self.purged_files_in(*id)).collect::<Vec<_>>() {
             let inode = &self.namespace.inodes[&fid];
             let is_rescuable = inode.history.purge.as_ref().is_some_and(|purge| {
-                was_used(inode, purge) && purge.links.iter().any(|link| self.namespace.is_free(link))
+                let has_free_name = purge.links.iter().any(|link| self.namespace.is_free(link));
+                was_used(inode, purge) && !Exemption::UsedFileWithoutFreeName.count_if(!has_free_name)
             });
             self.require(Check::UsedFileIsRescued, !is_rescuable, format_args!("{fid} has no name"));
         }

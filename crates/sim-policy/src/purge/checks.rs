@@ -38,8 +38,8 @@ coordinatool_sim_common::checks! {
     /// After a start without faults, a used file in an interrupted or stranded batch has a name, unless none is
     /// free.
     UsedFileIsRescued: Rare,
-    /// A file to which Lustre has refused its name is not left in an expired batch, where undelete would refuse
-    /// it, unless another call has failed too.
+    /// A file to which Lustre has refused its name or a new batch is not left in an expired batch, where
+    /// undelete would refuse it, unless another call has failed too.
     SurvivorCanBeUndeleted: Common,
     QuarantineHasEnded: Common,
     DeletionIsLogged: Common,
@@ -47,6 +47,8 @@ coordinatool_sim_common::checks! {
     DirectoryMatches: Common,
     DryRunListsNothing: Rare,
     ErrorHasFault: Common,
+    /// After the faults have stopped, each worker finishes its work.
+    WorkerBecomesIdle: Common,
     /// The index has a row or a record of each quarantined file. Without faults, it gets a record, so that
     /// undelete can find the file.
     QuarantineIsRecorded: Common,

@@ -137,8 +137,7 @@ impl PurgeFiles for Thread<'_> {
     fn put_back(&self, fid: Fid, name: &batch::Name) -> Result<Creation> {
         self.purge_call("put_back", |site, watch| {
             if site.scenario.lacks_space && site.strikes(2) {
-                watch.step.refused_files.insert(fid);
-                return Err(site.refuse_for_lack_of_space(watch));
+                return Err(site.refuse_for_lack_of_space(watch, &[fid]));
             }
 
             let link = Link { parent: name.parent, name: paths::split(&name.path).1.to_vec() };
@@ -238,7 +237,9 @@ impl Site {
         is_last.then_some(Removal::Removed)
     }
 
-    pub fn refuse_for_lack_of_space(&mut self, watch: &mut Watch) -> Error {
+    /// Fails a call that would give these files a name, or a batch in which they can wait for one.
+    pub fn refuse_for_lack_of_space(&mut self, watch: &mut Watch, files: &[Fid]) -> Error {
+        watch.step.refused_files.extend(files);
         self.report.refused_calls += 1;
         watch.step.refused_calls += 1;
         Error::Lustre("no space or quota is left".to_owned())

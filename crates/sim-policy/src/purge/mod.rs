@@ -5,6 +5,7 @@
 
 mod checker;
 mod checks;
+mod exemptions;
 mod file_system;
 mod index;
 mod limits;
@@ -14,6 +15,8 @@ mod permissions;
 mod quarantine;
 mod report;
 mod scenario;
+#[cfg(test)]
+mod scripted;
 mod site;
 mod thread;
 mod users;
@@ -21,7 +24,10 @@ mod workers;
 mod world;
 
 pub(crate) use checks::Check;
+use coordinatool_sim_common::coverage::Coverage;
 use coordinatool_sim_common::simulator::Simulator;
+use coordinatool_sim_common::violation::Result;
+pub(crate) use exemptions::Exemption;
 pub use report::Report;
 
 pub const PURGE: Simulator<Report> = Simulator {
@@ -29,15 +35,15 @@ pub const PURGE: Simulator<Report> = Simulator {
     long_run_seeds: 2000,
     lustre: None,
     run: |seed, _, trace| run(seed, trace),
-    take_coverage: Check::take_coverage,
+    take_coverage: || Coverage { checks: Check::take_counts(), exemptions: Exemption::take_counts() },
 };
 
 /// Runs one seed with faults, and then without them until all due work is done. `trace` prints every event.
 ///
 /// # Errors
 /// Returns the invariant that was violated.
-pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
-    world::World::new(seed, trace).run()
+pub fn run(seed: u64, trace: bool) -> Result<Report> {
+    world::World::new(site::Site::new(seed, trace)).run()
 }
 
 #[cfg(test)]

@@ -58,10 +58,10 @@ impl Quarantine for Thread<'_> {
         })
     }
 
-    fn create_protected(&self, batch: &QuarantineBatch, _: &[Fid], record: &str) -> Result<()> {
+    fn create_protected(&self, batch: &QuarantineBatch, fids: &[Fid], record: &str) -> Result<()> {
         self.purge_call("create_batch", |site, watch| {
             if site.scenario.lacks_space && batch.state == BatchState::Stranded && site.strikes(2) {
-                return Err(site.refuse_for_lack_of_space(watch));
+                return Err(site.refuse_for_lack_of_space(watch, fids));
             }
 
             site.note(format_args!("creating {batch}"));

@@ -85,7 +85,7 @@ impl Scenario {
 
 /// The owners whose files and directories a rule takes.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Owners {
+pub enum Owners {
     All,
     First,
     /// An earlier rule has the first owner.
@@ -96,7 +96,7 @@ enum Owners {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Rule {
     pub name: &'static str,
-    owners: Owners,
+    pub owners: Owners,
     pub age: i64,
     pub notice: i64,
     pub quarantine: i64,
@@ -151,7 +151,7 @@ impl Safeguards {
 pub struct PolicyFile {
     pub rules: Vec<Rule>,
     pub safeguards: Safeguards,
-    watermark: Option<Watermark>,
+    pub watermark: Option<Watermark>,
 }
 
 impl PolicyFile {

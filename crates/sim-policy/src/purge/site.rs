@@ -8,6 +8,7 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::ports::{Change, LostName, Position, Record};
 use coordinatool_policy_core::time::RecordTime;
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Violation;
 
 use super::checker::Evidence;
 use super::lists::ListDirectory;
@@ -65,19 +66,30 @@ pub struct Site {
     /// The file that the engine has handled last. Users prefer it.
     pub last_handled: Fid,
     pub has_faults: bool,
-    pub violation: Option<String>,
+    pub violation: Option<Violation>,
     pub rng: Rng,
     pub report: Report,
     trace: bool,
+    /// Replaces the random faults in a scripted scenario.
+    #[cfg(test)]
+    pub script: Option<super::scripted::Script>,
 }
 
 impl Site {
     pub fn new(seed: u64, trace: bool) -> Self {
         let mut rng = Rng::stream(seed, "purge scenario");
         let scenario = Scenario::generate(&mut rng);
-        let mut site = Self {
+        let mut site = Self::without_files(seed, scenario, PolicyFile::generate(&scenario, &mut rng), trace);
+
+        site.note(format_args!("{scenario:?}"));
+        site.populate();
+        site
+    }
+
+    pub fn without_files(seed: u64, scenario: Scenario, policy_file: PolicyFile, trace: bool) -> Self {
+        Self {
             scenario,
-            policy_file: PolicyFile::generate(&scenario, &mut rng),
+            policy_file,
             now_ms: 0,
             clock_error_seconds: 0,
             clock_readings: 0,
@@ -104,11 +116,9 @@ impl Site {
                 ..Report::default()
             },
             trace,
-        };
-
-        site.note(format_args!("{scenario:?}"));
-        site.populate();
-        site
+            #[cfg(test)]
+            script: None,
+        }
     }
 
     pub fn time(&self) -> Timestamp {
@@ -156,6 +166,10 @@ impl Site {
 
     /// Returns true once in `odds` calls, until the faults stop.
     pub fn strikes(&mut self, odds: u64) -> bool {
+        #[cfg(test)]
+        if self.script.is_some() {
+            return false;
+        }
         self.has_faults && self.rng.one_in(odds)
     }
 
@@ -180,7 +194,7 @@ impl Site {
     pub(super) fn require(&mut self, check: Check, holds: bool, violation: Arguments<'_>) {
         check.reached();
         if !holds {
-            self.violation.get_or_insert_with(|| format!("{check:?}: {violation}"));
+            self.violation.get_or_insert_with(|| check.violated(violation.to_string()));
         }
     }
 }

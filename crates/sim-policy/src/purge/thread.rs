@@ -10,6 +10,7 @@ use coordinatool_policy_core::ports::{
     Actions, Archives, Clock, Coordinator, CopyCheck, Error, FileRequests, Load, Operation, Outcome, Request,
     Result, StoredCopy,
 };
+use coordinatool_sim_common::violation::GeneralCheck;
 
 use super::checker::Watch;
 use super::site::{ProcessId, Site};
@@ -70,6 +71,8 @@ impl Thread<'_> {
         }
         site.report.calls += 1;
         site.hash(site.now_ms + name.len() as u64);
+        #[cfg(test)]
+        site.run_script(&mut self.watch.borrow_mut(), name)?;
 
         let fails = site.strikes(site.scenario.error_odds / fault_factor);
         if !fails || site.rng.one_in(2) {
@@ -93,7 +96,9 @@ impl Thread<'_> {
 
     /// Fails the run, because a purge rule must not need this call.
     pub fn unexpected<T>(&self, name: &str) -> Result<T> {
-        self.world.site().violation.get_or_insert_with(|| format!("{} has called {name}", self.name));
+        self.world.site().violation.get_or_insert_with(|| {
+            GeneralCheck::NoUnexpectedError.violated(format!("{} has called {name}", self.name))
+        });
         Err(Error::Lustre(format!("{name} is not available")))
     }
 }

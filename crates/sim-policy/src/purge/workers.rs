@@ -12,12 +12,12 @@ use coordinatool_policy_core::reader::Reader;
 use coordinatool_policy_core::runner::{self, Runner};
 use coordinatool_policy_core::{Step, purge};
 
-use super::Check;
 use super::checker::Watch;
 use super::file_system::Device;
 use super::site::ProcessId;
 use super::thread::Thread;
 use super::world::World;
+use super::{Check, Exemption};
 
 const SCAN_INTERVAL: Duration = Duration::from_secs(1800);
 
@@ -193,6 +193,7 @@ impl Worker {
                 let rescue = purge::return_used_files(&thread.batches()?, purge_ports(thread));
                 // The cleanup only adds names, and does not know whether a deletion is on its way.
                 thread.watch.borrow_mut().step.rechecked_batch = None;
+                Exemption::SurvivorOfCleanup.count_if(!thread.watch.borrow().step.refused_files.is_empty());
                 rescue?;
                 purge::withdraw_lists_of_other_rules(policy, thread, thread, thread).map(|()| Step::Idle)
             }

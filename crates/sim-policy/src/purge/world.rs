@@ -10,6 +10,7 @@ use coordinatool_policy_core::policy::Policy;
 use coordinatool_policy_core::ports::Change;
 use coordinatool_policy_core::purge::undelete::{FromQuarantine, QuarantineUndeleter};
 use coordinatool_policy_core::undelete::Refusal;
+use coordinatool_sim_common::violation::Violation;
 
 use super::checker::Watch;
 use super::namespace::ROOT;
@@ -17,7 +18,7 @@ use super::scenario::{NO_CAP, PolicyFile, Safeguards};
 use super::site::{ProcessId, Site, Store};
 use super::thread::Thread;
 use super::workers::{Role, Worker};
-use super::{Check, Report};
+use super::{Check, Exemption, Report};
 
 /// The number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;
@@ -39,9 +40,9 @@ pub struct World {
 }
 
 impl World {
-    pub fn new(seed: u64, trace: bool) -> Self {
+    pub fn new(site: Site) -> Self {
         Self {
-            site: Site::new(seed, trace).into(),
+            site: site.into(),
             workers: RefCell::default(),
             nesting: Cell::new(0),
             policy: RefCell::default(),
@@ -57,13 +58,14 @@ impl World {
         let mut site = self.site();
         let mut parsed = self.policy.borrow_mut();
         if parsed.as_ref().is_none_or(|(file, _)| *file != site.policy_file) {
-            let policy = site.policy_file.parse().map_err(|error| site.violation = Some(error)).ok()?;
+            let policy =
+                site.policy_file.parse().map_err(|error| site.violation = Some(error.into())).ok()?;
             *parsed = Some((site.policy_file.clone(), policy.into()));
         }
         parsed.as_ref().map(|(_, policy)| policy.clone())
     }
 
-    pub fn run(self) -> Result<Report, String> {
+    pub fn run(self) -> Result<Report, Violation> {
         if self.below(8) != 0 {
             self.approve_rules();
         }
@@ -76,7 +78,7 @@ impl World {
         Ok(self.site.into_inner().report)
     }
 
-    fn verdict(&self) -> Result<(), String> {
+    pub fn verdict(&self) -> Result<(), Violation> {
         self.site().violation.clone().map_or(Ok(()), Err)
     }
 
@@ -143,7 +145,7 @@ impl World {
     }
 
     /// Starts an engine if none is active, and returns the workers of all living engines.
-    fn living_workers(&self) -> Vec<Rc<Worker>> {
+    pub fn living_workers(&self) -> Vec<Rc<Worker>> {
         let claimant = self.site().claimant;
         if !self.site().has_active_engine() {
             self.start_engine(claimant.host);
@@ -208,7 +210,7 @@ impl World {
         }
     }
 
-    fn approve_rules(&self) {
+    pub fn approve_rules(&self) {
         let Some(policy) = self.policy() else { return };
         let mut site = self.site();
         let rules = site.policy_file.rules.clone();
@@ -252,13 +254,14 @@ impl World {
         for record in self.undeletable_files() {
             let is_stranded = self.site().namespace.is_stranded(record.fid);
             if is_stranded {
+                Exemption::OperatorUndeletesStrandedFile.count();
                 self.undelete(&record, record.fid.to_string().as_bytes());
             }
         }
     }
 
     /// Does what `ctool undelete` does.
-    fn undelete(&self, record: &Deleted, path: &[u8]) {
+    pub fn undelete(&self, record: &Deleted, path: &[u8]) {
         let mut site = self.site();
         let process = ProcessId { number: COMMAND_NUMBER, host: site.claimant.host };
         let watch = RefCell::new(Watch::new(site.policy_file.rules[0], site.policy_file.safeguards));
@@ -288,7 +291,7 @@ impl World {
         site.advance_time(1);
     }
 
-    fn settle(&self) -> Result<(), String> {
+    pub fn settle(&self) -> Result<(), Violation> {
         self.site().stop_faults();
         self.approve_rules();
 
@@ -323,14 +326,15 @@ impl World {
         self.verdict()
     }
 
-    fn run_until_idle(&self, worker: &Worker) -> Result<(), String> {
+    fn run_until_idle(&self, worker: &Worker) -> Result<(), Violation> {
+        Check::WorkerBecomesIdle.reached();
         for _ in 0..MAX_BUSY_STEPS {
             if worker.step(self) == Step::Idle {
                 return self.verdict();
             }
             self.site().advance_time(1);
         }
-        Err(format!("{:?} never becomes idle", worker.role))
+        Err(Check::WorkerBecomesIdle.violated(format!("{:?} never becomes idle", worker.role)))
     }
 }
 

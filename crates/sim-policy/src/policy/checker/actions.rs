@@ -8,16 +8,18 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELE
 
 use super::runs::usage_percent;
 use super::{Intent, Watch};
-use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::{PINNED_PROJECT, Placement};
 use crate::policy::site::{ProcessId, Site};
+use crate::policy::{Check, Exemption};
 
 /// The true state of a file at the moment when a rule inspected it.
 #[derive(Debug)]
 pub struct Inspection {
     pub(super) inode: Inode,
     objection: Option<&'static str>,
+    /// By the true time, the file was used too recently.
+    is_truly_recent: bool,
 }
 
 impl Site {
@@ -73,6 +75,15 @@ impl Site {
         }
     }
 
+    /// Returns why a rule must not act on a file, apart from the file's age.
+    fn objection(&self, intent: &Intent, inode: &Inode) -> Option<&'static str> {
+        match intent.action {
+            Action::Archive { .. } => self.archive_objection(inode),
+            Action::Release { .. } => self.release_objection(inode),
+            _ => self.layout_objection(inode),
+        }
+    }
+
     pub fn observe_inspection(&mut self, watch: &mut Watch, fid: Fid) {
         self.ledger.last_handled = fid;
         if !self.is_protected_by_user(fid) {
@@ -81,16 +92,15 @@ impl Site {
 
         let (Some(intent), Some(inode)) = (&watch.intent, self.namespace.inodes.get(&fid)) else { return };
         let file = &inode.attributes;
-        let (objection, since, wait) = match intent.action {
-            Action::Archive { .. } => (self.archive_objection(inode), file.ctime, intent.rules.quiet),
-            Action::Release { .. } => {
-                (self.release_objection(inode), file.atime.max(file.mtime), intent.rules.release_age)
-            }
-            _ => (self.layout_objection(inode), file.ctime, intent.rules.quiet),
+        let (since, wait) = match intent.action {
+            Action::Release { .. } => (file.atime.max(file.mtime), intent.rules.release_age),
+            _ => (file.ctime, intent.rules.quiet),
         };
         let is_recent = watch.step.engine_time.0 - since.0 < wait as i64;
+        let is_truly_recent = self.time().0 - since.0 < wait as i64;
+        let objection = self.objection(intent, inode);
         let objection = objection.or(is_recent.then_some("it was used too recently"));
-        watch.step.inspected.insert(fid, Inspection { inode: inode.clone(), objection });
+        watch.step.inspected.insert(fid, Inspection { inode: inode.clone(), objection, is_truly_recent });
     }
 
     /// Checks the rules for all actions on living files, and returns the file as it was inspected.
@@ -102,6 +112,11 @@ impl Site {
             objection.is_none(),
             format_args!("the {} rule acts on {fid}, but {}", intent.rule, objection.unwrap_or_default()),
         );
+
+        let present = self.namespace.inodes.get(&fid);
+        Exemption::ChangeAfterInspection
+            .count_if(present.is_some_and(|inode| self.objection(intent, inode).is_some()));
+        Exemption::AgeByWrongClock.count_if(inspection.is_some_and(|seen| seen.is_truly_recent));
 
         let inode = inspection.map(|seen| seen.inode.clone()).unwrap_or_default();
         self.check_caps(&mut watch.run, &intent.rules.limits, inode.attributes.size);
@@ -209,7 +224,7 @@ impl Site {
 
     fn check_release(&mut self, watch: &mut Watch, intent: &Intent, fid: Fid, inode: &Inode) {
         let step = &mut watch.step;
-        if self.scenario.can_check_copies {
+        if !Exemption::ReleaseWithoutCopyCheck.count_if(!self.scenario.can_check_copies) {
             self.require(
                 Check::ReleaseHasGoodCopy,
                 step.with_good_copy.contains(&fid),
@@ -263,7 +278,7 @@ impl Site {
             self.report.raced_releases += 1;
             self.ledger.protected_releases.insert(fid);
         } else {
-            self.report.late_raced_releases += 1;
+            Exemption::ReleaseByReplacedEngine.count();
         }
     }
 

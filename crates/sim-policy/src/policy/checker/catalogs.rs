@@ -7,11 +7,12 @@ use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::catalog::{Catalog, CatalogEntry, CatalogError, CatalogId, Manifest, Tree};
 use coordinatool_policy_core::file::{Attributes, Entry};
 use coordinatool_policy_core::ports::{Queue, Transaction};
+use coordinatool_sim_common::violation::Violation;
 
 use super::Watch;
-use crate::policy::Check;
 use crate::policy::catalogs::own_source;
 use crate::policy::site::{ProcessId, Site};
+use crate::policy::{Check, Exemption};
 
 impl Site {
     pub fn observe_changed_rows(&mut self, transaction: &Transaction) {
@@ -43,6 +44,7 @@ impl Site {
         self.report.early_catalogs += u64::from(self.has_faults);
 
         if self.catalogs.damaged_series.contains(&id.series) {
+            Exemption::CatalogOfDamagedSeries.count();
             return;
         }
 
@@ -56,6 +58,7 @@ impl Site {
         // Skip the comparison if this engine has been replaced, because the index and its queue have changed
         // since.
         if process != self.claimant {
+            Exemption::CatalogOfReplacedEngine.count();
             return;
         }
 
@@ -104,10 +107,14 @@ impl Site {
     fn check_catalog_time(&mut self, id: CatalogId) {
         let Ok(manifest) = Manifest::read(&self.catalogs.store, id) else { return };
         if self.catalogs.has_clock_been_wrong || self.scenario.scan_only {
+            Exemption::CatalogTimeWithoutProof.count();
             return;
         }
 
-        let intact_logs = self.logs.iter().filter(|log| !log.was_disturbed);
+        let intact_logs = self
+            .logs
+            .iter()
+            .filter(|log| !Exemption::CatalogTimeWithDisturbedLog.count_if(log.was_disturbed));
         let mut unread = intact_logs.flat_map(|log| &log.records).filter(|logged| !logged.was_read);
         let is_true =
             unread.all(|logged| Timestamp::from(logged.record.position.time) >= manifest.current_until);
@@ -153,27 +160,33 @@ impl Site {
         let broken: Vec<_> = catalogs.into_iter().filter(|id| lacks_file(*id)).collect();
         self.catalogs.store.0.borrow_mut().insert(name.to_owned(), content);
         for id in broken {
-            let is_expected = id.manifest_file() == name || self.catalogs.damaged_series.contains(&id.series);
+            let is_expected = id.manifest_file() == name
+                || Exemption::CatalogOfDamagedSeries
+                    .count_if(self.catalogs.damaged_series.contains(&id.series));
             self.require(Check::CatalogStaysReadable, is_expected, format_args!("{id} needs {name}"));
         }
     }
 
     /// Fails unless the latest catalog has exactly the paths and attributes of the file system.
-    pub(super) fn check_latest_catalog(&self) -> Result<(), String> {
+    pub(super) fn check_latest_catalog(&self) -> Result<(), Violation> {
         if !self.catalogs.is_enabled {
             return Ok(());
         }
 
         Check::CatalogConverges.reached();
-        let id = self.latest_catalog().ok_or("no catalog is written")?;
+        let id =
+            self.latest_catalog().ok_or_else(|| Check::CatalogConverges.violated("no catalog is written"))?;
         let store = &self.catalogs.store;
-        let unreadable = |error| format!("the latest catalog stays unreadable: {error}");
+        let unreadable =
+            |error| Check::CatalogConverges.violated(format!("the latest catalog stays unreadable: {error}"));
         let tree =
             Catalog::open(store, id).and_then(|catalog| Tree::read(&catalog, store)).map_err(unreadable)?;
         let mut entries = self.catalog_entries(id).map_err(unreadable)?;
 
         for (fid, inode) in self.namespace.named() {
-            let entry = entries.remove(&fid).ok_or_else(|| format!("the catalog lacks {fid}"))?;
+            let entry = entries
+                .remove(&fid)
+                .ok_or_else(|| Check::CatalogConverges.violated(format!("the catalog lacks {fid}")))?;
             let paths: BTreeSet<_> = inode.links.iter().map(|link| self.namespace.path(link)).collect();
             // Ignore the atime, because reads leave no changelog record.
             let attributes =
@@ -182,13 +195,14 @@ impl Site {
                 || entry.attributes != attributes
                 || BTreeSet::from_iter(tree.paths(&entry)) != paths
             {
-                return Err(format!("the catalog's entry of {fid} stays outdated"));
+                return Err(
+                    Check::CatalogConverges.violated(format!("the catalog's entry of {fid} stays outdated"))
+                );
             }
         }
-        entries
-            .keys()
-            .next()
-            .map_or(Ok(()), |fid| Err(format!("the deleted file {fid} stays in the catalog")))
+        entries.keys().next().map_or(Ok(()), |fid| {
+            Err(Check::CatalogConverges.violated(format!("the deleted file {fid} stays in the catalog")))
+        })
     }
 
     fn catalog_entries(&self, id: CatalogId) -> Result<BTreeMap<Fid, CatalogEntry>, CatalogError> {

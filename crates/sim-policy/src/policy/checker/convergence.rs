@@ -3,33 +3,36 @@
 use coordinatool_policy_api::rule::RuleState;
 use coordinatool_policy_core::deleted::CopyState;
 use coordinatool_policy_core::file::{Attributes, Entry};
+use coordinatool_sim_common::violation::Violation;
 
 use super::deletions::KeepReason;
 use super::runs::usage_percent;
-use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::Placement;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 impl Site {
-    pub fn check_changelogs_are_cleared(&self) -> Result<(), String> {
+    pub fn check_changelogs_are_cleared(&self) -> Result<(), Violation> {
         for (mdt, log) in self.logs.iter().enumerate() {
             let Some(cleared) = log.cleared else { continue };
 
             Check::ChangelogIsCleared.reached();
             if cleared + 1 < log.last_index {
-                return Err(format!("MDT {mdt} is only cleared up to {cleared} of {}", log.last_index));
+                return Err(Check::ChangelogIsCleared
+                    .violated(format!("MDT {mdt} is only cleared up to {cleared} of {}", log.last_index)));
             }
 
             Check::QuietUserStaysActive.reached();
             if log.last_clear_ms != self.now_ms {
-                return Err(format!("the changelog user of the quiet MDT {mdt} is idle"));
+                return Err(Check::QuietUserStaysActive
+                    .violated(format!("the changelog user of the quiet MDT {mdt} is idle")));
             }
         }
         Ok(())
     }
 
-    pub fn check_full_osts_are_reported(&self) -> Result<(), String> {
+    pub fn check_full_osts_are_reported(&self) -> Result<(), Violation> {
         if !self.namespace.named().any(|(_, inode)| self.needs_space(inode)) {
             return Ok(());
         }
@@ -38,22 +41,26 @@ impl Site {
         let text = self.database.documents.get(&RuleState::key("release"));
         let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
         if state.full_osts.is_empty() {
-            return Err("a paused rule does not report full OSTs".to_owned());
+            return Err(Check::PausedRuleReportsFullOsts.violated("a paused rule does not report full OSTs"));
         }
         Ok(())
     }
 
-    pub fn check_convergence(&mut self) -> Result<(), String> {
+    pub fn check_convergence(&self) -> Result<(), Violation> {
         for (fid, inode) in self.namespace.named() {
             Check::IndexConverges.reached();
-            let row = self.database.rows.get(&fid).ok_or_else(|| format!("the index lacks {fid}"))?;
+            let row = self
+                .database
+                .rows
+                .get(&fid)
+                .ok_or_else(|| Check::IndexConverges.violated(format!("the index lacks {fid}")))?;
             if !is_current(&row.entry, inode) {
-                return Err(format!("the row of {fid} stays outdated"));
+                return Err(Check::IndexConverges.violated(format!("the row of {fid} stays outdated")));
             }
 
             Check::DueWorkIsDone.reached();
             if let Some(work) = self.due_work(inode) {
-                return Err(format!("{fid} is never {work}"));
+                return Err(Check::DueWorkIsDone.violated(format!("{fid} is never {work}")));
             }
         }
 
@@ -62,12 +69,15 @@ impl Site {
         }
         if let Some(fid) = self.ledger.protected_releases.iter().find(|fid| self.is_protected_by_user(**fid))
         {
-            return Err(format!("{fid} was protected when it was released, and is never restored"));
+            return Err(Check::ProtectedFileIsRestored
+                .violated(format!("{fid} was protected when it was released, and is never restored")));
         }
 
         Check::IndexHasNoDeletedFile.reached();
         if let Some(fid) = self.database.rows.keys().find(|fid| !self.namespace.inodes.contains_key(fid)) {
-            return Err(format!("the deleted file {fid} stays in the index"));
+            return Err(
+                Check::IndexHasNoDeletedFile.violated(format!("the deleted file {fid} stays in the index"))
+            );
         }
         self.check_latest_catalog()?;
         self.check_remaining_copies()
@@ -107,9 +117,8 @@ impl Site {
 
     /// Fails if the archive still has a copy of a deleted file, although the engine could have removed that
     /// copy.
-    fn check_remaining_copies(&mut self) -> Result<(), String> {
-        let mut orphans = 0;
-        let mut unproven = 0;
+    fn check_remaining_copies(&self) -> Result<(), Violation> {
+        let mut exemptions = Vec::new();
         for fid in self.copies.keys().filter(|fid| !self.namespace.inodes.contains_key(fid)) {
             let record = self.database.deleted.get(fid);
             let is_known = self.ledger.known_copies.contains(fid)
@@ -117,18 +126,21 @@ impl Site {
 
             Check::RemainingCopyHasReason.reached();
             match record.and_then(|record| self.reason_to_keep(record)) {
-                Some(KeepReason::MissingRecords) => unproven += 1,
-                Some(_) => {}
+                Some(KeepReason::Excluded) => {}
+                Some(KeepReason::MissingRecords) => exemptions.push(Exemption::CopyWithoutProof),
+                Some(KeepReason::HardLinks) => exemptions.push(Exemption::CopyOfHardLinkedFile),
+                Some(KeepReason::MdtMove) => exemptions.push(Exemption::CopyOfMovedFile),
+                Some(KeepReason::HiddenName) => exemptions.push(Exemption::CopyWithHiddenName),
                 None if is_known => {
-                    return Err(format!("the copy of the deleted file {fid} is never removed"));
+                    return Err(Check::RemainingCopyHasReason
+                        .violated(format!("the copy of the deleted file {fid} is never removed")));
                 }
-                None => orphans += 1,
+                None => exemptions.push(Exemption::CopyUnknownToIndex),
             }
         }
 
-        // Set the counters only now, because the check is repeated until it passes.
-        self.report.orphans = orphans;
-        self.report.unproven_deletions = unproven;
+        // Count them only now, because the check is repeated until it passes.
+        exemptions.into_iter().for_each(Exemption::count);
         Ok(())
     }
 }

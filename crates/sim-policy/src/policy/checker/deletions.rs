@@ -9,10 +9,10 @@ use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::Transaction;
 use coordinatool_policy_core::time::RecordTime;
 
-use crate::policy::Check;
 use crate::policy::namespace::{EXCLUDED, Inode};
 use crate::policy::scenario::EXCLUDED_DIRECTORY;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 /// The actual state of a file at the moment when it was deleted. A file counts as deleted when it loses its
 /// last name, or when a move to another MDT gives it a new FID.
@@ -136,10 +136,12 @@ impl Site {
     pub(super) fn knowable_size(&self, record: &Deleted) -> u64 {
         let history = &self.ledger.history;
         let was_empty = record.attributes.size == 0 && history.once_empty.contains(&record.fid);
+        let size = history.last_state(record.fid).map_or(0, |inode| inode.attributes.size);
         if was_empty || record.accuracy == Accuracy::NeverRead {
+            Exemption::SizeUnknownToEngine.count_if(size > 0);
             return 0;
         }
-        history.last_state(record.fid).map_or(0, |inode| inode.attributes.size)
+        size
     }
 
     /// Checks that a file whose copy is removed was not in the excluded directory when it was deleted.

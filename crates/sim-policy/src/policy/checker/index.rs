@@ -7,8 +7,8 @@ use coordinatool_policy_core::ports::Transaction;
 use lustreapi_sys::abi::HS_EXISTS;
 
 use super::Watch;
-use crate::policy::Check;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 /// A loss of records that a reader can detect.
 #[derive(Debug, Clone)]
@@ -40,6 +40,8 @@ impl Site {
         // it, the grace period still counts from the first deletion.
         if self.database.rows.contains_key(&fid) || !self.ledger.revived.contains(&fid) {
             self.ledger.deleted_at_ms.insert(fid, self.now_ms);
+        } else {
+            Exemption::GraceFromLostDeletion.count();
         }
     }
 
@@ -64,6 +66,8 @@ impl Site {
             let lost_user = deregisters.then(|| log.user());
             self.ledger.purges[mdt] =
                 Some(Purge { at_call: self.report.calls, lost_user, evident_at_call: None });
+        } else {
+            Exemption::UndetectableGap.count_if(has_unread || deregisters);
         }
     }
 
@@ -90,11 +94,11 @@ impl Site {
         let log = &self.logs[mdt];
         // The MDT can crash while a request to clear the changelog is in transit. The request then clears new
         // records that reuse the old indexes. Ignore those indexes, because a scan repairs this loss.
-        let cleared = log.reused_up_to.max(log.cleared.unwrap_or(0)) + 1..=index;
-        let is_safe = log
-            .records
-            .iter()
-            .all(|logged| logged.is_committed || !cleared.contains(&logged.record.position.index));
+        let cleared = log.cleared.unwrap_or(0) + 1..=index;
+        let uncommitted = log.records.iter().filter(|logged| !logged.is_committed);
+        let mut lost =
+            uncommitted.map(|logged| logged.record.position.index).filter(|index| cleared.contains(index));
+        let is_safe = lost.all(|index| Exemption::ClearOfReusedIndex.count_if(index <= log.reused_up_to));
         self.require(
             Check::ClearedRecordsAreCommitted,
             is_safe,

@@ -7,11 +7,11 @@ use coordinatool_policy_core::ports::Operation;
 
 use super::Watch;
 use super::runs::usage_percent;
-use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::pools::{DROP_RULE, EVACUATED_OST, mirror_watermark};
 use crate::policy::scenario::OST_BYTES;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 /// A mirror that a run has tried to drop.
 #[derive(Debug)]
@@ -48,7 +48,10 @@ impl Site {
             ),
         );
 
-        let (Some(mirror), Some(used_bytes)) = (dropped, self.usage_known_to_run(watch)) else { return };
+        let Some(mirror) = dropped else { return };
+        let Some(used_bytes) = self.usage_known_to_run(watch) else {
+            return Exemption::DropWithUnknownUsage.count();
+        };
         let ost = ost_of(mirror);
         let watermark = mirror_watermark();
         self.report.watermark_drops += 1;
@@ -80,6 +83,8 @@ impl Site {
             for mirror in earlier {
                 used_bytes[mirror.ost] = used_bytes[mirror.ost].saturating_sub(mirror.bytes);
             }
+        } else {
+            Exemption::DropAfterFailedDrop.count();
         }
         Some(used_bytes)
     }

@@ -8,10 +8,10 @@ use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 
 use super::Watch;
-use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::scenario::{OST_BYTES, POOLS};
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 const CLOCK_HOLD_MS: u64 = 3_600_000;
 /// After this time, a rule may give up on a request that the MDT has not delivered.
@@ -242,6 +242,8 @@ impl Site {
         // step, the rule cannot tell that completion from the completion of the new request.
         if self.ledger.completed_at_call.get(&fid).is_none_or(|call| *call < watch.step.first_call) {
             watch.run.cookies.extend(cookie);
+        } else {
+            Exemption::RequestWithAmbiguousEnd.count();
         }
     }
 
@@ -272,7 +274,10 @@ impl Site {
         } else {
             DELIVERY_TIMEOUT_MS
         };
-        let unfinished = own.filter(|request| self.now_ms < request.submitted_ms + timeout_ms).count();
+        let is_overdue = |submitted_ms| self.now_ms >= submitted_ms + timeout_ms;
+        let unfinished = own
+            .filter(|request| !Exemption::RequestNeverDelivered.count_if(is_overdue(request.submitted_ms)))
+            .count();
         self.require(
             Check::RequestsAreWithinLimit,
             unfinished < limits.parallel

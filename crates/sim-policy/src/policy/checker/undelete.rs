@@ -7,9 +7,9 @@ use coordinatool_policy_core::ports::Queue;
 use coordinatool_policy_core::undelete::{Refusal, Undeleted};
 
 use super::Watch;
-use crate::policy::Check;
 use crate::policy::namespace::Inode;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 /// The deleted file that an undelete recreates.
 #[derive(Debug)]
@@ -37,6 +37,7 @@ impl Site {
         );
         if watch.step.is_undelete && watch.step.recreated.is_none() && !leads_to_other_record {
             let last_state = self.knowable_last_state(record);
+            Exemption::UndeleteWithUnknownState.count_if(last_state.is_none());
             watch.step.recreated = Some(Recreated { record: record.clone(), last_state });
         }
     }
@@ -103,7 +104,7 @@ impl Site {
             Some(copy) => {
                 copy.stored.size == attributes.size && copy.stored.archive == attributes.hsm.archive
             }
-            None => self.ledger.lost_copies.contains(&fid),
+            None => Exemption::ImportOfLostCopy.count_if(self.ledger.lost_copies.contains(&fid)),
         };
         self.require(
             Check::ImportHasCopy,

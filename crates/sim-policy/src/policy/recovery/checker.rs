@@ -10,8 +10,8 @@ use lustreapi_sys::abi::HS_DIRTY;
 
 use super::target::{Disk, Node, ROOT, State};
 use super::{OldArchive, origin_of};
-use crate::policy::Check;
 use crate::policy::site::Site;
+use crate::policy::{Check, Exemption};
 
 pub(super) struct Outcome {
     pub tree: Tree,
@@ -86,8 +86,10 @@ impl Site {
             nodes.extend(node.children.values());
         }
 
-        for entry in outcome.entries.iter().filter(|entry| !outcome.lost_copies.contains(&entry.fid)) {
-            self.check_recovered_entry(outcome, entry);
+        for entry in &outcome.entries {
+            if !Exemption::RecoveryOfLostCopy.count_if(outcome.lost_copies.contains(&entry.fid)) {
+                self.check_recovered_entry(outcome, entry);
+            }
         }
     }
 
@@ -95,6 +97,7 @@ impl Site {
     /// recovered. Also checks that such a report is justified.
     fn check_recovered_entry(&mut self, outcome: &Outcome, entry: &CatalogEntry) {
         let paths = outcome.uncontested_paths(entry);
+        Exemption::RecoveryAtContestedPath.count_if(paths.len() < outcome.tree.paths(entry).len());
         let nodes: BTreeSet<_> = paths.iter().map(|path| outcome.disk.resolve(path)).collect();
         let Some(first) = nodes.first() else { return };
         let fid = entry.fid;
@@ -108,7 +111,8 @@ impl Site {
             self.report.unrecovered_files += 1;
             return self.require(
                 Check::UnrecoveredFileHasNoCopy,
-                (needs_copy && !has_its_copy) || file.file_type == FileType::Special,
+                (needs_copy && !has_its_copy)
+                    || Exemption::RecoveryOfSpecialFile.count_if(file.file_type == FileType::Special),
                 format_args!("{fid} is not recovered"),
             );
         };
@@ -127,6 +131,8 @@ impl Site {
 
     fn check_recovered_attributes(&mut self, outcome: &Outcome, entry: &CatalogEntry, node: &Node) {
         let (wanted, found) = (&entry.attributes, &node.attributes);
+        Exemption::DirectoryAfterDisturbedRecovery.count_if(entry.is_directory() && outcome.is_disturbed);
+
         // After a disturbed recovery, skip the root directory. If an intruder has put something into the
         // root, the recovery leaves the root's attributes unchanged.
         if entry.names.is_empty() && outcome.is_disturbed {

@@ -19,9 +19,11 @@ use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::{OldCopies, OldCopy, Result};
 use coordinatool_policy_core::recover::{self, Driver, Finding, Options, Ports, Preference, Source};
 use coordinatool_sim_common::rng::Rng;
+use coordinatool_sim_common::violation::Violation;
 
 use self::checker::Outcome;
 use self::target::{Disk, NewFileSystem};
+use super::Check;
 use super::archives::ArchiveCopy;
 use super::site::Site;
 
@@ -74,9 +76,11 @@ impl Driver for Process<'_> {
 impl Site {
     /// Simulates the loss of the file system and its recovery. Does nothing if the engine has written no
     /// catalog.
-    pub fn lose_and_recover(&mut self) -> std::result::Result<(), String> {
+    pub fn lose_and_recover(&mut self) -> std::result::Result<(), Violation> {
         let mut rng = Rng::stream(self.report.fingerprint, "policy recovery");
-        let read = self.read_some_catalog(&mut rng).map_err(|error| format!("cannot recover: {error}"))?;
+        let read = self
+            .read_some_catalog(&mut rng)
+            .map_err(|error| Check::RecoverySucceeds.violated(format!("cannot recover: {error}")))?;
         let Some((tree, entries)) = read else { return Ok(()) };
         let options = choose_options(&mut rng);
         self.note(format_args!("recovering with {options:?}"));
@@ -120,8 +124,9 @@ impl Site {
             }
         }
 
-        let findings =
-            run(&options, &copies, None).map_err(|error| format!("the recovery fails: {error}"))?;
+        Check::RecoverySucceeds.reached();
+        let findings = run(&options, &copies, None)
+            .map_err(|error| Check::RecoverySucceeds.violated(format!("the recovery fails: {error}")))?;
         self.report.recoveries += 1;
         let disk = target.0.into_inner();
         self.check_recovery(&Outcome {
