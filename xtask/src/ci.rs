@@ -112,7 +112,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
             Step::new("doc", Background, doc),
             Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
             Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),
-            Step::new("mutations", Background, "cargo xtask mutate --search"),
+            Step::new("mutations", Background, "cargo xtask mutate"),
         ];
         steps.extend(full_steps.map(|step| Step { time_limit: FULL_TIME_LIMIT, ..step }));
     }

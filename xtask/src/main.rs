@@ -43,12 +43,13 @@ Usage: cargo xtask COMMAND
       --no-run               Only build
       --list                 Print the selected tests
 
-  sim [--full] [hsm|failover|ha|jobs|policy|archive...]
-                             Run the simulators and compare their fingerprints
+  sim [OPTIONS] [hsm|failover|ha|jobs|policy|purge|archive...]
+                             Run the tests of the simulators, with a few seeds of each
+      --full                 Run many seeds, including new ones, in an optimized build
+      --compare COMMIT       Instead, check that the fingerprints are the same as in this commit
 
-  mutate [OPTIONS] [NAME...] Check that the simulators detect the bugs in tests/mutations; NAME may end in *
+  mutate [--check] [NAME...] Check that the bugs in tests/mutations are detected; NAME may end in *
       --check                Only check that the mutations still apply
-      --search               Search for a new seed if the `try` seed fails to detect one (optimized build)
 
   fuzz [--seconds N] [TARGET...]
                              Run the fuzz targets under libFuzzer, for 60 seconds each by default

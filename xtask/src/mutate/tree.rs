@@ -1,23 +1,34 @@
 //! The copy of the sources in which mutations are built. The real sources and their build are never changed.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs;
 use std::path::{Path, PathBuf};
+use std::process::Command;
 
-use super::{Pass, Sources};
+use serde_json::Value;
+
+use super::Sources;
 use crate::process::{CommandExt, cargo, command};
+use crate::sim::Build;
 use crate::{Result, workspace};
 
 pub struct Tree {
     sources: PathBuf,
     target: PathBuf,
-    pass: Pass,
+}
+
+/// The unit tests of one crate.
+pub struct TestProgram {
+    pub executable: PathBuf,
+    /// The directory of the crate, in which cargo would run the tests.
+    pub directory: PathBuf,
 }
 
 impl Tree {
-    pub fn open(pass: Pass) -> Result<Self> {
+    /// Copies the sources, with some files changed.
+    pub fn create(changed: &Sources) -> Result<Self> {
         let directory = workspace::target_directory().join("mutants");
-        let tree = Self { sources: directory.join("tree"), target: directory.join("target"), pass };
+        let tree = Self { sources: directory.join("tree"), target: directory.join("target") };
         fs::create_dir_all(&tree.sources)?;
         if !tree.target.exists() {
             copy_compiled_dependencies(
@@ -25,25 +36,43 @@ impl Tree {
                 &tree.target.join("debug"),
             )?;
         }
+        tree.synchronize(changed)?;
         Ok(tree)
     }
 
-    /// Builds the simulator with some files changed, and returns its path.
-    pub fn build(&self, changed: &Sources) -> Result<PathBuf> {
-        self.synchronize(changed)?;
-        let mut build = cargo("build --quiet --package coordinatool-sim");
-        build.current_dir(&self.sources).env("CARGO_TARGET_DIR", &self.target).env("CARGO_INCREMENTAL", "1");
-        let mut directory = "debug";
-        if self.pass == Pass::Search {
-            // Less optimization than the profile's own, because there can be many builds.
-            build.args([
-                "--profile=sim",
-                "--config=profile.sim.opt-level=1",
-                "--config=profile.sim.codegen-units=256",
-            ]);
-            directory = "sim";
+    /// Builds `coordinatool-sim` with optimization, and returns its path.
+    pub fn build_simulator(&self) -> Result<PathBuf> {
+        println!("building the simulators in {}", self.sources.display());
+        self.compile(cargo("build --package coordinatool-sim --profile").arg(Build::Optimized.profile()))?;
+        Ok(Build::Optimized.program(&self.target))
+    }
+
+    /// Builds the unit tests of some directories in `crates`, without optimization.
+    pub fn build_unit_tests(&self, crates: &BTreeSet<&str>) -> Result<BTreeMap<String, TestProgram>> {
+        println!("building the unit tests in {}", self.sources.display());
+        let mut build = cargo("test --no-run --lib --message-format=json-render-diagnostics");
+        let messages =
+            self.compile(build.args(crates.iter().map(|name| format!("--package=coordinatool-{name}"))))?;
+        let messages =
+            messages.lines().map(serde_json::from_str).collect::<serde_json::Result<Vec<Value>>>()?;
+
+        let mut programs = BTreeMap::new();
+        for &name in crates {
+            let library = format!("coordinatool_{}", name.replace('-', "_"));
+            let mut artifacts = messages.iter().filter(|message| message["target"]["name"] == library);
+            let executable = artifacts
+                .find_map(|artifact| artifact["executable"].as_str())
+                .ok_or_else(|| format!("cargo has built no unit tests for {name}"))?;
+            let directory = self.sources.join("crates").join(name);
+            programs.insert(name.to_owned(), TestProgram { executable: executable.into(), directory });
         }
-        // Mutations leave code unused, so compiler output is shown only if the build fails.
+        Ok(programs)
+    }
+
+    /// Runs a cargo command in the copy, and returns its standard output.
+    fn compile(&self, build: &mut Command) -> Result<String> {
+        // Mutations leave code unused, so the compiler's messages are shown only if the build fails.
+        build.arg("--quiet").current_dir(&self.sources).env("CARGO_TARGET_DIR", &self.target);
         let output = build.output()?;
         if !output.status.success() {
             let messages = String::from_utf8_lossy(&output.stderr);
@@ -51,7 +80,7 @@ impl Tree {
                 format!("the sources in {} do not compile:\n{messages}", self.sources.display()).into()
             );
         }
-        Ok(self.target.join(directory).join("coordinatool-sim"))
+        Ok(String::from_utf8(output.stdout)?)
     }
 
     /// Updates the copy. Writes only the files that differ, because cargo uses modification times to decide
