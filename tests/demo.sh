@@ -13,7 +13,6 @@ set -euo pipefail
 cd "$(dirname "$0")/.."
 . tests/demo_build.sh
 build coordinatool/hsm-daemon,coordinatool/hsm-client \
-	coordinatool-mover coordinatool-policy coordinatool-preload lustre-sim lustre-sim-liblustreapi lustre-sim-copytool -- \
 	coordinatool coordinatool-client coordinatool-mover coordinatool-policy ctool lustre-sim lustre-sim-copytool hsm-demo
 if [[ " $* " != *" --shell "* ]] && ! command -v redis-server >/dev/null && ((EUID == 0)) && command -v apt-get >/dev/null; then
 	echo "Installing the package redis-server, which the takeover needs ..."

@@ -1,13 +1,12 @@
-# Sourced by the demo scripts from the repository root. `build FEATURES PACKAGE... -- PROGRAM...` builds the
-# programs with the given features of the `coordinatool` crate, and the libraries of the packages. It sets
-# `programs` to the output directory.
+# Sourced by the demo scripts from the repository root. `build FEATURES PROGRAM...` builds the programs with the given
+# features of the `coordinatool` crate. It sets `programs` to the output directory.
 # shellcheck shell=bash
 
 # For --help, print the header comment of the calling script without building anything.
 case " $* " in *" --help "* | *" -h "*) sed -n '2,/^set/{/^set/d;s/^# \?//;p}' "tests/${0##*/}"; exit ;; esac
 
 build() {
-	local missing=() options=() package roles=$1
+	local missing=() features=(--no-default-features --features "$1") library
 	shift
 	# shellcheck disable=SC2034 # Used by the script that sources this file.
 	programs=${CARGO_TARGET_DIR:-target}/debug
@@ -20,28 +19,18 @@ build() {
 		exit 1
 	fi
 
-	# If the tests have been built, their programs will do. Only their build includes the examples.
-	if [[ -e $programs/examples/demo-site ]]; then
-		xtask/run build
-		return
-	fi
+	# Leaving out features saves time only until the tests have built the programs with all of them.
+	[[ ! -e $programs/coordinatool-observer ]] || features=()
 
-	while [[ $1 != -- ]]; do
-		options+=(-p "$1")
-		shift
-	done
-	shift
+	# With `--workspace` and these settings, the tests reuse every crate that has no features of ours.
 	(
-		# These settings make the first build fast. rustc's allocator, jemalloc, is faster with huge pages.
-		export CARGO_PROFILE_DEV_DEBUG=${CARGO_PROFILE_DEV_DEBUG-false} CARGO_INCREMENTAL=${CARGO_INCREMENTAL-0}
-		export CARGO_PROFILE_DEV_DEBUG_ASSERTIONS=false CARGO_PROFILE_DEV_OVERFLOW_CHECKS=false CARGO_PROFILE_DEV_PANIC=abort
-		export CARGO_PROFILE_DEV_CODEGEN_UNITS=2 CARGO_PROFILE_DEV_BUILD_OVERRIDE_CODEGEN_UNITS=1
-		export MALLOC_CONF=thp:always,metadata_thp:always
-
-		# A demo moves little data, so it does not need the crates that Cargo.toml optimizes for the tests.
-		for package in coordinatool-hsm-protocol crc-fast crc32fast memchr ring; do
-			options+=(--config "profile.dev.package.$package.opt-level=0")
-		done
-		cargo build --no-default-features --features "$roles" -p coordinatool -p harness "${options[@]}" --lib "${@/#/--bin=}"
+		. xtask/settings.sh
+		# rustc's allocator, jemalloc, is faster with huge pages.
+		MALLOC_CONF=thp:always,metadata_thp:always cargo build --workspace "${features[@]}" "${@/#/--bin=}"
 	)
+
+	# Cargo builds the shared libraries as dependencies of the harness, and therefore leaves them in `deps`.
+	for library in libcoordinatool_client.so liblustreapi.so; do
+		ln -sf "deps/$library" "$programs/$library"
+	done
 }

@@ -10,6 +10,6 @@ cd "$(dirname "$0")/.."
 . tests/demo_build.sh
 site=()
 [[ ${1-} == --disks ]] && site=(lustre-sim-site)
-build coordinatool/daemon,coordinatool/agent,coordinatool/client "${site[@]}" -- \
+build coordinatool/daemon,coordinatool/agent,coordinatool/client \
 	coordinatool coordinatool-agent coordinatool-client ctool halo ha-demo "${site[@]}"
 exec "$programs/ha-demo" "$@"

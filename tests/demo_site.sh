@@ -1,7 +1,6 @@
 #!/bin/bash
 # Sets up a site of 14 simulated hosts on this machine with `ctool setup`, renews its certificates, and
-# powers off a host. It needs root, and the Debian packages python3, iproute2, redis-server, redis-sentinel,
-# etcd-server, curl and openssl.
+# powers off a host. It needs root. On Debian, it first installs the programs that the hosts need.
 #
 #     --full    run all scenarios, including the loss of each host
 #     --shell   open a shell on a site that is not set up yet, to follow docs/start/site.md yourself
@@ -12,5 +11,15 @@ if ((EUID != 0)); then
 	echo "$0: needs root, to create the hosts' namespaces" >&2
 	exit 1
 fi
+
+. tests/install_packages.sh
+need=()
+for pair in curl:curl etcd:etcd-server etcdctl:etcd-client ip:iproute2 openssl:openssl redis-sentinel:redis-sentinel \
+	redis-server:redis-server; do
+	command -v "${pair%:*}" >/dev/null || need+=("${pair#*:}")
+done
+[[ -x /usr/bin/python3 ]] || need+=(python3)
+install_packages "${need[@]}"
+
 [[ -n ${COORDINATOOL_TEST_BUILT:-} ]] || xtask/run build
 exec tests/site/story.py --programs "${CARGO_TARGET_DIR:-target}/debug" "$@"

@@ -1,4 +1,7 @@
 #!/bin/bash
-# Builds and runs all tests. As root on Debian, it first installs the packages that they need.
-# Arguments select tests, as for `cargo xtask test`: `tests/run.sh hsm::rows`.
+# Builds and runs tests. `cargo xtask help` lists all options.
+#
+#     tests/run.sh            the quick tests, which need only Rust and a C compiler
+#     tests/run.sh AREA...    hsm, mover, policy, ha, web, site or all; as root on Debian, installs what they need
+#     tests/run.sh hsm::rows  the tests whose name contains this text
 exec "$(dirname "$0")/../xtask/run" test "$@"

@@ -10,7 +10,7 @@ on:
   workflow_dispatch:
     inputs:
       full:
-        description: Run the full checks, as the nightly run does
+        description: Also run the long jobs, as the nightly run does
         type: boolean
         default: false
 
@@ -27,68 +27,49 @@ defaults:
     shell: bash
 
 jobs:
+  # What a newcomer types. Without a container, the job runs as an ordinary user.
+  readme:
+    runs-on: ubuntu-24.04
+    timeout-minutes: 45
+    steps:
+      - uses: actions/checkout@v6
+        with:
+          persist-credentials: false
+      - run: tests/demo.sh
+      - run: tests/run.sh
+      - run: cargo test --workspace
+
   checks:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 350
-    container:
-      # Debian 12. The Rust version is fixed, because a new one can add lints.
-      image: rust:1.95-bookworm
-      # The tests create network namespaces, mounts and cgroups. They kill processes, so process 1 must reap orphans.
-      options: --privileged --cgroupns=host --init
-      # Loop devices that are created after the start of the container appear only in the host's /dev.
-      volumes:
-        - /dev:/dev
-    env:
-      COORDINATOOL_REQUIRE_ADVISORIES: "1"
-      FULL: ${{ github.event_name == 'schedule' || inputs.full == true }}
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-          # The upgrade test builds the previous release from the history.
-          fetch-depth: 0
+    uses: ./.github/workflows/job.yml
+    with:
+      name: checks
+      command: .ci/run --skip areas
 
-      - name: Prepare the container
-        run: |
-          rustup component add clippy rustfmt
-          # The checks run git as root, in a clone that belongs to the runner's user.
-          git config --system --add safe.directory "$GITHUB_WORKSPACE"
+  area:
+    strategy:
+      fail-fast: false
+      matrix:
+        area: [hsm, mover, policy, ha, web, site]
+    uses: ./.github/workflows/job.yml
+    with:
+      name: area-${{ matrix.area }}
+      command: tests/run.sh ${{ matrix.area }}
 
-      # These steps time out before the job does, so that the logs of a hung run are still uploaded.
-      - name: Run the checks
-        if: env.FULL != 'true'
-        timeout-minutes: 45
-        run: .ci/run
+  long:
+    if: github.event_name == 'schedule' || inputs.full == true
+    strategy:
+      fail-fast: false
+      matrix:
+        job: [seeds, mutations, stress, lustre-versions, site, upgrade, packages, rhel8, release, features, rustdoc, oldest-rust]
+    uses: ./.github/workflows/job.yml
+    with:
+      name: long-${{ matrix.job }}
+      command: .ci/run --only ${{ matrix.job }}
 
-      - name: Run the full checks
-        if: env.FULL == 'true'
-        timeout-minutes: 330
-        run: .ci/run --full
-
-      # The names of the logs contain colons, which an artifact does not allow.
-      - name: Pack the logs
-        if: failure()
-        run: tar --create --gzip --ignore-failed-read --file logs.tar.gz target/ci-logs target/test-logs
-
-      - name: Upload the logs
-        if: failure()
-        uses: actions/upload-artifact@v6
-        with:
-          name: logs-${{ github.run_attempt }}
-          path: logs.tar.gz
-          retention-days: 14
-
+  # Quick enough for every change, unlike the other long jobs.
   oldest-rust:
-    runs-on: ubuntu-24.04
-    timeout-minutes: 20
-    container: rust:1.95-bookworm
-    steps:
-      - uses: actions/checkout@v6
-        with:
-          persist-credentials: false
-
-      - name: Check the workspace with the rust-version of Cargo.toml
-        run: |
-          version=$(sed -n 's/^rust-version = "\(.*\)"$/\1/p' Cargo.toml)
-          rustup toolchain install --profile minimal --no-self-update "${version:?}"
-          cargo "+$version" check --locked --workspace --all-targets
+    if: github.event_name != 'schedule' && inputs.full != true
+    uses: ./.github/workflows/job.yml
+    with:
+      name: oldest-rust
+      command: .ci/run --only oldest-rust

@@ -1,7 +1,7 @@
 //! Fuzz entry points. Each accepts arbitrary bytes and panics if an invariant is violated.
 //!
 //! The same entry points run under cargo-fuzz (`fuzz_targets/`) and, bounded and deterministic, in
-//! `tests/fuzz.rs`. To add one, add a line to [`TARGETS`], a three-line file to `fuzz_targets/` and a
+//! `tests/fuzz/main.rs`. To add one, add a line to [`TARGETS`], a three-line file to `fuzz_targets/` and a
 //! directory of examples to `corpus/`.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic, dead_code)]

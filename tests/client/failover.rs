@@ -16,7 +16,7 @@ use crate::support::{Run, Server, finish};
 
 /// Returns a command for `ctool` with this configuration file, and without a default certificate.
 fn command(configuration: &Path, words: &str) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_ctool"));
+    let mut command = Command::new(harness::program("ctool"));
     command
         .env_clear()
         .env("COORDINATOOL_CONF", configuration)

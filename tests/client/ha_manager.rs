@@ -45,7 +45,7 @@ impl Live {
 
     fn spawn(directory: &TempDir) -> Process {
         let path = |name: &str| directory.path().join(name);
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool"));
+        let mut command = Command::new(harness::program("coordinatool"));
         command.arg("ha-manager").arg("--config").arg(path("ha.yaml")).arg("--socket").arg(path("ha.sock"));
         command.arg("--state-dir").arg(path("state")).arg("--statefile").arg(path("none"));
         command.args(["--manage-resources", "--insecure-loopback"]).stdin(Stdio::null());

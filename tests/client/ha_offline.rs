@@ -238,7 +238,7 @@ fn configurations_of_others_are_imported() {
     // Existing secret files are never overwritten.
     assert_eq!(ha(&["import", &old, "--secrets", secrets.to_str().unwrap()]).code, Some(1));
 
-    let data = Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/pacemaker");
+    let data = harness::repository().join("tests/data/pacemaker");
     for file in ["site.xml", "site-pcs-0.10.txt", "site-pcs-0.11.10.txt", "site-crm-4.4.txt"] {
         let ran = ha(&["import", data.join(file).to_str().unwrap()]);
         assert_eq!(ran.code, Some(0), "{ran:?}");

@@ -77,7 +77,7 @@ fn the_status_is_halos_byte_for_byte() {
 fn a_link_called_halo_is_halo() {
     let manager = Manager::start(|_, _| Response::Answer(200, status()));
     let link = manager.directory.path().join("halo");
-    symlink(env!("CARGO_BIN_EXE_coordinatool-client"), &link).unwrap();
+    symlink(harness::program("coordinatool-client"), &link).unwrap();
     let mut called = std::process::Command::new(&link);
     called.args(["status", "--socket"]).arg(manager.socket());
     assert_eq!(run(called), manager.halo(&["status"]));
@@ -265,11 +265,8 @@ fn a_fence_agent_can_be_run_here() {
     let ran = halo("on", &["off", "h1", "-f", "redfish", "-l", "root", "-p", "-"]);
     assert_eq!((ran.code, ran.err.as_str()), (Some(2), "halo: no password was given on standard input\n"));
     let mut called = program("sh");
-    called.args([
-        "-c",
-        "echo hidden | \"$0\" power off h1 -f redfish -l root -p -",
-        env!("CARGO_BIN_EXE_halo"),
-    ]);
+    called.args(["-c", "echo hidden | \"$0\" power off h1 -f redfish -l root -p -"]);
+    called.arg(harness::program("halo"));
     called.env("COORDINATOOL_FENCE_PATH", directory.path());
     assert_eq!(run(called).code, Some(0));
     assert!(input().contains("\npassword=hidden\n"), "{}", input());

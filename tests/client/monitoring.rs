@@ -13,7 +13,7 @@ use crate::ha_support::{program, run};
 const RULES: &str = include_str!("../../conf/prometheus/alerts.yml");
 const DASHBOARD: &str = include_str!("../../conf/grafana/lustre.json");
 const CASES: &str = include_str!("../data/prometheus-cases.txt");
-const CONF: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/conf");
+const CONF: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../../conf");
 /// Longer than the longest `for` of a rule.
 const CASE_MINUTES: u32 = 70;
 

@@ -82,7 +82,7 @@ fn no_color_disables_colors() {
     }
     // `NO_COLOR` also applies to the daemon's log.
     let log = |forbidden: &str| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool"));
+        let mut command = Command::new(harness::program("coordinatool"));
         command.args(["-c", "/dev/null", "/no/such/mount"]).env("NO_COLOR", forbidden);
         shown_at_terminal(command, 80)
     };
@@ -145,11 +145,7 @@ fn offered(daemon: &Manager, shell: &str, line: &str) -> Vec<String> {
         )),
         _ => command.args(["--no-config", "-c"]).arg(format!("source {file}; complete -C '{line}'")),
     };
-    let path = std::path::Path::new(env!("CARGO_BIN_EXE_coordinatool-client"))
-        .parent()
-        .unwrap()
-        .display()
-        .to_string();
+    let path = harness::program("coordinatool-client").parent().unwrap().display().to_string();
     command.env("PATH", format!("{path}:{}", std::env::var("PATH").unwrap()));
     command.env("COORDINATOOL_API_SOCKET", daemon.socket()).env("COORDINATOOL_HA_SOCKET", daemon.socket());
     command.env("COORDINATOOL_CONF", "/dev/null").env("HOME", daemon.directory.path());

@@ -14,7 +14,7 @@ struct Site {
 
 /// Runs the client. Returns whether it succeeded, and its stdout followed by its stderr.
 fn client(arguments: &[&str]) -> (bool, String) {
-    let output = Command::new(env!("CARGO_BIN_EXE_coordinatool-client")).args(arguments).output().unwrap();
+    let output = Command::new(harness::program("coordinatool-client")).args(arguments).output().unwrap();
     (output.status.success(), String::from_utf8_lossy(&[output.stdout, output.stderr].concat()).into_owned())
 }
 

@@ -6,6 +6,5 @@ mod dead_peer;
 mod hostile;
 mod lifecycle;
 mod observe;
-mod protocol;
 mod start;
 mod tls;

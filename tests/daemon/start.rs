@@ -42,7 +42,7 @@ fn on_fresh_host(names: &str) -> bool {
     false
 }
 
-fn program(path: &str, arguments: &[&str]) -> Command {
+fn program(path: impl AsRef<std::ffi::OsStr>, arguments: &[&str]) -> Command {
     let mut command = Command::new(path);
     for (name, _) in std::env::vars_os() {
         if name.to_string_lossy().starts_with("COORDINATOOL") {
@@ -59,7 +59,7 @@ fn text(bytes: &[u8]) -> String {
 
 /// Starts a daemon with default settings. Its log is next to its state directory.
 fn spawn_daemon(state: &Path, arguments: &[&str]) -> Process {
-    let mut command = program(env!("CARGO_BIN_EXE_coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
+    let mut command = program(harness::program("coordinatool"), &["--lustre", "none", "--fsname", "lus"]);
     command.arg("--state-dir").arg(state).args(arguments);
     Process::spawn("coordinatool", command, &state.with_extension("log"))
 }
@@ -96,7 +96,7 @@ fn a_daemon_without_a_configuration_serves_its_own_host() {
     assert_eq!(listening_ports(daemon.id()), [5123]);
 
     for socket in ["off", "/run/coordinatool/mover-lus.sock"] {
-        let mut client = program(env!("CARGO_BIN_EXE_coordinatool-client"), &["--timeout", "10"]);
+        let mut client = program(harness::program("coordinatool-client"), &["--timeout", "10"]);
         let Output { status, stdout, stderr } =
             client.env("COORDINATOOL_LOCAL_SOCKET", socket).output().unwrap();
         assert!(status.success() && text(&stdout).contains("\"status\""), "{socket}: {}", text(&stderr));
@@ -169,7 +169,7 @@ fn check(directory: &Path, conf: &[u8]) -> (Option<i32>, String) {
     let path = directory.join("coordinatool.conf");
     std::fs::write(&path, conf).unwrap();
     let arguments = ["--check-config", "-c", path.to_str().unwrap()];
-    let output = program(env!("CARGO_BIN_EXE_coordinatool"), &arguments).output().unwrap();
+    let output = program(harness::program("coordinatool"), &arguments).output().unwrap();
     let printed = text(&output.stdout) + &text(&output.stderr);
     (output.status.code(), printed.replace(path.to_str().unwrap(), "conf"))
 }
@@ -254,8 +254,8 @@ fn a_failed_start_ends_an_inherited_registration_that_does_not_match() {
 
     // Pass the root of the mount as a service manager does. The store cannot be created below a regular file.
     let script = "LISTEN_PID=$$ LD_PRELOAD=$LIBRARY exec \"$0\" \"$@\" 3<\"$ROOT\"";
-    let mut command =
-        program("sh", &["-c", script, env!("CARGO_BIN_EXE_coordinatool"), "--store", "embedded"]);
+    let mut command = program("sh", &["-c", script]);
+    command.arg(harness::program("coordinatool")).args(["--store", "embedded"]);
     command.arg("--state-dir").arg(bed.configuration().join("state"));
     command.arg("--config").arg(bed.configuration()).arg(bed.mount(0));
     command.env("LIBRARY", bed.liblustreapi()).env("ROOT", bed.mount(0)).env_remove("NOTIFY_SOCKET");

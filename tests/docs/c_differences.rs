@@ -1,11 +1,10 @@
 //! Checks that `docs/reference/c-differences.md` names an existing test for every difference from the C version.
 
 use std::fs;
-use std::path::Path;
 
 #[test]
 fn every_difference_names_tests_that_exist() {
-    let root = Path::new(env!("CARGO_MANIFEST_DIR"));
+    let root = harness::repository();
     let text = fs::read_to_string(root.join("docs/reference/c-differences.md"))
         .expect("cannot read docs/reference/c-differences.md");
     let mut rows = 0;

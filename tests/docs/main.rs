@@ -8,7 +8,6 @@
 mod c_differences;
 mod commands;
 mod executed;
-mod length;
 mod links;
 mod manuals;
 mod messages;

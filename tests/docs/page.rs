@@ -6,7 +6,7 @@ use std::path::{Path, PathBuf};
 
 /// Returns the root directory of the repository.
 pub fn root() -> &'static Path {
-    Path::new(env!("CARGO_MANIFEST_DIR"))
+    harness::repository()
 }
 
 /// Returns the files in `directory` and all its subdirectories, sorted. Both `directory` and the results are

@@ -104,7 +104,7 @@ fn systemd_unit_states_map_to_ocf_exit_codes() {
         fs::write(&systemctl, format!("#!/bin/sh\n{script}\n")).unwrap();
         Command::new("chmod").arg("+x").arg(&systemctl).status().unwrap();
         let path = format!("{}:{}", directory.path().display(), std::env::var("PATH").unwrap());
-        let agent = Path::new(env!("CARGO_MANIFEST_DIR")).join("conf/ocf/systemd");
+        let agent = harness::repository().join("conf/ocf/systemd");
         let mut command = Command::new(agent);
         command.arg("monitor").env("PATH", path).env("OCF_RESKEY_unit", "x");
         command.output().unwrap().status.code()

@@ -8,7 +8,7 @@ use std::io::Write as _;
 use harness::ledger::Status;
 use harness::{
     Control, Daemon, Faults, FileSet, Gate, Mover, MoverSettings, RELEASED, Request, Settings, Signal, Step,
-    Testbed, TestbedSettings, processes_of,
+    Testbed, TestbedSettings,
 };
 
 fn steps<'a>(journal: &'a [Step], step: &str, action: &str) -> Vec<&'a Step> {
@@ -115,26 +115,6 @@ fn data_is_padded_only_for_blocking_copytools() {
         assert!(text.is_empty() || *length > bytes, "{text:?} is followed by a zero: {length}");
     }
     assert_eq!(seen.len(), 5);
-}
-
-/// The copytool daemonizes before it registers: it calls `fork` and `setsid`, and the parent exits.
-#[test]
-fn copytool_that_daemonizes() {
-    let bed = Testbed::start("daemon");
-    let daemon = Daemon::start(&bed, &Settings::three_at_a_time());
-    let mut mover = MoverSettings::new(&bed, "agent_1", 1).argument("--daemon").start(&bed);
-    let status = mover.wait_end();
-    assert!(status.success(), "the parent must exit successfully: {status}");
-    daemon.wait_mover("agent_1");
-    let files = FileSet::create(&bed, 0..10);
-    files.archive(&Request::default());
-    files.wait_archived();
-    files.wait_ended();
-    files.check_each_done_once("ARCHIVE");
-    assert!(
-        processes_of(bed.directory()).len() >= 3,
-        "the daemon, the embedded Lustre and the copytool must be running"
-    );
 }
 
 /// Like lhsmtool_cmd, the copytool acknowledges the cancel and then also completes the original request.
@@ -272,68 +252,6 @@ fn mover_killed_during_a_copy() {
     files.restore(&Request::default());
     files.wait_restored();
     daemon.wait_known(0);
-}
-
-/// The daemon restarts several times during transfers. SIGPIPE must not kill the copytool.
-///
-/// The C library uses plain `write()`: "a server restart can kill the mover".
-#[test]
-fn daemon_restarts_during_transfers() {
-    let bed = Testbed::start("restarts");
-    let mut daemon = Daemon::start(&bed, &Settings::three_at_a_time());
-    let mut movers: Vec<Mover<'_>> = [("agent_1", 1), ("agent_2", 2)]
-        .map(|(id, mount)| {
-            MoverSettings::new(&bed, id, mount).argument("--delay-ms").argument("20").start(&bed)
-        })
-        .into();
-    let files = FileSet::create(&bed, 0..120);
-    files.archive(&Request::default());
-    // Requests that are still in the kernel pipe would be lost in a crash.
-    bed.wait("the daemon has received all requests", || {
-        let status = daemon.status();
-        let count = |key: &str| status[key].as_u64().unwrap_or(0);
-        count("pending_archive") + count("running_archive") + count("done_archive") == 120
-    });
-    daemon.wait_stored();
-    for part in 1..=4 {
-        bed.wait("the next 20 files are archived", || files.archived() >= part * 20);
-        if part % 2 == 0 {
-            daemon.crash_and_restart();
-        } else {
-            daemon.restart();
-        }
-    }
-    files.wait_archived();
-    files.wait_ended();
-    files.check_each_done_once("ARCHIVE");
-    for mover in &mut movers {
-        assert!(mover.is_running(), "mover {} must still be running", mover.id());
-    }
-}
-
-/// Cookies of at least 2^31, and of at least 2^32.
-///
-/// The C library packs the cookie of `done` as an int, so such requests "never finish with C movers". Lustre
-/// seeds cookies from the Unix time, which reaches 2^31 in 2038.
-#[test]
-fn long_cookies() {
-    for first in [0x7fff_fffa, 0xffff_fffa, 0x1234_5678_9abc_def0] {
-        let bed = TestbedSettings::new("cookies").first_cookie(first).start();
-        let daemon = Daemon::start(&bed, &Settings::new());
-        let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-        let files = FileSet::create(&bed, 0..24);
-        files.archive(&Request::default());
-        files.wait_archived();
-        files.wait_ended();
-        files.check_each_done_once("ARCHIVE");
-        files.release();
-        files.restore(&Request::default());
-        files.wait_restored();
-        files.wait_ended();
-        daemon.wait_known(0);
-        let largest = files.entries().iter().map(|entry| entry.cookie).max().unwrap();
-        assert!(largest > 0x8000_0000, "{largest:#x}");
-    }
 }
 
 /// `lfs hsm_remove` of an unlinked file by FID has archive id 0, because the MDT no longer has the file's

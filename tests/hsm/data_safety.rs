@@ -6,8 +6,7 @@ use std::fs;
 
 use harness::ledger::{Entry, Status};
 use harness::{
-    ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, RELEASED, Request, Settings, Testbed,
-    TestbedSettings, Value,
+    ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Testbed, TestbedSettings, Value,
 };
 use lustreapi_sys::abi::{HS_DIRTY, HS_EXISTS};
 
@@ -275,38 +274,6 @@ fn second_archive_is_rechecked_before_dispatch() {
     assert_eq!(count(&mover, "received", "ARCHIVE"), 4);
     assert!(files.states().iter().all(|state| state & (ARCHIVED | HS_DIRTY) == ARCHIVED));
     daemon.wait_known(0);
-}
-
-/// An ARCHIVE to tape may take hours. A reader of the file must not have to wait for it.
-#[test]
-fn a_restore_does_not_wait_for_an_archive_of_its_file() {
-    let bed = Testbed::start("saving-reader");
-    let daemon = Daemon::start(&bed, &Settings::new());
-    let files = FileSet::create(&bed, 0..1);
-    let path = files.path(0);
-    fs::remove_file(&path).unwrap();
-    fs::write(&path, "").unwrap();
-    let fid = files.fids().remove(0);
-    // A mover claims an earlier ARCHIVE of the file and never completes it.
-    let (seq, rest) = fid.trim_start_matches("0x").split_once(":0x").unwrap();
-    let oid = u64::from_str_radix(rest.split_once(':').unwrap().0, 16).unwrap();
-    let fid_value =
-        harness::json!({"f_seq": u64::from_str_radix(seq, 16).unwrap(), "f_oid": oid, "f_ver": 0});
-    let mut busy = daemon.connect();
-    busy.ask(&harness::json!({"command": "ehlo", "fsname": "testfs0", "id": "busy", "hai_list": [{
-        "hai_action": 20, "hai_fid": fid_value, "hai_dfid": fid_value, "hai_extent_offset": 0,
-        "hai_extent_length": -1, "hai_cookie": 7, "hai_gid": 0, "hal_archive_id": 1, "hal_flags": 0, "hai_data": "",
-    }]}));
-    daemon.wait_known(1);
-    // Meanwhile the file becomes released, so its data exists only on tape.
-    let imported = bed.lustre().run(&["import", "--archive", "1", "--size", "6", path.to_str().unwrap()]);
-    assert!(imported.status.success(), "{imported:?}");
-    let mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
-    daemon.wait_mover("agent_1");
-    fs::write(mover.archive().join(&fid), "tape.\n").unwrap();
-    assert_eq!(bed.lustre().read(&path).finish_text(), Ok("tape.\n".to_owned()));
-    daemon.wait_known(1);
-    assert_eq!(files.states()[0] & RELEASED, 0);
 }
 
 /// The MDS resends an action list because the reply was lost. Meanwhile the REMOVE in that list has

@@ -1,8 +1,7 @@
-//! The responses of the HSM daemon and the policy engine match their OpenAPI documents.
+//! The responses of the HSM daemon match its OpenAPI document.
 
 use harness::ha::http::ask;
 use harness::openapi::check_generated_client;
-use harness::policy::Engine;
 use harness::{Daemon, FileSet, MoverSettings, Request, Settings, Testbed};
 
 #[test]
@@ -32,15 +31,4 @@ fn a_generated_client_reads_the_daemon() {
         &format!("/api/v1/hsm/files?fid={fid}"),
     ];
     check_generated_client(&paths, |path| ask(&bed.api_socket(), "GET", path, "").unwrap().json());
-}
-
-#[test]
-fn a_generated_client_reads_the_policy_engine() {
-    let bed = Testbed::start("openapi-policy");
-    std::fs::write(bed.mount(0).join("data"), [1; 1234]).unwrap();
-    let engine = Engine::start(&bed, "rules:\n  - {name: archive, action: archive, quiet: 0s, every: 1s}");
-    engine.wait_scanned();
-
-    let paths = ["/api/v1/policy/status", "/api/v1/policy/usage", "/api/v1/policy/profiles"];
-    check_generated_client(&paths, |path| engine.get(path).json());
 }

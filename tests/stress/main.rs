@@ -1,4 +1,4 @@
-//! Tests that keep all processors busy. `cargo xtask test` runs them apart from timing-sensitive tests.
+//! Tests that keep all processors busy. They are the long job `stress`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 mod ha_init;

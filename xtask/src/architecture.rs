@@ -1,11 +1,10 @@
 //! `cargo xtask architecture`: checks the dependency rules between the crates.
 
 use std::collections::BTreeSet;
-use std::path::Path;
 
-use crate::Result;
 use crate::process::{CommandExt, cargo};
 use crate::workspace::{self, Package};
+use crate::{Result, build_rules};
 
 const FACADE: &str = "coordinatool";
 const PRELOAD: &str = "coordinatool-preload";
@@ -38,10 +37,6 @@ const PURE_CLIPPY_CONFIG: &str = "crates/clippy-pure.toml";
 const ASYNC_RUNTIMES: [&str; 4] = ["async-std", "mio", "smol", "tokio"];
 const SYSTEM_CALL_CRATES: [&str; 3] = ["nix", "rustix", "socket2"];
 
-/// The facade (the root package in `src/`) only re-exports names and starts the programs, so it must stay
-/// small.
-const FACADE_LINE_LIMIT: usize = 1000;
-
 pub fn run() -> Result {
     let packages = workspace::packages()?;
     let members: Vec<&str> = packages.iter().map(|package| package.name.as_str()).collect();
@@ -62,18 +57,12 @@ pub fn run() -> Result {
             violations.push(format!("{}: clippy.toml must be a link to {PURE_CLIPPY_CONFIG}", package.name));
         }
     }
-    let mut facade_lines = 0;
-    for path in workspace::files_below(Path::new("src"))? {
-        facade_lines += workspace::read(path)?.lines().count();
-    }
-    if facade_lines >= FACADE_LINE_LIMIT {
-        violations.push(format!("src/ has {facade_lines} lines, but must stay under {FACADE_LINE_LIMIT}"));
-    }
+    violations.extend(build_rules::violations(&packages)?);
 
     if !violations.is_empty() {
         return Err(format!("architecture rules are violated:\n  {}", violations.join("\n  ")).into());
     }
-    println!("{} packages follow the architecture rules; src/ has {facade_lines} lines", packages.len());
+    println!("{} packages follow the architecture rules", packages.len());
     Ok(())
 }
 
@@ -143,6 +132,7 @@ mod tests {
             directory: "unused".into(),
             features: Vec::new(),
             dependencies: Vec::new(),
+            optional_tests: Vec::new(),
             dev_dependencies: dev_dependencies.iter().map(ToString::to_string).collect(),
         };
         dependency_violations(&package, &linked.iter().map(ToString::to_string).collect(), &MEMBERS)

@@ -6,17 +6,15 @@ use std::time::{Duration, Instant};
 
 use crate::args::Args;
 use crate::debian::{self, Requirement};
+use crate::long_jobs::{self, LONG_JOBS};
 use crate::process::{BUILT_VARIABLE, CommandExt};
 use crate::supervisor::{self, Exit, Times};
+use crate::test::areas::AREAS;
 use crate::{Result, workspace};
 
 const BUILD_STEP: &str = "build";
 const TIME_LIMIT: Duration = Duration::from_secs(45 * 60);
-const FULL_TIME_LIMIT: Duration = Duration::from_secs(3 * 60 * 60);
-
-/// What the simulated site needs in addition to the packages of the tests, which the build installs.
-const SITE_REQUIREMENTS: &[Requirement] =
-    &[Requirement::File("/usr/bin/python3", "python3"), Requirement::Program("openssl", "openssl")];
+const LONG_JOB_TIME_LIMIT: Duration = Duration::from_secs(60 * 60);
 
 #[derive(Clone, Copy, PartialEq)]
 enum Stage {
@@ -26,6 +24,8 @@ enum Stage {
     Foreground,
     /// Steps that only compute. They run beside the foreground at the lowest priority, so they use its idle time.
     Background,
+    /// The long jobs. They run last, one at a time, and each builds what it needs.
+    Long,
 }
 
 struct Step {
@@ -33,22 +33,16 @@ struct Step {
     stage: Stage,
     /// A bash script that runs in the root of the workspace.
     script: String,
-    needs_build: bool,
     requirements: &'static [Requirement],
-    time_limit: Duration,
 }
 
 impl Step {
     fn new(name: &str, stage: Stage, script: &str) -> Self {
-        let needs_build = stage == Stage::Foreground;
-        Self {
-            name: name.to_owned(),
-            stage,
-            script: script.to_owned(),
-            needs_build,
-            requirements: &[],
-            time_limit: TIME_LIMIT,
-        }
+        Self { name: name.to_owned(), stage, script: script.to_owned(), requirements: &[] }
+    }
+
+    fn needs_build(&self) -> bool {
+        self.stage == Stage::Foreground
     }
 
     /// Returns true if the selector is the step's name or its prefix: `readme` selects all steps named
@@ -62,10 +56,9 @@ impl Step {
     }
 }
 
-/// Returns the CI steps. Background steps compile in `target/lints` or `target/mutants`, because cargo locks
-/// its build directory.
+/// Returns the CI steps. Background steps compile in `target/lints`, because cargo locks its build directory.
 fn all_steps(full: bool) -> Result<Vec<Step>> {
-    use Stage::{Background, Foreground, Prepare};
+    use Stage::{Background, Foreground, Long, Prepare};
 
     let mut steps = vec![
         Step::new("fmt", Prepare, "cargo fmt --all --check"),
@@ -74,9 +67,9 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
         Step::new("deny", Prepare, "cargo xtask deny"),
         Step::new("architecture", Prepare, "cargo xtask architecture"),
         Step::new("mutation-texts", Prepare, "cargo xtask mutate --check"),
-        Step::new(BUILD_STEP, Prepare, "cargo xtask test --no-run"),
+        Step::new(BUILD_STEP, Prepare, "cargo xtask test all --no-run; cargo xtask build"),
     ];
-    // Each `sh ci` block of the README is a step. One of those blocks runs the tests.
+    // Each `sh ci` block of the README is a step. One of those blocks runs the quick tests.
     for block in readme_blocks(&workspace::read("README.md")?)? {
         let program = block.split_whitespace().next().unwrap_or_default();
         steps.push(Step::new(&format!("readme:{program}"), Foreground, &block));
@@ -84,46 +77,22 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     // Without Lustre's own headers in LUSTRE_INCLUDE, this tests only the generator.
     let bindgen = "LUSTRE_INCLUDE=${LUSTRE_INCLUDE:-$PWD/crates/lustreapi-sys/tests/include} \
         cargo test --target-dir target/lints -p lustreapi-sys --features bindgen --test generated --test system_headers";
-    let clippy = "cargo clippy --target-dir target/lints --workspace --all-targets -- -D warnings";
+    let areas: Vec<&str> = AREAS.iter().map(|area| area.name).collect();
     steps.extend([
+        // In one run, the tests of one area use the processors while those of another wait for timers.
+        Step::new("areas", Foreground, &format!("tests/run.sh {}", areas.join(" "))),
         // Unoptimized: this only checks that the benchmark still works.
         Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
-        Step::new("clippy", Background, clippy),
+        Step::new("clippy", Background, "cargo xtask clippy"),
         Step {
             requirements: &[Requirement::Library("libclang-", "libclang-dev")],
             ..Step::new("bindgen", Background, bindgen)
         },
     ]);
     if full {
-        let doc = "RUSTDOCFLAGS='-D warnings' cargo doc --target-dir target/lints --workspace --no-deps";
-        let full_steps = [
-            Step::new("packages", Foreground, "tests/packages.sh"),
-            // Runs the README's `sh host` blocks and the acceptance suite, with the packages of the previous step.
-            Step::new("fresh-host", Foreground, "tests/fresh_host.sh target/packages-dev"),
-            Step {
-                requirements: SITE_REQUIREMENTS,
-                ..Step::new("site", Foreground, "tests/demo_site.sh --full")
-            },
-            Step::new("rhel8", Foreground, "tests/rhel8.sh"),
-            Step::new("lustre:2.17.0", Foreground, &tests_on("2.17.0")),
-            Step::new("lustre:2.17.57", Foreground, &tests_on("2.17.57")),
-            Step::new("upgrade", Foreground, "tests/upgrade.sh"),
-            Step::new("release", Foreground, "tests/release.sh"),
-            Step::new("doc", Background, doc),
-            Step::new("features", Background, "CARGO_TARGET_DIR=target/lints cargo xtask features"),
-            Step::new("sim-full", Background, "CARGO_TARGET_DIR=target/lints cargo xtask sim --full"),
-            Step::new("mutations", Background, "cargo xtask mutate"),
-        ];
-        steps.extend(full_steps.map(|step| Step { time_limit: FULL_TIME_LIMIT, ..step }));
+        steps.extend(LONG_JOBS.iter().map(|job| Step::new(job.name, Long, job.script)));
     }
     Ok(steps)
-}
-
-/// Returns the command that repeats the tests of copytool registrations on another version of the embedded Lustre.
-fn tests_on(lustre: &str) -> String {
-    format!(
-        "COORDINATOOL_TEST_LUSTRE={lustre} tests/run.sh --test hsm registration:: adoption:: handover:: takeovers::"
-    )
 }
 
 /// Returns the code blocks that are marked `sh ci`.
@@ -146,7 +115,7 @@ fn select(mut steps: Vec<Step>, only: &[String], skip: &[String]) -> Result<Vec<
         return Err(format!("unknown step `{name}`; see `cargo xtask ci --full --list`").into());
     }
     if !only.is_empty() {
-        let needs_build = steps.iter().any(|step| step.needs_build && step.is_in(only));
+        let needs_build = steps.iter().any(|step| step.needs_build() && step.is_in(only));
         steps.retain(|step| step.is_in(only) || (needs_build && step.name == BUILD_STEP));
     }
     steps.retain(|step| !step.is_in(skip));
@@ -182,6 +151,7 @@ pub fn run(mut args: Args) -> Result {
         outcomes.extend(background.join().map_err(|_| "the background thread panicked")??);
         Ok(())
     })?;
+    outcomes.extend(run_stage(Stage::Long)?);
     report(&outcomes, start.elapsed())
 }
 
@@ -202,7 +172,11 @@ fn run_step(step: &Step, logs: &Path) -> Result<Outcome> {
     } else {
         println!("\n== {}", step.name);
     }
-    let (exit, times) = supervisor::run(&mut shell)?;
+    let (exit, times) = if step.stage == Stage::Long {
+        run_long_job(&step.name, &mut shell)?
+    } else {
+        supervisor::run(&mut shell)?
+    };
     let passed = exit == Exit::Success;
 
     let mut output = None;
@@ -214,14 +188,24 @@ fn run_step(step: &Step, logs: &Path) -> Result<Outcome> {
     Ok(Outcome { name: step.name.clone(), passed, times, output })
 }
 
+fn run_long_job(name: &str, shell: &mut Command) -> Result<(Exit, Times)> {
+    let commit = long_jobs::unchanged_commit()?;
+    let (exit, times) = supervisor::run(shell)?;
+    if exit == Exit::Success {
+        long_jobs::save_pass(name, commit, times.wall)?;
+    }
+    Ok((exit, times))
+}
+
 fn shell_command(step: &Step) -> Command {
     let niceness = if step.stage == Stage::Background { "19" } else { "0" };
-    let mut shell = supervisor::supervised(step.time_limit);
+    let time_limit = if step.stage == Stage::Long { LONG_JOB_TIME_LIMIT } else { TIME_LIMIT };
+    let mut shell = supervisor::supervised(time_limit);
     shell.args(["nice", "-n", niceness, "bash", "-euo", "pipefail", "-c", &step.script]);
 
     // With this variable, a skipped test is an error.
     shell.env("CI", "true");
-    if step.needs_build {
+    if step.needs_build() {
         shell.env(BUILT_VARIABLE, "1");
     }
     shell

@@ -3,14 +3,17 @@
 mod actionlint;
 mod architecture;
 mod args;
+mod build_rules;
 mod ci;
 mod conda;
 mod debian;
 mod deny;
 mod features;
 mod fuzz;
+mod long_jobs;
 mod man;
 mod mutate;
+mod oldest_rust;
 mod pip;
 mod process;
 mod shellcheck;
@@ -23,7 +26,7 @@ mod workspace;
 use std::process::ExitCode;
 
 use args::Args;
-use process::CommandExt;
+use process::{CommandExt, cargo};
 
 /// Errors are only ever printed, so they need no type of their own.
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
@@ -32,13 +35,17 @@ const USAGE: &str = "\
 Usage: cargo xtask COMMAND
 
   ci [OPTIONS]               Run the checks that must pass before a change lands
-      --full                 Add long simulator runs, all mutations, documentation and feature builds
-      --only STEP,...        Run only these steps, after `build` if they need it
+      --full                 Add all long jobs
+      --only STEP,...        Run only these steps or long jobs
       --skip STEP,...        Leave out these steps
       --list                 Print the selected steps and their commands
 
-  test [OPTIONS] [FILTER...] Build and run the tests whose PROGRAM::MODULE::NAME contains a filter
-      --test PROGRAM,...     Build and run only these integration test programs
+  test [OPTIONS] [AREA...] [FILTER...]
+                             Build and run the quick tests, or the tests of some areas
+      AREA                   quick, hsm, mover, policy, ha, web, site, all (these seven) or stress
+      FILTER                 Run only the tests whose PROGRAM::MODULE::NAME contains this text. A filter that starts
+                             with PROGRAM:: needs no AREA.
+      --test PROGRAM,...     Build and run only these test programs of the areas
       --time-limit SECONDS   Fail a test that runs longer than this (default: 600)
       --no-run               Only build
       --list                 Print the selected tests
@@ -57,9 +64,12 @@ Usage: cargo xtask COMMAND
   actionlint                 Check the GitHub Actions workflows
   architecture               Check the dependency rules between the crates
   build                      Build the programs in the same way as for the tests
+  clippy                     Run clippy on all code
   deny                       Check the licenses, sources and security advisories of the dependencies
   features                   Check that each feature builds alone
   man                        Regenerate the commands and options in the man pages
+  oldest-rust                Check the workspace with the oldest supported Rust
+  record                     Write the results of the long jobs into docs/status.md
   shellcheck                 Check all shell scripts
   sysroot                    Install the C library of RHEL 8 as target/rhel8/sysroot
 ";
@@ -90,15 +100,31 @@ fn run() -> Result {
         "architecture" => args.finish().and_then(|()| architecture::run()),
         "build" => args.finish().and_then(|()| workspace::build_command().run()),
         "ci" => ci::run(args),
+        "clippy" => args.finish().and_then(|()| clippy()),
         "deny" => args.finish().and_then(|()| deny::run()),
         "features" => args.finish().and_then(|()| features::run()),
         "fuzz" => fuzz::run(args),
         "man" => args.finish().and_then(|()| man::run()),
         "mutate" => mutate::run(args),
+        "oldest-rust" => args.finish().and_then(|()| oldest_rust::run()),
+        "record" => args.finish().and_then(|()| long_jobs::record()),
         "shellcheck" => args.finish().and_then(|()| shellcheck::run()),
         "sim" => sim::run(args),
         "sysroot" => args.finish().and_then(|()| sysroot::run()),
         "test" => test::run(args),
         _ => Err(format!("unknown command `{command}`; see `cargo xtask help`").into()),
     }
+}
+
+fn clippy() -> Result {
+    for targets in test::areas::every_target() {
+        // Cargo locks its build directory, and CI runs the tests at the same time.
+        let mut clippy = cargo("clippy --workspace --keep-going --target-dir");
+        clippy
+            .arg(workspace::target_directory().join("lints"))
+            .args(targets)
+            .args(["--", "-D", "warnings"])
+            .run()?;
+    }
+    Ok(())
 }

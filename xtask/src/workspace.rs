@@ -78,6 +78,8 @@ pub struct Package {
     /// Direct dependencies of the library, the binaries and the build script, including optional ones.
     pub dependencies: Vec<String>,
     pub dev_dependencies: Vec<String>,
+    /// The integration test programs that `cargo test` runs only if they are named.
+    pub optional_tests: Vec<String>,
 }
 
 pub fn packages() -> Result<Vec<Package>> {
@@ -96,7 +98,13 @@ fn parse_package(json: &Value) -> Option<Package> {
         features: json["features"].as_object()?.keys().cloned().collect(),
         dependencies: Vec::new(),
         dev_dependencies: Vec::new(),
+        optional_tests: Vec::new(),
     };
+    for target in json["targets"].as_array()? {
+        if target["kind"][0] == "test" && target["test"] == false {
+            package.optional_tests.push(target["name"].as_str()?.to_owned());
+        }
+    }
     for dependency in json["dependencies"].as_array()? {
         let name = dependency["name"].as_str()?.to_owned();
         if dependency["kind"] == "dev" {

@@ -183,10 +183,8 @@ impl From<Output> for RunResult {
 /// that configure it.
 pub fn program(name: &str) -> Command {
     let mut command = Command::new(match name {
-        "halo" => env!("CARGO_BIN_EXE_halo"),
-        "coordinatool-client" => env!("CARGO_BIN_EXE_coordinatool-client"),
-        "ctool" => env!("CARGO_BIN_EXE_ctool"),
-        other => other,
+        "halo" | "coordinatool-client" | "ctool" => harness::program(name),
+        other => other.into(),
     });
     for variable in
         ["COORDINATOOL_HA_SOCKET", "HALO_SOCKET", "HALO_CONFIG", "OCF_ROOT", "COORDINATOOL_FENCE_PATH"]

@@ -126,7 +126,7 @@ pub struct Run {
 
 /// Returns a command for the client with an empty configuration and environment.
 pub fn client(port: u16, args: &[&str]) -> Command {
-    let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"));
+    let mut command = Command::new(harness::program("coordinatool-client"));
     command.env_clear().args(["-c", "/dev/null", "-H", "127.0.0.1", "-p"]).arg(port.to_string()).args(args);
     command
 }

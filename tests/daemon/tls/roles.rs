@@ -129,7 +129,7 @@ fn the_plain_port_is_limited_or_closed() {
     assert!(status(tls_port(&daemon), &site.key("psk")).is_ok());
     // The local administrator socket still works.
     let client = |args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"));
+        let mut command = Command::new(harness::program("coordinatool-client"));
         command.env_clear().args(["-c", "/dev/null", "-H"]).arg(&socket).args(args).output().unwrap()
     };
     let locked = client(&["--lock"]);
@@ -260,7 +260,7 @@ fn command_line_connects_over_tls() {
     let daemon = site.daemon("");
     let port = tls_port(&daemon).to_string();
     let client = |credentials: &Credentials, args: &[&str]| {
-        let mut command = Command::new(env!("CARGO_BIN_EXE_coordinatool-client"));
+        let mut command = Command::new(harness::program("coordinatool-client"));
         command.env_clear().args(["-c", "/dev/null", "-H", "127.0.0.1"]).args(args);
         command.env("COORDINATOOL_TLS", "on").env("COORDINATOOL_TLS_PORT", &port);
         match credentials {

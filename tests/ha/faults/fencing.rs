@@ -3,7 +3,7 @@
 use harness::ha::{Cluster, Fencing, Shape};
 use harness::json;
 
-use super::{NO_HOSTS, at_home, running};
+use super::{NO_HOSTS, at_home};
 use crate::problems::{
     AlertKind, Alerts, FenceBlocker, FenceWait, Problems, wait_alert, wait_fence_blocker, wait_fencing_retry,
     wait_problems,
@@ -148,7 +148,7 @@ fn a_fence_agent_falsely_reports_off() {
 /// host is alive, and does not trust the device when the host dies.
 #[test]
 fn a_device_reports_a_live_host_as_off() {
-    let mut cluster = running(Shape::pair().set("fence_monitor_interval", "1s"));
+    let mut cluster = Cluster::start_at_home(Shape::pair().set("fence_monitor_interval", "1s"));
     std::fs::write(cluster.directory().join("says/h1"), "off\n").unwrap();
     wait_alert(&cluster, "h1", AlertKind::FenceDeviceDistrusted);
     cluster.kill_agent("h1");
@@ -208,7 +208,7 @@ fn exit_code_2_with_an_error_does_not_mean_off() {
 /// start any resource in this state.
 #[test]
 fn the_wrong_plug() {
-    let mut cluster = running(Shape::pair().group(super::root_only("g2", "h0", &["h1"])));
+    let mut cluster = Cluster::start_at_home(Shape::pair().group(super::root_only("g2", "h0", &["h1"])));
     // h0 must become unresponsive before the fence agent finishes.
     cluster.behave("fence.off.h1", &["lie", "delay 0.7"]);
     cluster.behave("fence.off.h0", &["idle"]);
@@ -229,7 +229,7 @@ fn the_wrong_plug() {
 /// Without a fence device, only an operator can confirm that the host is off.
 #[test]
 fn a_host_has_no_fence_device() {
-    let mut cluster = running(Shape::pair().fencing("h1", Fencing::None));
+    let mut cluster = Cluster::start_at_home(Shape::pair().fencing("h1", Fencing::None));
     wait_alert(&cluster, "h1", AlertKind::NoFenceDevice);
     cluster.power_off("h1");
     wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::NoFenceDevice);

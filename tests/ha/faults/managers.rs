@@ -7,7 +7,7 @@ use harness::ha::{Cluster, Shape};
 use harness::{Signal, poll, skip, wait_limit};
 use serde_json::json;
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, at_home, root_only, starts_and_stops};
 use crate::problems::{AlertKind, Alerts, FenceWait, wait_problems};
 
 /// Kills the agent of h1, crashes the manager as soon as `now` is true, and checks that the restarted manager
@@ -18,7 +18,7 @@ fn killed_when(
     prepare: impl Fn(&Cluster),
     now: impl Fn(&Cluster) -> bool,
 ) -> Cluster {
-    let mut cluster = running(shape);
+    let mut cluster = Cluster::start_at_home(shape);
     prepare(&cluster);
     cluster.kill_agent("h1");
     cluster.wait_until(what, now);
@@ -55,20 +55,6 @@ fn a_manager_is_killed_while_it_fences() {
     cluster.command("hosts/h1/confirm_off").unwrap();
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
     assert_eq!(cluster.fenced(), ["h1 off"], "the host must be fenced only once");
-}
-
-/// Without an operator, the restarted manager waits for the timeout of the orphaned call, queries the device,
-/// and fences again.
-#[test]
-fn fencing_is_repeated_after_a_manager_crash() {
-    let mut cluster = at_home();
-    cluster.behave("fence.off.h1", &["hang"]);
-    cluster.kill_agent("h1");
-    cluster.wait_until("h1 is being fenced", |cluster| !cluster.fenced().is_empty());
-    cluster.behave("fence.off.h1", &[]);
-    cluster.crash_manager();
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
 }
 
 #[test]
@@ -142,8 +128,9 @@ fn a_paused_manager_does_not_blame_the_hosts() {
 /// Both the agent and the manager restart during a slow start.
 #[test]
 fn a_slow_start_outlives_its_agent_and_its_manager() {
-    let mut cluster =
-        running(Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"));
+    let mut cluster = Cluster::start_at_home(
+        Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"),
+    );
     cluster.behave("g0.start.h1", &["delay 4"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_until("g0 is being started on h1", |cluster| cluster.count("start", "g0", "h1") >= 1);

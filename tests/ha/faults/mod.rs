@@ -26,19 +26,7 @@ const NO_HOSTS: [&str; 0] = [];
 
 /// Starts a pair of hosts and waits until both groups run on their home hosts.
 fn at_home() -> Cluster {
-    running(Shape::pair())
-}
-
-/// Starts a cluster and waits until all groups run on their home hosts.
-fn running(shape: Shape) -> Cluster {
-    let cluster = Cluster::start(shape);
-    cluster.wait_connected();
-    let placed: Vec<(String, String)> =
-        cluster.shape().groups.iter().map(|group| (group.root.clone(), group.home.clone())).collect();
-    let placed: Vec<(&str, &str)> =
-        placed.iter().map(|(group, home)| (group.as_str(), home.as_str())).collect();
-    cluster.wait_placed(&placed);
-    cluster
+    Cluster::start_at_home(Shape::pair())
 }
 
 /// Returns a group without children.

@@ -3,7 +3,7 @@
 use harness::ha::{Cluster, GroupShape, Shape};
 use serde_json::json;
 
-use super::{NO_HOSTS, assert_fails_with_alert, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, assert_fails_with_alert, at_home, root_only, starts_and_stops};
 
 /// Sets the timeout of all operations to one second.
 const SHORT_TIMEOUTS: &str =
@@ -34,7 +34,7 @@ fn a_monitor_hangs() {
     let shape = Shape::hosts(2)
         .group(root_only("hung", "h0", &["h1"]).resource_key(SHORT_TIMEOUTS))
         .group(GroupShape::new("g0", "h0", &["h1"]));
-    let cluster = running(shape);
+    let cluster = Cluster::start_at_home(shape);
     cluster.behave("hung.monitor", &["hang", "stubborn", "once"]);
     cluster.wait_until("the monitor hangs", |cluster| {
         !cluster.directory().join("control/hung.monitor").exists()
@@ -75,8 +75,9 @@ fn a_host_is_deactivated_while_a_start_hangs_there() {
 
 #[test]
 fn a_stop_hangs_once() {
-    let cluster =
-        running(Shape::hosts(2).group(root_only("hung", "h0", &["h1"]).resource_key(SHORT_TIMEOUTS)));
+    let cluster = Cluster::start_at_home(
+        Shape::hosts(2).group(root_only("hung", "h0", &["h1"]).resource_key(SHORT_TIMEOUTS)),
+    );
     cluster.behave("hung.stop", &["hang", "once"]);
     cluster.command_with("groups/hung/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_placed(&[("hung", "h1")]);
@@ -86,7 +87,7 @@ fn a_stop_hangs_once() {
 /// If a resource cannot be stopped, its host is fenced, and the other groups keep running.
 #[test]
 fn a_stop_always_fails() {
-    let cluster = running(Shape::pair());
+    let cluster = Cluster::start_at_home(Shape::pair());
     cluster.behave("g0.stop", &["code 1", "reason it is busy"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
@@ -102,7 +103,7 @@ fn exit_codes_of_monitor() {
     let absent = [5, 7];
     let healthy = [8, 190];
     let codes: Vec<u32> = broken.iter().chain(&absent).chain(&healthy).copied().collect();
-    let cluster = running(group_per_exit_code(&codes));
+    let cluster = Cluster::start_at_home(group_per_exit_code(&codes));
     for code in &codes {
         behave(&cluster, &format!("c{code}.monitor.h0"), *code);
     }
@@ -166,7 +167,7 @@ fn exit_codes_of_start() {
 #[test]
 fn exit_codes_of_stop() {
     let codes = [1, 2, 3, 4, 5, 6, 7, 8, 9, 137, 190, 0];
-    let cluster = running(group_per_exit_code(&codes));
+    let cluster = Cluster::start_at_home(group_per_exit_code(&codes));
     for code in codes {
         behave(&cluster, &format!("c{code}.stop"), code);
     }
@@ -197,7 +198,7 @@ fn a_resource_that_dies_is_started_again_in_place() {
 /// The resource is restarted in place until no retries are left, then moved to the other host.
 #[test]
 fn a_resource_that_flaps_on_one_host_is_moved() {
-    let cluster = running(Shape::hosts(2).group(
+    let cluster = Cluster::start_at_home(Shape::hosts(2).group(
         GroupShape::new("g0", "h0", &["h1"]).resource_key("failures: {retries: 1, threshold: 9, window: 1h}"),
     ));
     cluster.behave("g0c.monitor.h0", &["code 1"]);
@@ -209,7 +210,7 @@ fn a_resource_that_flaps_on_one_host_is_moved() {
 /// At the failure threshold, the manager stops retrying and raises an alert with the command that clears it.
 #[test]
 fn a_resource_that_flaps_everywhere_fails_with_an_alert() {
-    let cluster = running(Shape::hosts(2).group(
+    let cluster = Cluster::start_at_home(Shape::hosts(2).group(
         root_only("g0", "h0", &["h1"]).resource_key("failures: {retries: 1, threshold: 3, window: 1h}"),
     ));
     cluster.behave("g0.monitor", &["code 1"]);
@@ -264,7 +265,7 @@ fn a_start_leaves_a_process_behind() {
 /// A process that survives a successful stop is killed before the group starts elsewhere.
 #[test]
 fn a_stop_leaves_a_process_behind() {
-    let cluster = running(Shape::pair());
+    let cluster = Cluster::start_at_home(Shape::pair());
     cluster.behave("g0.stop.h0", &["fork"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
@@ -303,24 +304,6 @@ fn an_active_resource_reports_not_running() {
     assert_eq!(cluster.fenced(), NO_HOSTS);
 }
 
-/// The agent stores which resources it has started, so even a restarted manager does not trust the false "not
-/// running".
-#[test]
-fn an_active_resource_reports_not_running_to_a_new_manager() {
-    let mut cluster = at_home();
-    cluster.command_with("groups/g0/move", &json!({"to": "h1"})).unwrap();
-    cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    cluster.kill_manager();
-    for member in ["g0", "g0c"] {
-        for action in ["monitor", "probe"] {
-            cluster.behave(&format!("{member}.{action}.h1"), &["code 7"]);
-        }
-    }
-    cluster.start_manager();
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    assert_eq!(cluster.count("stop", "g0", "h1"), cluster.count("start", "g0", "h1"));
-}
-
 /// Targets behave like this without their MGS. The start is retried, an alert gives the reason, and the group
 /// runs once the start succeeds.
 #[test]
@@ -342,7 +325,7 @@ fn a_start_fails_everywhere_until_its_dependency_runs() {
 /// With `failures: 2`, a single failed monitor of a healthy resource causes no restart.
 #[test]
 fn one_failed_monitor_stops_nothing() {
-    let cluster = running(Shape::pair().set("monitor", "{failures: 2}"));
+    let cluster = Cluster::start_at_home(Shape::pair().set("monitor", "{failures: 2}"));
     let before = starts_and_stops(&cluster);
     for code in ["code 1", "code 7"] {
         cluster.behave("g0.monitor", &[code, "once"]);

@@ -1,11 +1,9 @@
 //! Badly timed commands and manual intervention.
 
-use std::process::Stdio;
-
 use harness::ha::{Cluster, GroupShape, Shape};
-use harness::{Signal, json};
+use harness::json;
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, at_home, root_only, starts_and_stops};
 use crate::problems::{AlertKind, Alerts, WaitReason, wait_problems};
 
 /// Starts a pair, powers h1 off, and waits until both groups run on h0.
@@ -24,31 +22,10 @@ fn assert_not_disturbed(cluster: &Cluster) {
     assert!(!cluster.fenced().contains(&"h0 off".to_owned()));
 }
 
-/// An accepted command continues after its client exits.
-#[test]
-fn the_client_is_interrupted_while_it_fences() {
-    for arguments in [&["fence", "h1"][..], &["fence", "h1", "--reason", "test"]] {
-        let mut cluster = at_home();
-        cluster.behave("fence.off.h1", &["delay 1"]);
-        let mut command = if arguments.len() == 2 {
-            cluster.halo_command(arguments)
-        } else {
-            cluster.client_command(arguments)
-        };
-        let mut client = command.stderr(Stdio::null()).spawn().unwrap();
-        cluster.wait_until("the fence agent is called", |cluster| !cluster.fenced().is_empty());
-        harness::send(&client, Signal::INT);
-        client.wait().unwrap();
-        cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-        assert!(cluster.manager_ended().is_none());
-        assert_eq!(cluster.fenced(), ["h1 off"]);
-    }
-}
-
 /// Manual fencing powers the host off even if its agent reconnects in the meantime.
 #[test]
 fn an_agent_returns_while_its_host_is_fenced() {
-    let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
+    let mut cluster = Cluster::start_at_home(Shape::pair().set("agent_grace", "30s"));
     cluster.behave("fence.off.h1", &["delay 2"]);
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
@@ -89,8 +66,9 @@ fn the_last_host_is_not_taken_away() {
 /// A host without resources is monitored too.
 #[test]
 fn an_idle_hosts_agent_is_dead() {
-    let mut cluster =
-        running(Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"));
+    let mut cluster = Cluster::start_at_home(
+        Shape::hosts(2).group(root_only("g0", "h0", &["h1"])).set("agent_grace", "30s"),
+    );
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
     for command in ["hosts/h0/deactivate", "hosts/h0/fence"] {
@@ -137,7 +115,8 @@ fn unmanaged_groups_are_moved_by_hand_while_their_host_is_away() {
 /// start the group there too.
 #[test]
 fn a_group_is_started_by_hand_while_its_host_boots() {
-    let mut cluster = running(Shape::pair().set("agent_grace", "30s").set("fence_attempts", "once"));
+    let mut cluster =
+        Cluster::start_at_home(Shape::pair().set("agent_grace", "30s").set("fence_attempts", "once"));
     cluster.behave("fence.off.h1", &["code 1"]);
     cluster.power_off("h1");
     cluster.start_group_by_hand("g1", "h0");
@@ -179,17 +158,6 @@ fn a_group_is_active_on_both_hosts() {
     assert_eq!((starts_and_stops(&cluster), cluster.fenced()), (0, vec![]));
 }
 
-/// If only a child is active, its host is the group's location, so the root is started there.
-#[test]
-fn a_child_is_active_on_the_partner() {
-    let mut cluster = Cluster::new(Shape::pair());
-    cluster.start_by_hand("g0c", "h1");
-    cluster.start_agents();
-    cluster.start_manager();
-    cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
-    assert_eq!(cluster.count("start", "g0c", "h0"), 0);
-}
-
 /// Only the root of an unmanaged group was moved manually. The group is now split across hosts, so the
 /// manager starts nothing.
 #[test]
@@ -226,7 +194,7 @@ fn a_whole_unmanaged_group_was_moved() {
 /// An operator manually restarts a child on the old host during a move.
 #[test]
 fn a_manual_start_interferes_with_a_move() {
-    let cluster = running(Shape::hosts(2).group(GroupShape::new("g0", "h0", &["h1"])));
+    let cluster = Cluster::start_at_home(Shape::hosts(2).group(GroupShape::new("g0", "h0", &["h1"])));
     cluster.behave("g0.stop", &["delay 1"]);
     cluster.order("groups/g0/move", &json!({"to": "h1"})).unwrap();
     cluster.wait_until("the root is being stopped", |cluster| cluster.count("stop", "g0", "h0") >= 1);
@@ -257,7 +225,7 @@ fn a_server_is_rebooted() {
 /// When the agent of a healthy server is stopped, an alert immediately warns that the server will be fenced.
 #[test]
 fn an_agent_is_stopped() {
-    let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
+    let mut cluster = Cluster::start_at_home(Shape::pair().set("agent_grace", "30s"));
     cluster.stop_agent("h1");
     let status =
         cluster.wait("an alert warns about fencing", |status| status.has_alert("h1", AlertKind::AgentDown));

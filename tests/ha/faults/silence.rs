@@ -2,25 +2,14 @@
 
 use harness::ha::{Cluster, GroupShape, Shape};
 
-use super::{NO_HOSTS, at_home, root_only, running, starts_and_stops};
+use super::{NO_HOSTS, at_home, root_only, starts_and_stops};
 use crate::problems::{
     AlertKind, Alerts, FenceBlocker, FenceWait, Problems, WaitReason, wait_fence_blocker, wait_problems,
 };
 
-/// The host's kernel accepts connections but its agent does not respond, and a resource dies meanwhile.
-#[test]
-fn a_frozen_agent_is_noticed() {
-    let mut cluster = at_home();
-    cluster.pause_agent("h1");
-    cluster.stop_by_hand("g1c");
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert_eq!(cluster.fenced(), ["h1 off"]);
-    assert_eq!(cluster.count("start", "g0", "h0"), 1, "g0 must not be restarted");
-}
-
 #[test]
 fn an_agent_that_is_restarted_in_time_changes_nothing() {
-    let mut cluster = running(Shape::pair().set("agent_grace", "30s"));
+    let mut cluster = Cluster::start_at_home(Shape::pair().set("agent_grace", "30s"));
     let before = starts_and_stops(&cluster);
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "agent_down");
@@ -34,7 +23,7 @@ fn an_agent_that_is_restarted_in_time_changes_nothing() {
 /// Automatic fencing would take down the unmanaged group. An alert explains this and suggests manual fencing.
 #[test]
 fn a_host_with_an_unmanaged_group_is_left_to_the_operator() {
-    let mut cluster = running(Shape::pair().group(root_only("g2", "h1", &["h0"])));
+    let mut cluster = Cluster::start_at_home(Shape::pair().group(root_only("g2", "h1", &["h0"])));
     cluster.command("groups/g2/unmanage").unwrap();
     cluster.kill_agent("h1");
     let blocker = FenceBlocker::UnmanagedGroup { group: "g2".into() };
@@ -99,7 +88,7 @@ fn a_host_that_returned_takes_over_in_its_turn() {
 /// `fence_attempts` allows repeated automatic fencing without `ctool ha reset`, up to a limit.
 #[test]
 fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
-    let mut cluster = running(Shape::pair().set("fence_attempts", "{count: 2, window: 1h}"));
+    let mut cluster = Cluster::start_at_home(Shape::pair().set("fence_attempts", "{count: 2, window: 1h}"));
     for _ in 0..2 {
         cluster.kill_agent("h1");
         cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
@@ -111,22 +100,6 @@ fn a_host_may_be_fenced_again_without_a_reset_where_that_is_configured() {
     cluster.kill_agent("h1");
     wait_fence_blocker(&cluster, "g1", "h1", &FenceBlocker::AttemptLimit { limit: 2 });
     assert_eq!(cluster.fenced(), ["h1 off", "h1 off"]);
-}
-
-/// After a reset and a manager restart, there is no proof that h1 is off, so the manager queries its fence
-/// device.
-#[test]
-fn a_restart_while_failed_over_forgets_nothing() {
-    let mut cluster = at_home();
-    cluster.kill_agent("h1");
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    cluster.command("hosts/h1/reset").unwrap();
-    cluster.crash_manager();
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    cluster.power_off("h0");
-    cluster.wait_host("h0", "lost");
-    cluster.start_agent("h1");
-    cluster.wait_placed(&[("g0", "h1"), ("g1", "h1")]);
 }
 
 /// The manager cannot know whether a host that it has never seen is dead, so an operator must fence it.
@@ -152,7 +125,7 @@ fn a_cold_start_with_a_missing_host_waits_for_the_operator() {
 #[test]
 fn a_group_with_one_host_waits_for_it() {
     let shape = Shape::hosts(2).group(GroupShape::new("g0", "h0", &[])).group(root_only("g1", "h1", &[]));
-    let mut cluster = running(shape);
+    let mut cluster = Cluster::start_at_home(shape);
     cluster.kill_agent("h1");
     cluster.wait_host("h1", "lost");
     cluster.settle();
@@ -170,7 +143,7 @@ fn a_ring_of_hosts() {
         .group(root_only("g0", "h0", &["h1"]))
         .group(root_only("g1", "h1", &["h2"]))
         .group(root_only("g2", "h2", &["h0"]));
-    let mut cluster = running(shape);
+    let mut cluster = Cluster::start_at_home(shape);
     cluster.kill_agent("h1");
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h2"), ("g2", "h2")]);
     cluster.power_off("h2");

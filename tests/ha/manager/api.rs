@@ -168,51 +168,6 @@ fn events_come_as_a_stream() {
 }
 
 #[test]
-fn halos_paths_answer_as_halo_does() {
-    let cluster = Cluster::start(Shape::pair());
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    let status = cluster.ask("GET", "/status", "").json();
-    let g0 = status["resources"].as_array().unwrap().iter().find(|one| one["id"] == "g0").unwrap();
-    assert_eq!(g0["status"]["h0"]["status"], "Running");
-    assert_eq!(g0["status"]["h1"]["status"], "Stopped");
-    assert_eq!(
-        (&g0["managed"], &g0["home_host"], &g0["failover_host"]),
-        (&json!(true), &json!("h0"), &json!("h1"))
-    );
-    assert_eq!(g0["dependents"], json!(["g0c"]));
-    assert_eq!(status["hosts"][0], json!({"id": "h0", "active": true, "connected": true, "fenced": false}));
-    for (method, path, body, code, text) in [
-        ("PATCH", "/resources/g0", r#"{"managed":false,"comment":"why"}"#, 200, ""),
-        ("PATCH", "/resources/g0", r#"{"managed":true,"comment":null}"#, 200, ""),
-        ("PATCH", "/resources/g0c", r#"{"managed":true,"comment":null}"#, 404, "Specify root resource ID."),
-        ("PATCH", "/resources/none", r#"{"managed":true,"comment":null}"#, 404, "Resource group not found."),
-        ("POST", "/hosts/h0", r#"{"command":"explode"}"#, 400, "Unsupported command."),
-        ("POST", "/hosts/h0", r#"{"command":"reset"}"#, 409, "Host has not been fenced."),
-        ("POST", "/hosts/h0", r#"{"command":"deactivate","comment":"x"}"#, 200, ""),
-        ("POST", "/hosts/h0", r#"{"command":"activate"}"#, 200, ""),
-        ("POST", "/clear_events", "", 200, ""),
-    ] {
-        let answer = cluster.ask(method, path, body);
-        assert_eq!(answer.code, code, "{method} {path} {body}: {}", answer.body);
-        assert!(answer.body.contains(text), "{method} {path} {body}: {}", answer.body);
-    }
-    // HALO's API returns all events, and its client shows those after the last `clear` event. Groups are
-    // still moving, so more events may follow it.
-    let all = cluster.ask("GET", "/status", "").json()["events"].take();
-    let all = all.as_array().unwrap();
-    let cleared =
-        all.iter().rposition(|event| event["event"] == "clear" && event["obj_id"] == "events").unwrap();
-    assert!(cleared > 0, "{all:?}");
-    let shown = cluster.ask("GET", "/api/v1/ha/events", "").json()["response"].take();
-    let old = |event: &harness::Value| event["event"] == "unmanage" || event["event"] == "deactivate";
-    assert!(all[..cleared].iter().any(old), "{all:?}");
-    assert!(
-        !shown.as_array().unwrap().iter().any(old),
-        "/api/v1/ha/events must omit cleared events: {shown}"
-    );
-}
-
-#[test]
 fn a_generated_client_reads_the_manager() {
     let mut cluster = Cluster::start(Shape::pair());
     cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);

@@ -3,23 +3,6 @@
 use std::fs;
 
 use harness::ha::{Cluster, Shape};
-use harness::json;
-
-#[test]
-fn operator_commands_survive_a_manager_crash() {
-    let mut cluster = Cluster::start(Shape::pair());
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h1")]);
-    cluster.command_with("groups/g0/unmanage", &json!({"reason": "mending"})).unwrap();
-    cluster.order("hosts/h1/deactivate", &json!({})).unwrap();
-    cluster.kill_manager();
-    cluster.start_manager();
-    let status = cluster.status();
-    assert!(!status.group("g0").managed && status.group("g1").managed);
-    assert!(!status.host("h1").active && status.host("h0").active);
-    // The restarted manager completes the deactivation.
-    cluster.wait_placed(&[("g0", "h0"), ("g1", "h0")]);
-    assert!(cluster.happened("unmanage", "g0") == 1);
-}
 
 #[test]
 fn a_damaged_state_is_kept_aside_and_the_epoch_learnt_from_the_agents() {

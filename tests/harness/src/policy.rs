@@ -10,6 +10,12 @@ use crate::ha::http::{Answer, ask};
 use crate::process::{Process, TEST_VARIABLE};
 use crate::testbed::Testbed;
 use crate::wait::wait_limit;
+use crate::{Daemon, FileSet, Mover, MoverSettings, RELEASED, Request, Settings};
+
+/// A policy that archives every file at once.
+pub const ARCHIVE: &str = "rules:\n  - {name: archive, action: archive, quiet: 0s, every: 1s}";
+/// A policy that releases every archived file, when a test runs its rule.
+pub const RELEASE: &str = "rules:\n  - {name: release, action: release, when: size > 0, every: 1h}";
 
 /// Registers a changelog user on each MDT. The first call registers `cl1`.
 pub fn register_changelog_users(bed: &Testbed) {
@@ -214,4 +220,23 @@ impl Drop for Engine<'_> {
             eprintln!("== status of {}\n{}", self.name, answer.body);
         }
     }
+}
+
+/// Starts the daemon and `coordinatool-mover`, with a destination that the engine can check.
+pub fn start_hsm(bed: &Testbed) -> (Daemon<'_>, Mover<'_>) {
+    let destination = format!("destination 1 {}", bed.directory().join("archive").display());
+    let daemon = Daemon::start(bed, &Settings::new().line(destination));
+    (daemon, MoverSettings::new(bed, "mover", 1).native().start(bed))
+}
+
+pub fn archived_files(bed: &Testbed, count: u32) -> FileSet<'_> {
+    let files = FileSet::create(bed, 0..count);
+    files.archive(&Request::default());
+    files.wait_archived();
+    files.wait_ended();
+    files
+}
+
+pub fn released(files: &FileSet<'_>) -> Vec<bool> {
+    files.states().iter().map(|state| state & RELEASED != 0).collect()
 }

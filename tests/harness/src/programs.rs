@@ -1,6 +1,8 @@
 //! Locates the programs under test.
 
 use std::path::{Path, PathBuf};
+use std::process::Command;
+use std::sync::Once;
 
 /// The programs and libraries of this workspace, as cargo built them.
 #[derive(Debug, Clone)]
@@ -46,13 +48,14 @@ impl Programs {
         let mut directory = own.parent().expect("a program is in a directory");
         if directory.file_name().is_some_and(|name| name == "deps" || name == "examples") {
             directory = directory.parent().expect("deps is in the build directory");
+            build_for_cargo_test(directory);
         }
         let programs = Self { directory: directory.to_owned() };
         for needed in names {
             let path = programs.directory.join(needed);
             assert!(
                 path.exists(),
-                "{} is missing: run tests/run.sh, which builds all programs before the tests",
+                "{} is missing: add it to the area of this test in xtask/src/test/areas.rs",
                 path.display()
             );
         }
@@ -73,6 +76,47 @@ impl Programs {
         }
         link
     }
+}
+
+/// Builds all programs if `cargo test` has started this test. Cargo builds only those of the test's own package.
+fn build_for_cargo_test(directory: &Path) {
+    static BUILD: Once = Once::new();
+
+    // `tests/run.sh` has built them already. An optimized benchmark builds the few that it needs.
+    let Some(cargo) = std::env::var_os("CARGO") else { return };
+    if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() || !directory.ends_with("debug") {
+        return;
+    }
+
+    BUILD.call_once(|| {
+        let mut build = Command::new(cargo);
+        build.args(["build", "--workspace", "--lib", "--bins", "--target-dir"]);
+        build.arg(directory.with_file_name("")).current_dir(repository());
+
+        // These variables describe the test's package. Some build scripts watch them, and would run again.
+        for (name, _) in std::env::vars_os() {
+            if ["CARGO_PKG_", "CARGO_MANIFEST_"]
+                .iter()
+                .any(|prefix| name.to_string_lossy().starts_with(prefix))
+            {
+                build.env_remove(name);
+            }
+        }
+        assert!(build.status().expect("cannot run cargo").success(), "cannot build the programs");
+    });
+}
+
+/// Returns the path of one program under test.
+///
+/// # Panics
+/// If it was not built.
+pub fn program(name: &str) -> PathBuf {
+    Programs::with(&[name]).path(name)
+}
+
+/// Returns the root directory of the source tree.
+pub fn repository() -> &'static Path {
+    Path::new(env!("CARGO_MANIFEST_DIR")).ancestors().nth(2).expect("the harness is in tests/harness")
 }
 
 /// Returns the full name of the running test, for a test that executes itself again with `--exact NAME`.

@@ -177,7 +177,8 @@ fn removes_are_held_after_a_redis_restart_but_not_after_a_switchover() {
 fn the_documented_acl_suffices() {
     let bed = Testbed::start("fo-acl");
     let redis = Redis::start(&bed);
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/hsm/redis.md")).unwrap();
+    let guide =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/hsm/redis.md")).unwrap();
     let command = guide.lines().map(str::trim).find(|line| line.starts_with("ACL SETUSER")).unwrap();
     redis.ask::<()>(&command.split(' ').collect::<Vec<_>>());
     let password = bed.directory().join("password");

@@ -76,7 +76,8 @@ fn a_password_and_a_unix_socket_are_used() {
         let answer: String = redis.ask(&["ACL", "DRYRUN", "coordinatool", erases]);
         assert!(answer.contains("no permissions"), "{erases}: {answer}");
     }
-    let guide = std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/docs/hsm/redis.md")).unwrap();
+    let guide =
+        std::fs::read_to_string(concat!(env!("CARGO_MANIFEST_DIR"), "/../../docs/hsm/redis.md")).unwrap();
     assert!(guide.contains(&format!("~coordinatool_* {rights}\n")));
     let password = bed.directory().join("password");
     std::fs::write(&password, "top secret\n").unwrap();

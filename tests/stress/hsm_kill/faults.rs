@@ -224,7 +224,7 @@ fn wall_clock_jumps_have_no_effect() {
     let mut bed = bed("kill-clock");
     let library = bed.directory().join("clock.so");
     let clock = bed.directory().join("clock");
-    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/tests/stress/hsm_kill/clock.c");
+    let source = concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/stress/hsm_kill/clock.c");
     let made = Command::new("cc").args(["-shared", "-fPIC", "-O1", "-o"]).arg(&library).arg(source).status();
     assert!(made.is_ok_and(|status| status.success()), "cannot compile {source}");
     let set = |seconds: i64| {

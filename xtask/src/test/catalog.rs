@@ -1,11 +1,13 @@
 //! Builds the test programs and lists their tests.
 
+use std::fs;
 use std::path::{Path, PathBuf};
 
 use serde_json::Value;
 
 use super::schedule::Load;
-use crate::process::{CommandExt, command};
+use super::selection::Selection;
+use crate::process::{CommandExt, cargo, command};
 use crate::{Result, workspace};
 
 pub struct Test {
@@ -27,17 +29,26 @@ impl Test {
     }
 }
 
-/// Builds the given test programs, or all of them, and the programs that tests start. Returns the tests.
-pub fn build(programs: &[String]) -> Result<Vec<Test>> {
-    let mut build = workspace::build_command();
-    build.args(["--message-format", "json-render-diagnostics"]);
-    if programs.is_empty() {
-        build.arg("--tests");
+/// Builds the selected test programs, and the programs that their tests start. Returns their tests.
+pub fn build(selection: &Selection) -> Result<Vec<Test>> {
+    // With `--workspace`, every selection has the same cargo features, so nothing is compiled twice.
+    let build = || cargo("build --workspace --message-format json-render-diagnostics");
+    let programs = selection.areas.iter().flat_map(|area| area.programs).copied().flatten();
+    let programs: Vec<String> = programs.map(|program| format!("--bin={program}")).collect();
+
+    // Cargo ignores `--test NAME` beside `--tests`, so each needs its own build.
+    let mut messages = String::new();
+    if selection.has_quick_tests() {
+        messages += &build().args(&programs).arg("--tests").read()?;
     }
-    build.args(programs.iter().map(|program| format!("--test={program}")));
+    if !selection.test_programs.is_empty() {
+        let test_programs = selection.test_programs.iter().map(|program| format!("--test={program}"));
+        messages += &build().args(&programs).args(test_programs).read()?;
+    }
+    link_shared_libraries()?;
 
     let mut tests = Vec::new();
-    for line in build.read()?.lines() {
+    for line in messages.lines() {
         let message: Value = serde_json::from_str(line)?;
         if message["profile"]["test"] == true {
             tests.extend(list_tests(&message)?);
@@ -45,6 +56,24 @@ pub fn build(programs: &[String]) -> Result<Vec<Test>> {
     }
     tests.sort_by(|one, other| one.full_name.cmp(&other.full_name));
     Ok(tests)
+}
+
+/// Puts the shared libraries beside the programs. Cargo builds them as dependencies of the harness, and therefore
+/// leaves them in `deps`. The option `--lib` would copy them, but would also build every other library.
+fn link_shared_libraries() -> Result {
+    for name in ["libcoordinatool_client.so", "liblustreapi.so"] {
+        let link = workspace::target_directory().join("debug").join(name);
+        let library = Path::new("deps").join(name);
+        if fs::read_link(&link).is_ok_and(|target| target == library) {
+            continue;
+        }
+
+        if link.symlink_metadata().is_ok() {
+            fs::remove_file(&link)?;
+        }
+        std::os::unix::fs::symlink(library, link)?;
+    }
+    Ok(())
 }
 
 /// Lists the tests of the program that a `compiler-artifact` message describes.

@@ -1,53 +1,27 @@
-//! `cargo xtask test`: builds the workspace and runs each test in a process of its own.
+//! `cargo xtask test`: builds the selected tests, and runs each in a process of its own.
 
+pub mod areas;
 mod axe;
 mod catalog;
 mod congestion;
 mod report;
 mod runner;
-mod s3_server;
 mod schedule;
+mod selection;
 mod temporary;
+mod tools;
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use self::catalog::Test;
 use self::report::Skips;
 use self::runner::Runner;
+use self::selection::Selection;
+use self::tools::Tool;
 use crate::args::Args;
-use crate::debian::Requirement::{self, File, Program};
 use crate::process::{CommandExt, cargo};
-use crate::{Result, debian, pip};
-
-const REQUIREMENTS: &[Requirement] = &[
-    File("/usr/lib/ocf/resource.d/heartbeat/Dummy", "resource-agents"),
-    File("/usr/sbin/slurmctld", "slurmctld"),
-    File("/usr/sbin/slurmd", "slurmd"),
-    Program("chromedriver", "chromium-driver"),
-    Program("chromium-headless-shell", "chromium-headless-shell"),
-    Program("curl", "curl"),
-    Program("etcd", "etcd-server"),
-    Program("etcdctl", "etcd-client"),
-    Program("faketime", "faketime"),
-    Program("fence_ipmilan", "fence-agents"),
-    Program("fish", "fish"),
-    Program("ip", "iproute2"),
-    Program("ipmi_sim", "openipmi"),
-    Program("ipmitool", "ipmitool"),
-    Program("modprobe", "kmod"),
-    Program("mount", "mount"),
-    Program("munge", "munge"),
-    Program("nft", "nftables"),
-    Program("pg_ctlcluster", "postgresql"),
-    Program("powermand", "powerman"),
-    Program("promtool", "prometheus"),
-    Program("redis-sentinel", "redis-sentinel"),
-    Program("redis-server", "redis-server"),
-    Program("sbatch", "slurm-client"),
-    Program("script", "bsdutils"),
-    Program("w3m", "w3m"),
-    Program("zsh", "zsh"),
-];
+use crate::{Result, debian};
 
 /// Several times as long as the slowest test takes on a busy machine.
 const DEFAULT_TIME_LIMIT: Duration = Duration::from_secs(600);
@@ -59,19 +33,20 @@ pub fn run(mut args: Args) -> Result {
     let list_only = args.flag("--list");
     // Accept and ignore this option, because scripts may still pass it. No test is ever retried.
     args.flag("--no-retry");
-    let filters = args.positional()?;
+    let selection = Selection::new(args.positional()?, &programs)?;
 
-    let mut tests = install_and_build(&programs)?;
+    let mut tests = if list_only { catalog::build(&selection)? } else { install_and_build(&selection)? };
     if build_only {
         return Ok(());
     }
 
-    for filter in &filters {
+    for filter in &selection.filters {
         if !tests.iter().any(|test| test.full_name.contains(filter)) {
-            return Err(format!("no test matches `{filter}`; see `cargo xtask test --list`").into());
+            let hint = "name its area too, or find it with `tests/run.sh all --list`";
+            return Err(format!("no selected test matches `{filter}`; {hint}").into());
         }
     }
-    tests.retain(|test| filters.is_empty() || filters.iter().any(|filter| test.full_name.contains(filter)));
+    tests.retain(|test| selection.includes(&test.full_name));
     if list_only {
         for test in &tests {
             println!("{}", test.full_name);
@@ -79,32 +54,37 @@ pub fn run(mut args: Args) -> Result {
         return Ok(());
     }
 
-    if tests.iter().any(Test::may_use_browser) {
-        axe::install()?;
-    }
-    if tests.iter().any(|test| test.full_name.contains("generated_client")) {
-        // `tests/harness/src/openapi.rs` names this directory.
-        pip::install("openapi-client", &["openapi-python-client==0.29.1", "jsonschema==4.26.0"])?;
-    }
     let runner = Runner::new(time_limit)?;
     let outcomes = schedule::run_all(&runner, &tests)?;
-    let run_all = programs.is_empty() && filters.is_empty();
-    let doc_tests = if run_all { cargo("test --quiet --workspace --doc").run() } else { Ok(()) };
+    let mut doc_tests = Ok(());
+    if selection.has_quick_tests() && selection.filters.is_empty() {
+        doc_tests = cargo("test --quiet --workspace --doc").run();
+    }
 
-    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true" || value == "1");
-    let skips = if is_ci { Skips::Forbidden } else { Skips::Allowed };
     report::print_times(&outcomes, &runner.logs.join("times.tsv"))?;
-    report::conclude(&outcomes, skips).and(doc_tests)
+    report::conclude(&outcomes, skips(&selection)).and(doc_tests)
+}
+
+/// The quick tests need nothing that a machine can lack, and CI provides everything that the others need.
+fn skips(selection: &Selection) -> Skips {
+    let is_ci = std::env::var_os("CI").is_some_and(|value| value == "true" || value == "1");
+    if is_ci || selection.has_only_quick_tests() { Skips::Forbidden } else { Skips::Allowed }
 }
 
 /// Installs the programs that tests use while the tests compile. The installation mostly waits for downloads.
-fn install_and_build(programs: &[String]) -> Result<Vec<Test>> {
+fn install_and_build(selection: &Selection) -> Result<Vec<Test>> {
+    let packages = || selection.areas.iter().flat_map(|area| area.packages);
+    let tools: BTreeSet<Tool> = selection.areas.iter().flat_map(|area| area.tools).copied().collect();
+
     // Without the right to install, report the missing packages before the long build.
-    debian::check_installable(REQUIREMENTS)?;
+    debian::check_installable(packages())?;
 
     std::thread::scope(|scope| {
-        let installation = scope.spawn(|| debian::install(REQUIREMENTS).map(|()| s3_server::install()));
-        let tests = catalog::build(programs);
+        let installation = scope.spawn(|| {
+            debian::install(packages())?;
+            tools.into_iter().try_for_each(Tool::install)
+        });
+        let tests = catalog::build(selection);
         installation.join().map_err(|_| "the installation panicked")??;
         tests
     })

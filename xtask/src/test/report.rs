@@ -13,7 +13,7 @@ const COSTLIEST_TESTS_SHOWN: usize = 10;
 
 #[derive(Debug, Clone, Copy, PartialEq)]
 pub enum Skips {
-    /// A skipped test does not fail the run, because a developer's machine may lack root access or a server.
+    /// A skipped test does not fail the run, because a developer may lack root access or a server.
     Allowed,
     Forbidden,
 }
@@ -90,7 +90,7 @@ impl Totals {
             return Err("tests have failed; their output is above and in target/test-logs".into());
         }
         if self.skipped > 0 && skips == Skips::Forbidden {
-            return Err("tests were skipped, and CI must run all of them; the reasons are above".into());
+            return Err("tests were skipped, but all of them must run here; the reasons are above".into());
         }
         Ok(())
     }

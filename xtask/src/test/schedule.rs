@@ -48,6 +48,23 @@ const LOADS: &[(&str, Load)] = &[
     ("stress::", Load::Heavy),
 ];
 
+/// Name prefixes of the tests that take about a minute or more, the longest first. They start first, so that the run
+/// does not end with one of them and idle processors.
+const LONG_TESTS: &[&str] = &[
+    "page::accessibility::",
+    "page::incidents::",
+    "page::configure::",
+    "page::workflows::",
+    "page::data::",
+    "page::notifications::",
+    "preload::stress::",
+    "coordinatool_ha_model::config::load::tests::very_long_chains",
+    "coordinatool_ha_core::engine::tests::failures::",
+    "coordinatool_sim_",
+    "properties::",
+    "ha::file_systems::hsm::",
+];
+
 impl Load {
     pub fn of_integration_test(full_name: &str) -> Self {
         let entry = LOADS.iter().find(|(prefix, _)| full_name.starts_with(prefix));
@@ -82,8 +99,7 @@ impl<'a> Queue<'a> {
     fn new(load: Load, all_tests: &'a [Test], processors: usize) -> Result<Self> {
         let mut tests: Vec<&Test> = all_tests.iter().filter(|test| test.load == load).collect();
 
-        // Similar tests would all be busy at the same time, so mix them. The order is the same in every run.
-        tests.sort_by_cached_key(|test| hash(&test.full_name));
+        tests.sort_by_cached_key(|test| start_order(&test.full_name));
         Ok(Self { load, jobs: load.jobs(processors)?, waiting: tests.into(), running: Vec::new() })
     }
 
@@ -155,6 +171,14 @@ fn print_running(queues: &[Queue]) {
     let running = queues.iter().flat_map(|queue| &queue.running);
     let names: Vec<&str> = running.map(|test| test.full_name.as_str()).collect();
     println!("still running: {}", names.join(", "));
+}
+
+/// Returns the key by which the tests of a queue are sorted. The order is the same in every run.
+fn start_order(full_name: &str) -> (usize, u64) {
+    let rank = LONG_TESTS.iter().position(|prefix| full_name.starts_with(prefix));
+
+    // Similar tests would all be busy at the same time, so mix them.
+    (rank.unwrap_or(LONG_TESTS.len()), hash(full_name))
 }
 
 fn hash(text: &str) -> u64 {

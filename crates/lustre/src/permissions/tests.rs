@@ -1,4 +1,4 @@
-//! Tests of paths. `tests/hsm/policy/commands/users/kernel.rs` compares the rules for one file with the kernel's.
+//! Tests of paths. `tests/policy/commands/users/kernel.rs` compares the rules for one file with the kernel's.
 
 use std::fs::{self, File, Permissions};
 use std::os::fd::AsFd;

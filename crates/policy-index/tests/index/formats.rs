@@ -129,16 +129,6 @@ fn the_additions_of_format_3_are_read() {
     crate::reports::check_filled(&activate(&sqlite(directory.path())));
 }
 
-#[cfg(feature = "postgresql")]
-#[test]
-fn format_3_is_read_from_postgresql() {
-    use coordinatool_policy_core::config::IndexLocation;
-
-    let server = harness::Postgres::start(&[]);
-    server.sql(include_str!("../../../../tests/data/formats/policy-index-3.sql"));
-    crate::reports::check_filled(&activate(&IndexLocation::Postgres { url_file: server.url_file() }));
-}
-
 #[test]
 fn the_blocks_of_format_1_are_unknown_and_it_has_no_report() {
     let directory = unpack();

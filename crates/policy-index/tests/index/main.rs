@@ -1,4 +1,4 @@
-//! Tests of the index with real databases.
+//! Tests of the index with SQLite, and of its stored formats.
 
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
@@ -6,9 +6,8 @@ mod catalog_format;
 mod conformance;
 mod encoding;
 mod formats;
+mod history;
 mod journal;
-#[cfg(feature = "postgresql")]
-mod postgresql;
 mod reports;
 mod sqlite;
 mod support;

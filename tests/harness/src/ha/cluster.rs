@@ -79,6 +79,17 @@ impl Cluster {
         cluster
     }
 
+    /// Starts the cluster, and waits until all groups run on their home hosts.
+    pub fn start_at_home(shape: Shape) -> Self {
+        let cluster = Self::start(shape);
+        cluster.wait_connected();
+
+        let groups = cluster.shape.groups.iter();
+        let homes: Vec<_> = groups.map(|group| (group.root.as_str(), group.home.as_str())).collect();
+        cluster.wait_placed(&homes);
+        cluster
+    }
+
     pub(super) fn write_configuration(&self) {
         let addresses = self.shape.hosts.iter().map(|(host, _)| self.address_of(host)).collect::<Vec<_>>();
         let yaml = self.shape.yaml(self.directory.path(), &addresses, PORT);

@@ -11,7 +11,7 @@ use harness::{Settings, Testbed};
 use rustix::fs::{CWD, FileType, Mode, XattrFlags, getxattr, mknodat, setxattr};
 
 use super::{CATALOGS, Site, USER, archive_of, attributes_below, copies_in, start_testbed};
-use crate::policy::commands::last_state::{ACCESS_ACL, acl_for, xattr};
+use crate::commands::last_state::{ACCESS_ACL, acl_for, xattr};
 
 fn create_mixed_tree(site: &Site<'_>) {
     site.write(&[

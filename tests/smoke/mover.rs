@@ -1,14 +1,14 @@
-//! Round trips, damaged copies and removes.
+//! A released file comes back with its own bytes: round trips, damaged copies and removes with
+//! `coordinatool-mover`.
 
 use std::ffi::OsStr;
 use std::fs::{self, File};
 use std::os::unix::ffi::OsStrExt;
 use std::os::unix::fs::{FileExt, MetadataExt};
 
+use harness::native_mover::{archive, native, wait_metric};
 use harness::{Ask, Daemon, FileSet, RELEASED, Request, Settings, Testbed, copy_path, flip_bit};
 use lustreapi_sys::abi::HS_LOST;
-
-use super::{archive, native, wait_metric};
 
 #[test]
 fn two_movers_archive_restore_and_remove_each_file_once() {
@@ -37,7 +37,7 @@ fn the_reference_does_not_fail_the_archive_of_a_file_with_data_on_the_mdt() {
     let _daemon = Daemon::start(&bed, &Settings::new());
     let _mover = native(&bed, "a").start(&bed);
     let files = FileSet::create(&bed, 0..1);
-    bed.lustre().set_layout(&files.path(0), include_bytes!("../../../fuzz/corpus/file_layout/data-on-mdt"));
+    bed.lustre().set_layout(&files.path(0), include_bytes!("../../fuzz/corpus/file_layout/data-on-mdt"));
 
     archive(&files);
     files.release();

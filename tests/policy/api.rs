@@ -7,7 +7,7 @@ use coordinatool_tls::pki::{Authority, Role};
 use harness::policy::Engine;
 use harness::{FailoverGroup, FileSet, MoverSettings, Redis, Settings, Testbed, Value, json};
 
-use super::{ARCHIVE, RELEASE, start_hsm};
+use super::{ARCHIVE, RELEASE};
 
 /// Commands for an enabled and paused rule, each with its status code, a part of its message, and the
 /// resulting mode.
@@ -65,45 +65,11 @@ fn the_metrics_count_data_without_a_copy_and_are_documented() {
     let engine = Engine::start(&bed, ARCHIVE);
     let metrics = || engine.get("/metrics").body;
     bed.wait("the file is counted", || metrics().contains("\nlustre_policy_unarchived_bytes 1234\n"));
-    let manual = include_str!("../../../docs/reference/policy.md");
+    let manual = include_str!("../../docs/reference/policy.md");
     for line in metrics().lines().filter_map(|line| line.strip_prefix("# TYPE lustre_policy_")) {
         let (name, _) = line.split_once(' ').unwrap();
         assert!(manual.contains(&format!("`{name}`")), "{name} is not in the manual");
     }
-}
-
-#[test]
-fn the_overall_status_and_the_doctor_include_the_engine() {
-    let bed = Testbed::start("policy-overall-status");
-    std::fs::write(bed.mount(0).join("data"), [1; 123]).unwrap();
-    let _hsm = start_hsm(&bed);
-    let mut engine = Engine::start(&bed, RELEASE);
-    let socket = format!("--policy-socket={}", engine.socket().display());
-    let status = |engine: &Engine<'_>| String::from_utf8(engine.ctool(&["status", &socket]).stdout).unwrap();
-    let doctor = |engine: &Engine<'_>| -> Vec<Value> {
-        let report: Value =
-            serde_json::from_slice(&engine.ctool(&["doctor", "--json", &socket]).stdout).unwrap();
-        let findings = report["findings"].as_array().unwrap().iter();
-        let own = findings.filter(|finding| finding["check"].as_str().unwrap().starts_with("policy_"));
-        own.map(|finding| finding["status"].clone()).collect()
-    };
-    bed.wait("the file is counted", || {
-        let headline = engine.status()["headline"].take();
-        headline["unarchived"]["bytes"] == 123 && headline["complete"] == true
-    });
-    assert!(status(&engine).contains("123 B in 1 file without a current copy"));
-    assert!(engine.ctool(&["status", &socket]).status.success());
-    assert_eq!(doctor(&engine), ["ok", "ok"]);
-
-    engine.act("pause");
-    engine.reload("exclde: size > 1");
-    assert!(status(&engine).contains("WARNING the reload failed"));
-    assert_eq!(doctor(&engine), ["warning", "warning"]);
-
-    engine.stop();
-    assert!(status(&engine).starts_with("== HSM =="));
-    assert_eq!(engine.ctool(&["status", &socket]).status.code(), Some(1));
-    assert_eq!(doctor(&engine), ["failed"]);
 }
 
 #[test]

@@ -6,9 +6,9 @@
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
 use std::panic::{AssertUnwindSafe, catch_unwind};
-use std::path::{Path, PathBuf};
+use std::path::PathBuf;
 
-#[path = "../fuzz/entries/mod.rs"]
+#[path = "../../fuzz/entries/mod.rs"]
 mod entries;
 
 /// Mutated inputs are truncated to this length.
@@ -105,7 +105,7 @@ fn mutate(random: &mut Random, corpus: &[Vec<u8>]) -> Vec<u8> {
 }
 
 fn corpus_directory(target: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("fuzz/corpus").join(target)
+    harness::repository().join("fuzz/corpus").join(target)
 }
 
 fn corpus(target: &str) -> Vec<Vec<u8>> {
@@ -232,7 +232,7 @@ targets! {
 fn every_target_runs_here_and_under_cargo_fuzz() {
     let names: Vec<&str> = entries::TARGETS.iter().map(|(name, _)| *name).collect();
     assert_eq!(names, TESTED_TARGETS);
-    let manifest = include_str!("../fuzz/Cargo.toml");
+    let manifest = include_str!("../../fuzz/Cargo.toml");
     for name in names {
         assert!(manifest.contains(&format!("name = \"{name}\"")), "{name} is not in fuzz/Cargo.toml");
         let program = corpus_directory("../fuzz_targets").join(format!("{name}.rs"));

@@ -98,7 +98,7 @@ fn files_get_their_own_bytes_although_the_new_file_system_has_adopted_the_old_ar
     assert!(output.unwrap().status.success());
 
     let mover = MoverSettings::new(&bed, "mover", 1).native().root(&root).archives(&[1]);
-    crate::mover::run(&bed, &mover, &["--adopt"]).unwrap();
+    harness::native_mover::run(&bed, &mover, &["--adopt"]).unwrap();
     let _mover = mover.start(&bed);
     for number in 1..=20 {
         let content = bed.lustre().read(&bed.mount(0).join(number.to_string())).finish_text().unwrap();

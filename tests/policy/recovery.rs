@@ -9,30 +9,6 @@ use rustix::process::Signal;
 use super::{ARCHIVE, archived_files, remove_after, start_hsm, wait_blocked};
 
 #[test]
-fn a_killed_engine_neither_misses_nor_repeats_a_file() {
-    let bed = Testbed::start("policy-kill");
-    let daemon = Daemon::start(&bed, &Settings::new());
-    let gate = Gate::closed_for_all(&bed, "gate");
-    let _mover = MoverSettings::new(&bed, "mover", 1).behind(&gate).start(&bed);
-    let before = FileSet::create(&bed, 0..10);
-    let mut engine = Engine::start(&bed, ARCHIVE);
-    daemon.wait_known(10);
-    engine.process().kill();
-    let meanwhile = FileSet::create(&bed, 10..20);
-    engine.spawn();
-    bed.wait("a new run has selected files", || {
-        let state = engine.rule("archive");
-        state["last"]["end"] == "interrupted" && state["current"]["selected"]["files"].as_u64() >= Some(10)
-    });
-    gate.open();
-    for files in [before, meanwhile] {
-        files.wait_archived();
-        files.wait_ended();
-        files.check_each_done_once("ARCHIVE");
-    }
-}
-
-#[test]
 fn a_restart_of_the_daemon_loses_no_result_of_a_run() {
     let bed = Testbed::start("policy-daemon-restart");
     let (mut daemon, _mover) = start_hsm(&bed);

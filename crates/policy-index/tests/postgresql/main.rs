@@ -1,3 +1,14 @@
+//! Tests of the index with a PostgreSQL server.
+#![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
+
+#[path = "../index/conformance.rs"]
+mod conformance;
+#[path = "../index/reports.rs"]
+mod reports;
+#[allow(dead_code, reason = "the tests with SQLite use the rest")]
+#[path = "../index/support.rs"]
+mod support;
+
 use std::fs::{self, Permissions};
 use std::os::unix::fs::PermissionsExt;
 
@@ -96,4 +107,11 @@ fn errors_name_the_operation_or_the_fix() {
 
     fs::set_permissions(&url_file, Permissions::from_mode(0o644)).unwrap();
     assert_message(Database::open(&location), "chmod 600");
+}
+
+#[test]
+fn format_3_is_read_from_postgresql() {
+    let server = Postgres::start(&[]);
+    server.sql(include_str!("../../../../tests/data/formats/policy-index-3.sql"));
+    reports::check_filled(&activate(&IndexLocation::Postgres { url_file: server.url_file() }));
 }

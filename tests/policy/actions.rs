@@ -13,27 +13,6 @@ use harness::{Daemon, FileSet, Gate, MoverSettings, RELEASED, Request, Settings,
 use super::{ARCHIVE, RELEASE, archived_files, released, remove_after, start_hsm};
 
 #[test]
-fn scanned_and_new_files_are_archived_with_the_id_and_hints_of_the_rule() {
-    let bed = Testbed::start("policy-archive");
-    let _daemon = Daemon::start(&bed, &Settings::new());
-    let _mover = MoverSettings::new(&bed, "mover", 1).start(&bed);
-    let excluded = FileSet::create(&bed, 0..1);
-    let scanned = FileSet::create(&bed, 1..5);
-    let policy = "exclude: name == \"file.0\"\n\
-        rules:\n  - {name: tape, action: archive, quiet: 0s, every: 1s, archive_id: 3, hints: 'tag=p{project}'}";
-    let _engine = Engine::start(&bed, policy);
-    scanned.wait_archived();
-    for files in [scanned, FileSet::create(&bed, 5..9)] {
-        files.wait_archived();
-        for request in files.wait_ended() {
-            assert!(request.archive_id == 3 && request.data == b"tag=p0", "{request:?}");
-        }
-        files.check_each_done_once("ARCHIVE");
-    }
-    assert!(excluded.entries().is_empty());
-}
-
-#[test]
 fn scan_only_mode_finds_new_files_in_the_next_scan() {
     let bed = Testbed::start("policy-scan-only");
     let _hsm = start_hsm(&bed);
@@ -70,28 +49,6 @@ fn a_release_rule_makes_dry_runs_until_it_is_enabled_and_after_each_change() {
     files.restore(&Request::default());
     files.wait_restored();
     files.check_contents();
-}
-
-#[test]
-fn a_file_whose_copy_is_missing_or_damaged_is_archived_again_instead_of_released() {
-    let bed = Testbed::start("policy-missing-copy");
-    let (_daemon, mover) = start_hsm(&bed);
-    let files = archived_files(&bed, 3);
-    let copy = copy_path(mover.archive(), &files.fids()[0]);
-    fs::remove_file(&copy).unwrap();
-
-    // Only the checksum shows this damage.
-    let damaged = fs::File::options().write(true).open(copy_path(mover.archive(), &files.fids()[2])).unwrap();
-    let mtime = damaged.metadata().unwrap().modified().unwrap();
-    std::os::unix::fs::FileExt::write_all_at(&damaged, b"\xff", 0).unwrap();
-    damaged.set_modified(mtime).unwrap();
-
-    let mut engine = Engine::start(&bed, RELEASE);
-    engine.enable("release");
-    engine.run("release");
-    assert_eq!(released(&files), [false, true, false]);
-    engine.reload(ARCHIVE);
-    bed.wait("the copy exists again", || copy.exists());
 }
 
 #[test]

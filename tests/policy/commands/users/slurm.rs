@@ -10,7 +10,7 @@ use harness::{Munge, Process, TEST_VARIABLE, Testbed};
 use super::hsm::release;
 use super::{ALICE, LoginNode, start_bed};
 
-const GUIDE: &str = include_str!("../../../../../docs/users.md");
+const GUIDE: &str = include_str!("../../../../docs/users.md");
 
 /// Starts the controller and one node.
 fn start_slurm(bed: &Testbed, munge: &Munge) -> [Process; 2] {
