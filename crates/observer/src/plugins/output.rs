@@ -3,7 +3,7 @@
 use std::collections::{BTreeMap, HashMap};
 
 use coordinatool_base::wwid::plain_wwid;
-use coordinatool_observer_api::storage::Component;
+use coordinatool_observer_api::storage::{Component, ComponentState};
 use serde::Deserialize;
 use serde_json::{Number, Value};
 
@@ -64,21 +64,46 @@ struct PluginOutput {
 
 /// A component in a plugin's output. It is read more strictly than a [`Component`] from an observer: `id` and
 /// `kind` are required, and each statistic must be a number.
+///
+/// The fields are listed again, because `#[serde(flatten)]` would parse the values of unknown fields instead of
+/// skipping them, and would report an error at the end of its component.
 #[derive(Deserialize)]
 #[serde(expecting = "an object with `id` and `kind`")]
 struct ListedComponent {
     id: String,
     kind: String,
     #[serde(default)]
+    name: Option<String>,
+    #[serde(default)]
+    wwid: Option<String>,
+    #[serde(default)]
+    depends_on: Vec<String>,
+    #[serde(default)]
+    attributes: BTreeMap<String, Value>,
+    #[serde(default)]
+    state: Option<ComponentState>,
+    #[serde(default)]
+    problem: Option<String>,
+    #[serde(default)]
     statistics: BTreeMap<String, Number>,
-    #[serde(flatten)]
-    other_fields: Component,
+    #[serde(default)]
+    actions: Vec<String>,
 }
 
 impl From<ListedComponent> for Component {
-    fn from(ListedComponent { id, kind, statistics, other_fields }: ListedComponent) -> Self {
-        let statistics = statistics.into_iter().map(|(name, number)| (name, number.into())).collect();
-        Self { id, kind, statistics, ..other_fields }
+    fn from(listed: ListedComponent) -> Self {
+        Self {
+            id: listed.id,
+            kind: listed.kind,
+            name: listed.name,
+            wwid: listed.wwid,
+            depends_on: listed.depends_on,
+            attributes: listed.attributes,
+            state: listed.state,
+            problem: listed.problem,
+            statistics: listed.statistics.into_iter().map(|(name, number)| (name, number.into())).collect(),
+            actions: listed.actions,
+        }
     }
 }
 
@@ -220,6 +245,13 @@ mod tests {
                 parse(json!({ "components": components }).to_string().as_bytes()).unwrap_err().to_string();
             assert!(message.contains(wrong), "{message}");
         }
+    }
+
+    #[test]
+    fn the_value_of_an_unknown_field_is_not_parsed() {
+        // Python writes such a string for a byte that is not UTF-8.
+        let output = br#"{"components": [{"id": "d", "kind": "disk", "raw": "\udcff", "huge": 1e999}]}"#;
+        assert_eq!(parse(output).unwrap(), [Component::new("d", "disk")]);
     }
 
     #[test]
