@@ -93,6 +93,13 @@ alert_kinds! {
     else Unknown = "unknown";
 }
 
+impl AlertKind {
+    /// Returns the same as [`Self::name`]. Callers of earlier releases reach it through the field `Alert::kind`.
+    pub fn as_str(self) -> &'static str {
+        self.name()
+    }
+}
+
 /// The schema is written by hand, because earlier releases list the kinds directly in
 /// `Alert.properties.kind.enum` of the OpenAPI document. A derived schema would put a `$ref` there, to a
 /// schema with one alternative for each kind.
@@ -126,7 +133,7 @@ mod tests {
     fn every_kind_round_trips_under_its_name() {
         for kind in AlertKind::ALL {
             let name = json!(kind);
-            assert_eq!(name, kind.name());
+            assert_eq!(name, kind.as_str());
             assert_eq!(serde_json::from_value::<AlertKind>(name).unwrap(), *kind);
         }
     }
