@@ -146,7 +146,7 @@ impl Reader {
         None
     }
 
-    /// Calls [`nearest`], but returns `None` after [`MAX_SUGGESTIONS`] calls.
+    /// Calls [`nearest`], but returns `None` after `MAX_SUGGESTIONS` calls.
     pub fn nearest<'a>(
         &mut self,
         word: &str,

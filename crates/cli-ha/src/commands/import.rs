@@ -1,6 +1,6 @@
 //! `ctool ha import`: reads the configurations of other programs and prints one HA configuration.
 //!
-//! A [`Draft`] is a generated configuration. In the [`Report`], an error means that it lacks a resource or a
+//! A [`Draft`] is a generated configuration. In the `Report`, an error means that it lacks a resource or a
 //! restriction of the input, and a warning that it differs in a less important way.
 
 use std::io::Read;

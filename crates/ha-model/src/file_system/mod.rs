@@ -69,7 +69,7 @@ pub struct Target {
     pub mountpoint: String,
     /// For `mount -o`. Empty for a target with a `resource`, which has its own parameters.
     pub mount_options: Vec<String>,
-    /// See [`device::Device::serial`]. If a block device has no serial here, jobs never access it.
+    /// See `Device::serial`. If a block device has no serial here, jobs never access it.
     pub serial: Option<String>,
     /// Set if the manager formats this target; holds the additional arguments for `mkfs.lustre`. Such a
     /// target has a serial or is a dataset, and is not started until a job has put it into service.

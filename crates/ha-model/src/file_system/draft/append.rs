@@ -10,7 +10,7 @@ pub struct FlowStyleError {
 }
 
 /// Adds the NIDs, pools and targets of `draft` to the text `file`, and returns the result. The draft must be
-/// one that [extends](super::Draft::extends) the file system. The caller must load the result to validate it,
+/// one that extends (`Draft::extends`) the file system. The caller must load the result to validate it,
 /// and only then write it to disk.
 ///
 /// # Errors

@@ -40,7 +40,7 @@ impl Shim {
     }
 
     /// Returns the next action list in the binary format that the copytool reads. If there is none, send
-    /// [`Event::WorkWanted`].
+    /// [`Event::WorkWanted`](crate::shim::Event::WorkWanted).
     pub fn take_list(&mut self, now: Mono) -> Option<Vec<u8>> {
         let work = self.take_work(now)?;
         let mut list =
