@@ -1,53 +1,17 @@
 //! Data stored by earlier versions must load without loss. `tests/data/formats/README.md` names the version
 //! that wrote each sample.
 
-use std::collections::BTreeMap;
 use std::fs::{self, File};
-use std::path::{Path, PathBuf};
 use std::process::Command;
 
 use coordinatool_ha_model::state::log;
 use coordinatool_hsm_core::failover::records::{self, Lease, Member};
+use coordinatool_hsm_store::EmbeddedStore;
 use coordinatool_hsm_store::embedded::SEGMENT_BYTES;
-use coordinatool_hsm_store::redis::{Options, RedisStore, Server};
-use coordinatool_hsm_store::{EmbeddedStore, Store};
 use coordinatool_lustre::guard::Claim;
-use harness::{FailoverGroup, FileSet, MoverSettings, Redis, Request, Settings, TestbedSettings, Value};
+use harness::Value;
 
-fn sample(name: &str) -> PathBuf {
-    Path::new(env!("CARGO_MANIFEST_DIR")).join("tests/data/formats").join(name)
-}
-
-fn text(name: &str) -> String {
-    fs::read_to_string(sample(name)).unwrap()
-}
-
-/// Lists the store's requests and notes in order, in a fixed text format that does not depend on `Debug`
-/// output.
-fn listing(store: &mut dyn Store) -> String {
-    let mut out = String::new();
-    let recovery = store.recover(&mut |item, mover| {
-        out += &format!(
-            "{} {} {:#x} {} archive={} flags={:#x} gid={} extent={}+{} data={} extra={} mover={}\n",
-            item.action.name(),
-            item.fid,
-            item.cookie,
-            item.dfid,
-            item.archive_id,
-            item.flags,
-            item.gid,
-            item.extent_offset,
-            item.extent_length,
-            item.data.escape_ascii(),
-            item.extra,
-            mover.as_deref().unwrap_or("-")
-        );
-    });
-    assert_eq!(recovery.unwrap().quarantined, Vec::<String>::new());
-    let notes: BTreeMap<String, String> = store.take_notes().into_iter().collect();
-    notes.iter().for_each(|(name, value)| out += &format!("note {name} = {value}\n"));
-    out
-}
+use crate::samples::{listing, sample, text};
 
 #[test]
 fn journal_1() {
@@ -62,28 +26,6 @@ fn journal_1() {
     for _ in 0..2 {
         let mut store = EmbeddedStore::open(scratch.path()).unwrap();
         assert_eq!(listing(&mut store), text("journal-1.txt"));
-    }
-}
-
-/// Writes the hashes of a sample to redis.
-fn load_hashes(redis: &Redis<'_>, name: &str) {
-    let hashes: BTreeMap<String, BTreeMap<String, String>> = serde_json::from_str(&text(name)).unwrap();
-    for (hash, fields) in &hashes {
-        fields.iter().for_each(|(field, value)| redis.set(hash, field, value.as_bytes()));
-    }
-}
-
-#[test]
-fn redis_hashes() {
-    let bed = TestbedSettings::new("stored-redis").mounts(1).start();
-    let redis = Redis::start(&bed);
-    load_hashes(&redis, "redis.json");
-    for run in 1..=2 {
-        let server = Server { host: redis.host(), port: 6379, user: None, password: None };
-        let options =
-            Options { server, namespace: "coordinatool".to_owned(), fsname: "testfs0".to_owned(), run };
-        let mut store = RedisStore::open(options, &bed.directory().join("spill")).unwrap().unwrap();
-        assert_eq!(listing(&mut store), text("redis.txt"));
     }
 }
 
@@ -109,28 +51,6 @@ fn failover_records_and_claims() {
     let claims: Vec<Claim> = names.lines().filter_map(Claim::parse).collect();
     assert_eq!(claims.iter().map(|claim| claim.client().map(str::to_owned)).collect::<Vec<_>>(), clients);
     assert!(claims.iter().all(|claim| names.lines().any(|name| name == claim.file_name())), "{claims:?}");
-}
-
-#[test]
-fn a_daemon_takes_over_the_redis_hashes_of_a_failover_group() {
-    let bed = TestbedSettings::new("stored-failover").mounts(3).first_cookie(1_798_316_338).start();
-    let file = FileSet::create(&bed, 0..1);
-    file.archive(&Request::default());
-    let redis = Redis::start(&bed);
-    load_hashes(&redis, "redis-failover.json");
-    // This request has no assignment, so it is held until the mover that the sample lists has reconnected.
-    redis.ask::<()>(&["DEL", harness::ASSIGNED]);
-    let mut group = FailoverGroup::local(&bed, 1);
-    group.configure(&Settings::new().line(format!("redis_host {}", redis.host())).line("settle_ms 3600000"));
-    group.start();
-    assert!(group.wait_active(0) > 1_798_316_340_861_402);
-    assert_eq!(group.query(0, "failover").unwrap()["daemons"].as_array().unwrap().len(), 3);
-    let witness = text("claims-failover.txt").lines().next().unwrap().to_owned();
-    assert!(bed.mount(0).join(".coordinatool").join(witness).exists());
-    bed.wait("the MDT has sent the stored request again", || file.entries()[0].deliveries > 0);
-    assert_eq!(group.query(0, "status").unwrap()["queued"]["archive"], 1);
-    let _mover = MoverSettings::new(&bed, "mover1", 2).start(&bed);
-    file.wait_archived();
 }
 
 #[test]

@@ -25,5 +25,8 @@ mod registration;
 mod restore_ahead;
 mod rows;
 mod rows_redis;
+#[path = "../compatibility/samples.rs"]
+mod samples;
+mod stored_formats;
 mod tape;
 mod users;

@@ -426,6 +426,8 @@ mod tests {
         let directory = tempfile::tempdir().unwrap();
         let path = directory.path().join("password");
         let read = |text: &str, mode: u32| {
+            // Only root could overwrite the read-only file of an earlier case.
+            let _ = std::fs::remove_file(&path);
             std::fs::write(&path, text).unwrap();
             std::fs::set_permissions(&path, PermissionsExt::from_mode(mode)).unwrap();
             read_password(&path)
