@@ -9,7 +9,7 @@ use serde_json::json;
 
 pub const ROOT: &str = "/usr/lib/ocf";
 
-/// Asserts that a `heartbeat` resource agent is installed. `tests/run.sh` installs them.
+/// Asserts that a `heartbeat` resource agent is installed. `tests/run.sh ha` installs them.
 pub fn assert_installed(agent: &str) {
     assert!(Path::new(ROOT).join("resource.d/heartbeat").join(agent).exists(), "install resource-agents");
 }

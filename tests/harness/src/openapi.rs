@@ -12,7 +12,7 @@ const SCRIPT: &str = concat!(env!("CARGO_MANIFEST_DIR"), "/../openapi_client.py"
 /// Fetches the document and the `paths` with `get`, which returns a response's body. Checks that each response
 /// matches its schema, and that a client generated from the document reads it without loss.
 ///
-/// The name of the calling test must contain `generated_client`, so that the test runner installs the generator.
+/// The area of the calling test must list `Tool::OpenApiClient`, so that the test runner installs the generator.
 pub fn check_generated_client(paths: &[&str], get: impl Fn(&str) -> Value) {
     let responses: Map<String, Value> = paths.iter().map(|path| ((*path).to_owned(), get(path))).collect();
     let input = json!({"document": get("/api/v1/openapi.json"), "responses": responses});
@@ -20,7 +20,7 @@ pub fn check_generated_client(paths: &[&str], get: impl Fn(&str) -> Value) {
     let directory = TestDirectory::new("openapi");
     std::fs::write(directory.join("input.json"), input.to_string()).unwrap();
 
-    let library = Programs::find_ha().path("../tools/openapi-client");
+    let library = Programs::with(&[]).path("../tools/openapi-client");
     assert!(Path::new(&library).exists(), "the client generator is missing; tests/run.sh installs it");
     let output = Command::new("python3")
         .arg(SCRIPT)
