@@ -8,6 +8,7 @@ mod doctor;
 mod faults;
 mod fence_agents;
 mod file_systems;
+mod init;
 mod manager;
 mod managers;
 mod multi_mount;

@@ -14,6 +14,7 @@ mod events;
 mod failover;
 mod fair;
 mod handover;
+mod hostile;
 mod lists;
 mod mdt;
 mod mdt_calls;

@@ -1,8 +1,6 @@
 //! Tests that keep all processors busy. They are the long job `stress`.
 #![allow(clippy::unwrap_used, clippy::expect_used, clippy::panic)]
 
-mod ha_init;
 mod hsm_failover;
-mod hsm_hostile;
 mod hsm_kill;
 mod mover_faults;

@@ -151,7 +151,7 @@ pub const AREAS: &[Area] = &[
 const STRESS: &Area = &Area {
     name: "stress",
     tests: TestPrograms::Named(&["stress"]),
-    programs: &[LUSTRE, DAEMON, AGENT, MOVER],
+    programs: &[LUSTRE, DAEMON, MOVER],
     packages: &[CURL, IP, MOUNT, NFT, REDIS, SENTINEL],
     tools: &[Tool::Minio],
 };

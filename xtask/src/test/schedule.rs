@@ -38,6 +38,8 @@ const LOADS: &[(&str, Load)] = &[
     ("lustre_sim::mdt_", Load::Computing),
     ("page::false_alarms::", Load::Computing),
     ("properties::", Load::Computing),
+    ("ha::init::", Load::Heavy),
+    ("hsm::hostile::", Load::Heavy),
     ("ha::managers::etcd_faults::a_standby_detaches", Load::Heavy),
     ("page::accessibility::", Load::Heavy),
     ("page::actions::", Load::Heavy),
