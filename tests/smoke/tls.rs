@@ -109,6 +109,8 @@ fn a_pre_shared_key_is_enough() {
     let files = FileSet::create(&bed, 0..12);
     files.archive(&Request::default());
     bed.wait("both movers have running requests", || daemon.status()["running_archive"].as_u64() == Some(6));
+    // Requests that are still in the kernel pipe would be lost in a crash.
+    daemon.wait_known(12);
     daemon.crash_and_restart();
     // Some requests complete while the daemon is down; others are claimed over a new connection.
     gate.open();
