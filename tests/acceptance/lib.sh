@@ -213,7 +213,7 @@ start_mover() { # 1|2 [ARCHIVE_DIRECTORY]: mover1 runs on the first mount, mover
 	drop_in "${mover_unit[$1]}" "COORDINATOOL_CONF=$work/daemon.conf" "COORDINATOOL_CLIENT_ID=mover$1" \
 		"MOVER_OPTIONS=$options" "COPYTOOL=lhsmtool_posix $options"
 	systemctl restart "${mover_unit[$1]}"
-	eventually prints "^mover$1 +(waiting|working|busy|running|.*is unavailable)" client mover list
+	eventually prints "^mover$1 +(idle|busy|.*is unavailable)" client mover list
 }
 
 main_pid() { systemctl show --property MainPID --value "$1"; }
