@@ -166,8 +166,9 @@ fn mover_id_must_match_its_certificate() {
     let authority = Authority::open(&dir).unwrap();
     authority.issue(&old).unwrap();
     let mut running = mover.start(&bed);
+    // The log still has the warning of the first mover.
     bed.wait("the certificate is refused in both logs", || {
-        has_any_warning(&running.log()) && has_event(&daemon.log(), "tls_refused")
+        has_warning(&running.log(), "CertificateExpired") && has_event(&daemon.log(), "tls_refused")
     });
     assert!(
         running.log().contains("the server rejected this client's certificate or key"),
