@@ -19,5 +19,4 @@ pub mod remote;
 pub mod revision;
 mod schema_forms;
 pub mod serve;
-mod stall;
 pub mod stream;

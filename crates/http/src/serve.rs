@@ -10,6 +10,7 @@ use axum::response::Response;
 use axum::{Extension, Router};
 use coordinatool_base::api_error::ErrorKind;
 use coordinatool_system::accept::{Incoming, Listener};
+use coordinatool_system::write_timeout::WriteTimeout;
 use hyper::server::conn::http1;
 use hyper_util::rt::{TokioIo, TokioTimer};
 use hyper_util::service::TowerToHyperService;
@@ -19,7 +20,6 @@ use tokio::task::spawn_local;
 
 use super::caller::{self, Caller, Groups};
 use super::envelope::{Problem, no_such_path};
-use super::stall::WriteTimeout;
 
 /// The maximum number of concurrent clients. Further clients wait until one disconnects.
 const MAX_CLIENTS: usize = 256;

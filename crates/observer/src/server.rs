@@ -9,6 +9,7 @@ use coordinatool_observer_api::logs::PATH as LOGS_PATH;
 use coordinatool_observer_api::report;
 use coordinatool_observer_api::report::{ObserverReport, SourceReport};
 use coordinatool_system::accept;
+use coordinatool_system::write_timeout::WriteTimeout;
 use coordinatool_tls::pki::{Endpoint, Role};
 use http_body_util::{Either, Full};
 use hyper::body::{Bytes, Incoming};
@@ -174,7 +175,8 @@ async fn serve_http(
     });
     let mut server = http1::Builder::new();
     server.timer(TokioTimer::new()).header_read_timeout(HEADER_TIMEOUT);
-    server.serve_connection(TokioIo::new(stream), service).await.map_err(io::Error::other)
+    let stream = TokioIo::new(WriteTimeout::new(stream));
+    server.serve_connection(stream, service).await.map_err(io::Error::other)
 }
 
 /// Only the body of an HSM listing is streamed.

@@ -25,6 +25,7 @@ pub mod secret_file;
 pub mod service;
 pub mod supervisor;
 pub mod threads;
+pub mod write_timeout;
 
 /// Returns the host name, as `hostname` prints it.
 pub fn hostname() -> String {

@@ -29,7 +29,8 @@ fn ours() -> BTreeSet<String> {
 
 #[test]
 fn metrics_match_lustrefs_exporter() {
-    let expected: BTreeSet<_> = include_str!("../data/busy-exporter.txt").lines().map(str::to_owned).collect();
+    let expected: BTreeSet<_> =
+        include_str!("../data/busy-exporter.txt").lines().map(str::to_owned).collect();
     let ours = ours();
     let missing: Vec<_> = expected.difference(&ours).collect();
     assert!(missing.is_empty(), "{missing:#?}");

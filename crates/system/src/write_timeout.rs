@@ -14,7 +14,7 @@ const WRITE_TIMEOUT: Duration = Duration::from_secs(60);
 /// A stream whose writes fail if they are blocked for too long. A client that has stopped reading then no
 /// longer occupies one of the server's few connection slots.
 #[derive(Debug)]
-pub(crate) struct WriteTimeout<S> {
+pub struct WriteTimeout<S> {
     inner: S,
     timeout: Duration,
     /// The timer that runs while a write is blocked.
@@ -23,7 +23,7 @@ pub(crate) struct WriteTimeout<S> {
 
 impl<S> WriteTimeout<S> {
     /// Wraps a stream with the default timeout.
-    pub(crate) fn new(inner: S) -> Self {
+    pub fn new(inner: S) -> Self {
         Self { inner, timeout: WRITE_TIMEOUT, waiting: None }
     }
 
