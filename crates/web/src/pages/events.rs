@@ -61,7 +61,7 @@ pub(crate) fn visible_files(view: &View<'_>) -> Vec<HsmFile> {
         return Vec::new();
     }
     let visible = table(view).visible_rows(filtered(view), text, |event| event_cells(view, event));
-    visible.rows.iter().filter_map(|event| event.file.clone()).collect()
+    visible.iter().filter_map(|event| event.file.clone()).collect()
 }
 
 pub(crate) fn page(view: &View<'_>) -> Option<Page> {

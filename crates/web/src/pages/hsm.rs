@@ -68,7 +68,7 @@ pub(crate) fn visible_files(view: &View<'_>) -> Vec<HsmFile> {
     let visible = hsm
         .failed_table()
         .visible_rows(newest_first, failed_search_text, |failed| hsm.failed_request_cells(failed));
-    visible.rows.iter().map(|failed| hsm.file_of(failed)).collect()
+    visible.iter().map(|failed| hsm.file_of(failed)).collect()
 }
 
 fn failed_search_text(DeadLetter { fid, action, mover, errno: error, data, .. }: &&DeadLetter) -> String {

@@ -28,7 +28,7 @@ fn search_text(request: &&Request) -> String {
 /// each lookup puts load on an MDT.
 pub(crate) fn visible_files(view: &View<'_>, requests: &[Request]) -> Vec<HsmFile> {
     let visible = table(view).visible_rows(requests, search_text, |request| request_cells(view, request));
-    visible.rows.iter().map(|request| HsmFile::new(view.url.get("name"), request.fid)).collect()
+    visible.iter().map(|request| HsmFile::new(view.url.get("name"), request.fid)).collect()
 }
 
 pub(crate) fn list(view: &View<'_>, requests: &[Request]) -> Page {

@@ -21,9 +21,18 @@ pub(crate) struct Table<'a> {
     page_size: usize,
 }
 
+/// The rows of a table, without their type. The code for tables is then compiled once, and not for each of the
+/// 60 tables.
+struct IndexedRows<'a> {
+    count: usize,
+    search_text: &'a dyn Fn(usize) -> String,
+    cells: &'a dyn Fn(usize) -> Vec<Cell>,
+}
+
 /// One page of a table.
-pub(crate) struct VisibleRows<T> {
-    pub rows: Vec<T>,
+struct TablePage {
+    /// The indexes of its rows.
+    indexes: Vec<usize>,
     /// Counted from 1.
     page: usize,
     page_count: usize,
@@ -78,14 +87,13 @@ impl Table<'_> {
         format!("{}_page", self.id)
     }
 
-    /// Sorts the rows by the chosen column. Equal rows keep the caller's order.
-    fn sorted<T>(&self, rows: impl Iterator<Item = T>, cells: impl Fn(&T) -> Vec<Cell>) -> Vec<T> {
-        let Some((column, direction)) = self.sort_column() else { return rows.collect() };
-        let keys_and_rows =
-            rows.map(|row| (cells(&row).get(column).map_or(SortKey::Missing, Cell::sort_key), row));
-        let mut rows: Vec<_> = keys_and_rows.collect();
-        rows.sort_by(|(one, _), (other, _)| one.compare(other, direction));
-        rows.into_iter().map(|(_, row)| row).collect()
+    /// Sorts the indexes of rows by the chosen column. Equal rows keep the caller's order.
+    fn sorted(&self, indexes: Vec<usize>, rows: &IndexedRows<'_>) -> Vec<usize> {
+        let Some((column, direction)) = self.sort_column() else { return indexes };
+        let key = |index| (rows.cells)(index).get(column).map_or(SortKey::Missing, Cell::sort_key);
+        let mut keyed: Vec<_> = indexes.into_iter().map(|index| (key(index), index)).collect();
+        keyed.sort_by(|(one, _), (other, _)| one.compare(other, direction));
+        keyed.into_iter().map(|(_, index)| index).collect()
     }
 
     /// Renders a column heading. Its link cycles through both directions and the default order, and starts
@@ -134,15 +142,27 @@ impl Table<'_> {
         rows: impl IntoIterator<Item = T>,
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
-    ) -> VisibleRows<T> {
-        let matching = rows.into_iter().filter(|row| self.view.matches_search(self.id, || search_text(row)));
-        let all = self.sorted(matching, cells);
+    ) -> Vec<T> {
+        let rows: Vec<T> = rows.into_iter().collect();
+        let page = self.chosen_page(&IndexedRows {
+            count: rows.len(),
+            search_text: &|index| search_text(&rows[index]),
+            cells: &|index| cells(&rows[index]),
+        });
+
+        let mut rows: Vec<Option<T>> = rows.into_iter().map(Some).collect();
+        page.indexes.into_iter().filter_map(|index| rows[index].take()).collect()
+    }
+
+    fn chosen_page(&self, rows: &IndexedRows<'_>) -> TablePage {
+        let is_match = |index: &usize| self.view.matches_search(self.id, || (rows.search_text)(*index));
+        let all = self.sorted((0..rows.count).filter(is_match).collect(), rows);
 
         let total = all.len();
         let page_count = total.div_ceil(self.page_size).max(1);
         let page = self.view.url.number(&self.page_parameter()).unwrap_or(1).clamp(1, page_count);
-        let rows = all.into_iter().skip((page - 1) * self.page_size).take(self.page_size).collect();
-        VisibleRows { rows, page, page_count, total }
+        let indexes = all.into_iter().skip((page - 1) * self.page_size).take(self.page_size).collect();
+        TablePage { indexes, page, page_count, total }
     }
 
     /// Renders the table. `search_text` returns the searchable text of a row, and `cells` returns its cells.
@@ -152,12 +172,21 @@ impl Table<'_> {
         search_text: impl Fn(&T) -> String,
         cells: impl Fn(&T) -> Vec<Cell>,
     ) -> Markup {
-        let VisibleRows { rows, page, page_count, total } = self.visible_rows(rows, search_text, &cells);
+        let rows: Vec<T> = rows.into_iter().collect();
+        self.render_indexed(&IndexedRows {
+            count: rows.len(),
+            search_text: &|index| search_text(&rows[index]),
+            cells: &|index| cells(&rows[index]),
+        })
+    }
+
+    fn render_indexed(&self, rows: &IndexedRows<'_>) -> Markup {
+        let TablePage { indexes, page, page_count, total } = self.chosen_page(rows);
         html! {
             section.card id=(self.id) {
                 header { h2 { (self.title) } (self.search_form(total)) }
-                @if rows.is_empty() { p.note { "No entries." } }
-                @else { (self.body(rows.iter().map(cells))) }
+                @if indexes.is_empty() { p.note { "No entries." } }
+                @else { (self.body(indexes.into_iter().map(rows.cells))) }
                 @if page_count > 1 { (self.pagination(page, page_count, total)) }
             }
         }
