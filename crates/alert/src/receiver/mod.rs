@@ -3,7 +3,8 @@
 mod parse;
 
 pub use self::parse::{
-    DEFAULT_MESSAGES_PER_HOUR, DEFAULT_SENDMAIL, KEYS, load_receivers, read_receiver, read_receivers,
+    DEFAULT_MESSAGES_PER_HOUR, DEFAULT_SENDMAIL, HA_DIALECT, KEYS, load_receivers, read_receiver,
+    read_receivers,
 };
 use crate::Severity;
 

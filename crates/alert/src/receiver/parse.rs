@@ -47,8 +47,9 @@ pub const KEYS: &[(&str, &str)] = &[
     ),
 ];
 
-/// A file of receivers has the syntax of the HA configuration, so that `notify` can be copied between them.
-const DIALECT: Dialect = Dialect {
+/// The syntax of the HA configuration, in which HALO accepts null for an optional key. A file of receivers has
+/// the same syntax, so that `notify` can be copied between them.
+pub const HA_DIALECT: Dialect = Dialect {
     null: NullValue::Missing,
     errors_at: ErrorLocation::ValueWithPath,
     allows_extension_keys: true,
@@ -61,7 +62,7 @@ const DIALECT: Dialect = Dialect {
 /// # Errors
 /// Returns all errors. The file must have at least one receiver, and every receiver must subscribe to alerts.
 pub fn load_receivers(text: &str, file: &str) -> Result<Vec<Arc<Notify>>, Vec<Problem>> {
-    let mut reader = Reader::new(&DIALECT, vec![file.to_owned()]);
+    let mut reader = Reader::new(&HA_DIALECT, vec![file.to_owned()]);
     let mut receivers = Vec::new();
     if let Some(root) = reader.parse(text, 0)
         && let Some(fields) = reader.mapping_with_keys(reader.root(&root), &["notify"])

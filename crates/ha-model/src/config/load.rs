@@ -2,7 +2,7 @@
 
 use std::collections::BTreeMap;
 
-use coordinatool_alert::receiver::read_receivers;
+use coordinatool_alert::receiver::{HA_DIALECT, read_receivers};
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_yaml::{Field, Location, Node, Place, Problem, Reader};
 
@@ -81,7 +81,7 @@ pub fn load(text: &str, file: &str) -> Result<Loaded, Vec<Problem>> {
 /// Returns all errors, grouped by file.
 pub fn load_with(text: &str, file: &str, extra_files: &[File]) -> Result<Loaded, Vec<Problem>> {
     let names = [file].into_iter().chain(extra_files.iter().map(|file| file.name.as_str()));
-    let mut reader = Reader::new(&crate::config::DIALECT, names.map(str::to_owned).collect());
+    let mut reader = Reader::new(&HA_DIALECT, names.map(str::to_owned).collect());
 
     // Parse all files before giving up, so that their syntax errors are reported together.
     let root = reader.parse(text, MAIN_FILE);

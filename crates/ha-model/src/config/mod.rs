@@ -27,8 +27,6 @@ mod shared;
 mod shared_fencing;
 mod storage_names;
 
-use coordinatool_yaml as yaml;
-
 pub use coordinatool_yaml::Problem;
 pub use difference::difference;
 pub use file_systems::mount_options::mount_options_to_copy;
@@ -39,11 +37,3 @@ pub use notify::ExplicitTopics;
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use secrets::{displayed_value, is_secret, may_be_secret};
 pub use shared_fencing::{SharedFenceDevice, shared_fence_devices};
-
-/// HALO accepts null for an optional key.
-const DIALECT: yaml::Dialect = yaml::Dialect {
-    null: yaml::NullValue::Missing,
-    errors_at: yaml::ErrorLocation::ValueWithPath,
-    allows_extension_keys: true,
-    max_errors: usize::MAX,
-};

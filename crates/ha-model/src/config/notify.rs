@@ -1,6 +1,6 @@
 //! Finds the topics that the receivers under `notify` ask for explicitly.
 
-use coordinatool_alert::receiver::{Notify, Topic, read_receiver};
+use coordinatool_alert::receiver::{HA_DIALECT, Notify, Topic, read_receiver};
 use coordinatool_yaml::Reader;
 
 use super::replication::Document;
@@ -17,7 +17,7 @@ impl ExplicitTopics {
     /// Reads the receivers of a configuration that has been validated.
     pub fn read(document: &Document) -> Self {
         let root = document.root();
-        let mut reader = Reader::new(&crate::config::DIALECT, vec![String::new()]);
+        let mut reader = Reader::new(&HA_DIALECT, vec![String::new()]);
         let notify = reader.root(&root).get("notify");
 
         let mut receivers = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_alert::receiver::HA_DIALECT;
 use coordinatool_yaml::{self as yaml, Node, Reader, Value};
 use serde::{Deserialize, Serialize};
 
@@ -42,10 +43,8 @@ impl Document {
     /// `cluster` settings that are local to each manager are left out. The content is not validated.
     pub fn parse(text: &str) -> Result<Self, DocumentError> {
         // Errors in HALO's old format are ignored here. They are reported when the configuration is loaded.
-        let root = halo_pairs::to_current_format(
-            &mut Reader::new(&crate::config::DIALECT, vec![String::new()]),
-            parse(text)?,
-        );
+        let root =
+            halo_pairs::to_current_format(&mut Reader::new(&HA_DIALECT, vec![String::new()]), parse(text)?);
         let Value::Map(entries) = without_x_keys(&root).value else {
             return Err(DocumentError::NotAMapping);
         };
