@@ -2,7 +2,6 @@
 
 use std::path::{Path, PathBuf};
 use std::process::{Child, Command, Stdio};
-use std::sync::OnceLock;
 use std::time::Duration;
 
 use lustre_sim::client::{Client, ClientError};
@@ -13,25 +12,9 @@ use serde_json::Value;
 /// A test fails if a wait takes longer than this.
 pub const WAIT_TIMEOUT: Duration = Duration::from_secs(30);
 
-/// Builds the library and the copytool, which belong to other packages, and returns their directory.
-pub fn programs() -> &'static Path {
-    static DIR: OnceLock<PathBuf> = OnceLock::new();
-    DIR.get_or_init(|| {
-        let dir = Path::new(env!("CARGO_BIN_EXE_lustre-sim")).parent().unwrap();
-        // tests/run.sh has already built them, and other tests may be using them right now.
-        if std::env::var_os("COORDINATOOL_TEST_BUILT").is_some() {
-            return dir.to_path_buf();
-        }
-        let mut cargo = Command::new(env!("CARGO"));
-        cargo.current_dir(env!("CARGO_MANIFEST_DIR")).args(["build", "--quiet", "--locked"]);
-        cargo.args(["-p", "lustre-sim-liblustreapi", "-p", "lustre-sim-copytool"]);
-        cargo.env("CARGO_TARGET_DIR", dir.parent().unwrap());
-        if dir.ends_with("release") {
-            cargo.arg("--release");
-        }
-        assert!(cargo.status().unwrap().success(), "cannot build the library and the copytool");
-        dir.to_path_buf()
-    })
+/// Returns the directory of the library and the copytool, which belong to other packages.
+pub fn programs() -> PathBuf {
+    harness::Programs::find_lustre().path("")
 }
 
 /// A process that is killed when the test ends.
