@@ -13,13 +13,8 @@ if ((EUID != 0)); then
 fi
 
 . tests/install_packages.sh
-need=()
-for pair in curl:curl etcd:etcd-server etcdctl:etcd-client ip:iproute2 openssl:openssl redis-sentinel:redis-sentinel \
-	redis-server:redis-server; do
-	command -v "${pair%:*}" >/dev/null || need+=("${pair#*:}")
-done
-[[ -x /usr/bin/python3 ]] || need+=(python3)
-install_packages "${need[@]}"
+install_programs curl:curl etcd:etcd-server etcdctl:etcd-client ip:iproute2 openssl:openssl \
+	redis-sentinel:redis-sentinel redis-server:redis-server /usr/bin/python3:python3
 
 [[ -n ${COORDINATOOL_TEST_BUILT:-} ]] || xtask/run build
 exec tests/site/story.py --programs "${CARGO_TARGET_DIR:-target}/debug" "$@"

@@ -11,16 +11,15 @@ cd "$(dirname "$0")/.."
 
 kinds=("$@")
 ((${#kinds[@]})) || kinds=(deb rpm)
-need=()
-command -v systemd-analyze >/dev/null || need+=(systemd)
+need=(systemd-analyze:systemd)
 for kind in "${kinds[@]}"; do
 	case $kind in
-	deb) command -v dh >/dev/null || need+=(debhelper dpkg-dev) ;;
-	rpm) command -v rpmbuild >/dev/null || need+=(rpm) ; command -v cpio >/dev/null || need+=(cpio) ;;
+	deb) need+=(dh:debhelper dpkg-buildpackage:dpkg-dev) ;;
+	rpm) need+=(rpmbuild:rpm cpio:cpio) ;;
 	*) echo "$0: unknown package format \`$kind\`; use deb or rpm" >&2; exit 2 ;;
 	esac
 done
-install_packages "${need[@]}"
+install_programs "${need[@]}"
 
 tests/units.sh
 

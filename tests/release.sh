@@ -12,11 +12,7 @@ cd "$(dirname "$0")/.."
 
 fail() { echo "release: $*" >&2; exit 1; }
 
-need=()
-command -v dh >/dev/null || need+=(debhelper dpkg-dev)
-command -v rpmbuild >/dev/null || need+=(rpm)
-command -v cpio >/dev/null || need+=(cpio)
-install_packages "${need[@]}"
+install_programs dh:debhelper dpkg-buildpackage:dpkg-dev rpmbuild:rpm cpio:cpio
 
 work=$PWD/target/release-test
 rm -rf "$work"

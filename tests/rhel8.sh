@@ -10,11 +10,7 @@ cd "$(dirname "$0")/.."
 OLDEST_GLIBC=2.28
 fail() { echo "rhel8: $*" >&2; exit 1; }
 
-need=()
-command -v rpmbuild >/dev/null || need+=(rpm)
-command -v cpio >/dev/null || need+=(cpio)
-command -v patchelf >/dev/null || need+=(patchelf)
-install_packages "${need[@]}"
+install_programs rpmbuild:rpm cpio:cpio patchelf:patchelf
 
 target=$(realpath -m "${CARGO_TARGET_DIR:-target}")/rhel8
 work=$target/test

@@ -12,13 +12,8 @@ cd "$(dirname "$0")/.."
 
 PREVIOUS_RELEASE=6455f6e7
 
-need=()
-for pair in dh:debhelper dpkg-buildpackage:dpkg-dev systemd-sysusers:systemd etcd:etcd-server redis-server:redis-server \
-	redis-sentinel:redis-sentinel sqlite3:sqlite3 curl:curl ip:iproute2; do
-	command -v "${pair%:*}" >/dev/null || need+=("${pair#*:}")
-done
-[[ -x /usr/bin/python3 ]] || need+=(python3)
-install_packages "${need[@]}"
+install_programs dh:debhelper dpkg-buildpackage:dpkg-dev systemd-sysusers:systemd etcd:etcd-server \
+	redis-server:redis-server redis-sentinel:redis-sentinel sqlite3:sqlite3 curl:curl ip:iproute2 /usr/bin/python3:python3
 
 programs=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
 work=$PWD/target/previous-release
