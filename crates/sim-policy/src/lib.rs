@@ -3,5 +3,6 @@
 //! This crate is internal to coordinatool. Its interface can change in any version; the crate `coordinatool`
 //! has the stable names.
 
+mod file_system;
 pub mod policy;
 pub mod purge;

@@ -142,7 +142,8 @@ impl CatalogDetails for Thread<'_> {
         let add_details = |entry: &&CatalogEntry| {
             self.call("add_details", Error::Lustre, |site, _| {
                 site.file_error(entry.fid)?;
-                let Lookup::Found(links) = site.namespace.look_up(entry.fid, |inode| inode.links.clone())
+                let Lookup::Found(links) =
+                    site.namespace.read(entry.fid, |inode, _| inode.links().cloned().collect())
                 else {
                     return Ok(None);
                 };

@@ -5,9 +5,9 @@ use coordinatool_policy_core::file::ArchiveId;
 use coordinatool_policy_core::ports::{Change, Queue};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_LOST};
 
-use super::namespace::{ROOT, mdt_of};
 use super::site::Site;
 use super::world::World;
+use crate::file_system::{ROOT, mdt_of};
 
 impl World {
     pub fn inject_fault(&self) {
@@ -187,16 +187,15 @@ impl Site {
     /// Simulates an MDT crash that loses a deletion. The engine has already read the changelog record of the
     /// deletion, but the deletion is not on the MDT's disk yet.
     pub fn lose_deletion(&mut self) {
-        let recent = self.namespace.deleted.keys().copied().find(|fid| self.can_revive(*fid));
-        let Some((fid, inode)) = recent.and_then(|fid| self.namespace.deleted.remove_entry(&fid)) else {
+        let recent = self.deleted_files.keys().copied().find(|fid| self.can_revive(*fid));
+        let Some((fid, inode)) = recent.and_then(|fid| self.deleted_files.remove_entry(&fid)) else {
             return;
         };
-        let link = &inode.links[0];
+        let Some(link) = inode.first_link() else { return };
         let mdt = mdt_of(link.parent);
         if !self.scenario.scan_only
             && self.logs[mdt].records.last().is_some_and(|last| last.is_committed)
-            && self.namespace.inodes.contains_key(&link.parent)
-            && self.namespace.target(link).is_none()
+            && self.namespace.is_free(link)
         {
             self.note(format_args!("{fid} exists again"));
             self.report.revived += 1;
@@ -229,7 +228,7 @@ impl Site {
         self.repair();
         self.processes.retain(|process| *process == self.claimant);
         for fid in self.namespace.inodes.keys().copied().collect::<Vec<_>>() {
-            self.close(fid);
+            self.namespace.close(fid);
         }
         // Log two records on each MDT. A reader that has never seen a record needs one record to notice a
         // gap, and two before it can clear the log.

@@ -2,15 +2,14 @@
 //! its reads.
 
 use coordinatool_policy_api::file::OstIndex;
-use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Details, Entry};
 use coordinatool_policy_core::layout::Ost;
-use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Location, Lookup, Result};
+use coordinatool_policy_core::ports::{Directory, Error, FileSystem, Lookup, Result};
 
-use super::namespace::{ROOT, mdt_of};
-use super::scenario::{OST_BYTES, PIN_XATTR, POOLS};
+use super::scenario::{OST_BYTES, POOLS};
 use super::thread::Thread;
+use crate::file_system::ROOT;
 
 impl Thread<'_> {
     /// Reads by name, so a concurrent rename can hide an entry or show it twice.
@@ -22,7 +21,7 @@ impl Thread<'_> {
             children.retain(|(_, link)| link.name.as_slice() > after && !self.has_foreign_mount);
             children.sort_by_key(|(_, link)| &link.name);
             children.truncate(page_len);
-            Ok(children.into_iter().map(|(fid, link)| site.namespace.inodes[&fid].entry(fid, link)).collect())
+            Ok(children.into_iter().map(|(fid, link)| site.namespace.entry(fid, link)).collect())
         })
     }
 }
@@ -37,7 +36,7 @@ impl FileSystem for Thread<'_> {
         directories: &[Fid],
         sink: &mut dyn FnMut(Vec<Entry>) -> Result<()>,
     ) -> Result<Vec<Result<()>>> {
-        let renames_before = self.world.site().namespace.renames;
+        let renames_before = self.world.site().renames;
         let mut results = Vec::new();
         let mut batch = Vec::new();
         for directory in directories {
@@ -57,7 +56,7 @@ impl FileSystem for Thread<'_> {
         }
         sink(batch)?;
         let site = &mut *self.world.site();
-        site.report.renames_during_listings += site.namespace.renames - renames_before;
+        site.report.renames_during_listings += site.renames - renames_before;
         Ok(results)
     }
 
@@ -70,7 +69,7 @@ impl FileSystem for Thread<'_> {
                     return Ok(Lookup::Gone);
                 }
                 site.ledger.last_handled = fid;
-                Ok(site.namespace.look_up(fid, |inode| inode.entry(fid, &inode.links[0])))
+                Ok(site.namespace.look_up(fid))
             })
         };
         fids.iter().map(look_up).collect()
@@ -81,17 +80,7 @@ impl FileSystem for Thread<'_> {
             self.call("inspect", Error::Lustre, |site, watch| {
                 site.file_error(fid)?;
                 site.observe_inspection(watch, fid);
-                Ok(site.namespace.look_up(fid, |inode| {
-                    let paths = inode.links.iter().map(|link| site.namespace.path(link));
-                    let present = xattrs.iter().filter(|name| inode.is_pinned && *name == PIN_XATTR);
-                    Details {
-                        fid,
-                        attributes: inode.visible_attributes(),
-                        paths: (!inode.hides_paths).then(|| paths.collect()),
-                        xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
-                        allocated_bytes: None,
-                    }
-                }))
+                Ok(site.namespace.inspect(fid, xattrs))
             })
         };
         fids.iter().map(inspect).collect()
@@ -102,12 +91,7 @@ impl FileSystem for Thread<'_> {
             self.call("locate", Error::Lustre, |site, _| {
                 site.file_error(fid)?;
                 site.ledger.last_handled = fid;
-                let location = match site.namespace.inodes.get(&fid) {
-                    _ if fid == ROOT => Location::Root,
-                    Some(inode) => Location::Named(inode.links[0].clone()),
-                    None => Location::Deleted,
-                };
-                Ok(Directory { mdt: MdtIndex(mdt_of(fid) as u32), location })
+                Ok(site.namespace.look_up_directory(fid))
             })
         };
         directories.iter().map(locate).collect()
@@ -115,12 +99,11 @@ impl FileSystem for Thread<'_> {
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {
         self.call("entry_at", Error::Lustre, |site, _| {
-            let Some(link) = site.namespace.resolve(path) else { return Ok(None) };
-            let Some(fid) = site.namespace.target(&link) else { return Ok(None) };
-
-            let inode = &site.namespace.inodes[&fid];
-            site.ledger.history.record_found_by_path(fid, inode);
-            Ok(Some(inode.entry(fid, &link)))
+            let entry = site.namespace.entry_at(path);
+            if let Some(entry) = &entry {
+                site.ledger.history.record_found_by_path(entry);
+            }
+            Ok(entry)
         })
     }
 

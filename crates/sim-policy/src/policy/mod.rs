@@ -16,7 +16,7 @@ pub(crate) mod database;
 mod exemptions;
 mod faults;
 mod file_system;
-mod namespace;
+mod files;
 mod pools;
 mod recovery;
 mod report;

@@ -11,11 +11,11 @@ use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::rng::Rng;
 
 use super::pools::{EVACUATED_OST, mirror_rules};
+use crate::file_system::PIN_XATTR;
 
 /// The policy excludes this directory of the root.
 pub const EXCLUDED_DIRECTORY: &str = "keep";
 /// Files with this extended attribute or project must not be released.
-pub const PIN_XATTR: &str = "user.pin";
 pub const PINNED_PROJECT: u32 = 7;
 /// The pool of each OST.
 pub const POOLS: [&str; 4] = ["fast", "fast", "slow", "slow"];
@@ -29,9 +29,8 @@ pub struct Scenario {
     pub scan_only: bool,
     /// Another changelog user keeps all records in the logs.
     pub has_other_reader: bool,
-    /// Whether an unlink record gets the last-link flag even if the file is still open. Lustre 2.17 and later
-    /// do this (`mdd_unlink` in mdd/mdd_dir.c). Half of the seeds for those versions set this field to false,
-    /// to cover Lustre 2.16 too.
+    /// See [`crate::file_system::Namespace::flags_open_files`]. Half of the seeds for Lustre 2.17 and later set
+    /// this field to false, to cover Lustre 2.16 too.
     pub flags_open_files: bool,
     pub can_check_copies: bool,
     pub mdt_limit: Option<u64>,

@@ -8,11 +8,11 @@ use coordinatool_sim_common::lustre_version::LustreVersion;
 use coordinatool_sim_common::rng::Rng;
 
 use super::changelog::Log;
-use super::namespace::{Inode, ROOT, mdt_of};
 use super::scenario::{Placement, Rules, Scenario};
 use super::site::Site;
 use super::workers::Role;
 use super::world::World;
+use crate::file_system::{Inode, ROOT, mdt_of};
 
 const GRACE_SECONDS: u64 = 200;
 
@@ -96,12 +96,12 @@ impl World {
     }
 
     fn move_to(&self, fid: Fid, parent: Fid, name: &str) {
-        let link = self.site().namespace.inodes[&fid].links[0].clone();
+        let link = self.site().namespace.first_link(fid).unwrap().clone();
         self.site().rename_to(fid, &link, Link { parent, name: name.into() });
     }
 
     fn delete(&self, fid: Fid) {
-        let link = self.site().namespace.inodes[&fid].links[0].clone();
+        let link = self.site().namespace.first_link(fid).unwrap().clone();
         self.site().remove_tree(fid, &link);
     }
 

@@ -17,9 +17,9 @@ use super::changelog::Log;
 use super::checker::Ledger;
 use super::coordinator::Daemon;
 use super::database::Database;
-use super::namespace::Namespace;
 use super::scenario::{Rules, Scenario};
 use super::{Check, Report};
+use crate::file_system::{Inode, Namespace};
 
 const START_SECONDS: i64 = 1_800_000_000;
 
@@ -36,6 +36,9 @@ pub struct Site {
     /// The error of the engine's system clock. Lustre's clocks are right.
     pub clock_error_seconds: i64,
     pub namespace: Namespace,
+    /// A crash of their MDT can bring these files back.
+    pub deleted_files: BTreeMap<Fid, Inode>,
+    pub renames: u64,
     pub unhealthy_osts: [bool; 4],
     /// The usage that the OSTs report while a snapshot keeps their data.
     pub snapshot_bytes: Option<[u64; 4]>,
@@ -84,7 +87,9 @@ impl Site {
             controls: Controls::default(),
             now_ms: 0,
             clock_error_seconds: 0,
-            namespace: Namespace::new(),
+            namespace: Namespace::with_first_directories(&scenario),
+            deleted_files: BTreeMap::new(),
+            renames: 0,
             unhealthy_osts: [false; 4],
             snapshot_bytes: None,
             logs: std::array::from_fn(|_| Log::new(scenario.has_other_reader)),

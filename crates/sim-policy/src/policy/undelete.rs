@@ -12,10 +12,10 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS, HS_RELEASED};
 use super::Check;
 use super::archives::ArchiveCopy;
 use super::checker::Watch;
-use super::namespace::Inode;
 use super::site::Site;
 use super::thread::Thread;
 use super::world::World;
+use crate::file_system::Inode;
 
 impl World {
     /// Undeletes the file whose record the previous call has read, and then reads a record for the next call.
@@ -165,7 +165,7 @@ impl Rebuilder for Thread<'_> {
             if let Some(existing) = site.namespace.target(&link) {
                 return Ok(existing == fid);
             }
-            let Lookup::Found(has_data) = site.namespace.look_up(fid, |inode| !inode.is_placeholder) else {
+            let Lookup::Found(has_data) = site.namespace.read(fid, |inode, _| !inode.is_placeholder) else {
                 return Err(no_such_file());
             };
             site.require(
@@ -173,8 +173,7 @@ impl Rebuilder for Thread<'_> {
                 has_data,
                 format_args!("undelete exposes {fid} without its data"),
             );
-            site.ledger.history.record_hard_link(fid);
-            site.update(fid, |inode| inode.links.push(link));
+            site.add_hard_link(fid, link);
             Ok(true)
         })?;
         Ok(if is_linked { Creation::Created } else { Creation::NameInUse })

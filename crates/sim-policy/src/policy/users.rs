@@ -6,9 +6,10 @@ use coordinatool_policy_core::file::{ArchiveId, Attributes, FileType, Link};
 use coordinatool_policy_core::ports::{Change, LostName, NameLoss, RequestKind};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_EXISTS, HS_NOARCHIVE, HS_NORELEASE, HS_RELEASED};
 
-use super::namespace::{EXCLUDED, Inode, ROOT, mdt_of};
+use super::files::EXCLUDED;
 use super::scenario::PINNED_PROJECT;
 use super::site::Site;
+use crate::file_system::{Inode, Name, ROOT, mdt_of};
 
 /// The mtime of all files that `tar` extracts.
 const OLD_TIME: Timestamp = Timestamp(1_000_000_000);
@@ -80,8 +81,7 @@ impl Site {
 
     /// Pins a file, or moves it to the excluded directory.
     pub fn user_protects(&mut self, fid: Fid) {
-        let Some(link) = self.namespace.inodes.get(&fid).and_then(|inode| inode.links.first().cloned())
-        else {
+        let Some(link) = self.namespace.first_link(fid).cloned() else {
             return;
         };
         self.note(format_args!("user: protects {fid}"));
@@ -94,9 +94,10 @@ impl Site {
 
     fn operate(&mut self, fid: Fid, operation: Operation) {
         let inode = &self.namespace.inodes[&fid];
-        let Some(link) = self.rng.pick(&inode.links).cloned() else {
+        let links: Vec<_> = inode.links().collect();
+        let Some(link) = self.rng.pick(&links).copied().cloned() else {
             if self.rng.one_in(3) {
-                self.close(fid);
+                self.namespace.close(fid);
             }
             return;
         };
@@ -116,13 +117,12 @@ impl Site {
                 }
                 self.move_to_other_mdt(fid);
             }
-            _ if !inode.is(FileType::File) => {}
+            _ if inode.attributes.file_type != FileType::File => {}
             Operation::HardLink => {
                 let link = self.random_link();
-                if self.namespace.target(&link).is_none() {
+                if self.namespace.is_free(&link) {
                     self.report.hard_links += 1;
-                    self.ledger.history.record_hard_link(fid);
-                    self.update(fid, |inode| inode.links.push(link));
+                    self.add_hard_link(fid, link);
                 }
             }
             Operation::Write | Operation::Read if inode.has(HS_RELEASED) => self.restore(fid),
@@ -162,13 +162,13 @@ impl Site {
 
     /// There are few names, so that they collide.
     fn random_link(&mut self) -> Link {
-        let parent = self.pick_inode(|inode| inode.is(FileType::Directory));
+        let parent = self.pick_inode(Inode::is_directory);
         Link { parent, name: format!("n{}", self.rng.below(self.scenario.files)).into_bytes() }
     }
 
     fn create_random(&mut self, file_type: FileType) -> Option<Fid> {
         let link = self.random_link();
-        if self.namespace.target(&link).is_some() {
+        if !self.namespace.is_free(&link) {
             return None;
         }
         let time = if self.rng.one_in(3) { OLD_TIME } else { self.time() };
@@ -231,12 +231,6 @@ impl Site {
         }
     }
 
-    /// Closes a file. If the file was deleted, it now disappears without a changelog record.
-    pub fn close(&mut self, fid: Fid) {
-        self.namespace.inodes.entry(fid).and_modify(|inode| inode.is_open = false);
-        self.namespace.inodes.retain(|_, inode| inode.is_open || !inode.links.is_empty());
-    }
-
     /// Deletes a name, after everything below it.
     pub fn remove_tree(&mut self, fid: Fid, link: &Link) {
         let children: Vec<_> =
@@ -251,32 +245,19 @@ impl Site {
 
     /// Removes a name, and returns the change. The caller must log that change before any other.
     fn unlink(&mut self, fid: Fid, link: &Link) -> (Change, LostName) {
-        let lost = |cause| LostName { fid, link: link.clone(), cause };
-        let before = self.namespace.inodes[&fid].clone();
         self.record_unlink(fid, link);
-        self.namespace.inodes.entry(fid).and_modify(|inode| inode.links.retain(|other| other != link));
         self.ledger.history.record_lost_link(fid, link);
-        if before.links.len() > 1 {
-            return (Change::Unlinked(fid), lost(NameLoss::Unlinked));
-        }
 
-        self.record_deletion(fid, link);
-        let had_copy = before.has(HS_EXISTS);
-        let cause = if before.is(FileType::Directory) {
-            NameLoss::DirectoryRemoved
-        } else {
-            NameLoss::LastLinkRemoved
-        };
-        if before.is_open {
-            self.report.deleted_while_open += u64::from(had_copy);
-            if !self.scenario.flags_open_files {
-                return (Change::Unlinked(fid), lost(NameLoss::Unlinked));
+        if self.namespace.inodes[&fid].names.len() == 1 {
+            self.record_deletion(fid, link);
+            let inode = &self.namespace.inodes[&fid];
+            if inode.is_open {
+                self.report.deleted_while_open += u64::from(inode.has(HS_EXISTS));
+            } else {
+                self.deleted_files.insert(fid, inode.clone());
             }
-        } else {
-            self.namespace.inodes.remove(&fid);
-            self.namespace.deleted.insert(fid, before);
         }
-        (Change::LastLinkRemoved { fid, had_copy }, lost(cause))
+        self.namespace.remove_name(fid, &Name::OfUser(link.clone()))
     }
 
     fn rename(&mut self, fid: Fid, from: &Link) {
@@ -285,7 +266,7 @@ impl Site {
     }
 
     pub fn rename_to(&mut self, fid: Fid, from: &Link, to: Link) {
-        let is_directory = |fid| self.namespace.inodes[&fid].is(FileType::Directory);
+        let is_directory = |fid| self.namespace.inodes[&fid].is_directory();
         let replaced = self.namespace.target(&to);
         if self.namespace.is_below(&to, fid)
             || replaced.is_some_and(|other| other == fid || is_directory(other) || is_directory(fid))
@@ -293,22 +274,18 @@ impl Site {
             return;
         }
         self.report.directory_renames += u64::from(is_directory(fid));
-        self.namespace.renames += 1;
+        self.renames += 1;
         self.note(format_args!("renamed to {}, over {replaced:?}", self.namespace.path(&to).escape_ascii()));
-        let unlinked = replaced.map(|other| self.unlink(other, &to));
-        let mut lost_names = vec![LostName { fid, link: from.clone(), cause: NameLoss::Renamed }];
-        lost_names.extend(unlinked.as_ref().map(|(_, lost)| lost.clone()));
-        let changes = [Some(Change::ReadAgain(fid)), unlinked.map(|(change, _)| change)];
-        self.log_with_names(mdt_of(to.parent), changes, lost_names);
+
+        let mdt = mdt_of(to.parent);
+        let (unlink, overwritten) = replaced.map(|other| self.unlink(other, &to)).unzip();
+        let (rename, old_name) = self.namespace.rename(fid, from, to);
         self.ledger.history.record_lost_link(fid, from);
-        self.namespace.inodes.entry(fid).and_modify(|inode| {
-            inode.links.retain(|link| link != from);
-            inode.links.push(to);
-        });
+        self.log_with_names(mdt, [Some(rename), unlink], [old_name].into_iter().chain(overwritten).collect());
     }
 
     pub fn move_to_other_mdt(&mut self, old: Fid) {
-        let Some(link) = self.namespace.inodes.get(&old).map(|inode| inode.links[0].clone()) else { return };
+        let Some(link) = self.namespace.first_link(old).cloned() else { return };
         self.record_unlink(old, &link);
         self.record_deletion(old, &link);
 
@@ -323,9 +300,13 @@ impl Site {
 
         // The entries of a directory get a new parent.
         for (child, inode) in &mut self.namespace.inodes {
-            for link in inode.links.iter_mut().filter(|link| link.parent == old) {
-                self.ledger.history.record_lost_link(*child, link);
-                link.parent = new;
+            for name in &mut inode.names {
+                if let Name::OfUser(link) = name
+                    && link.parent == old
+                {
+                    self.ledger.history.record_lost_link(*child, link);
+                    link.parent = new;
+                }
             }
         }
 

@@ -8,11 +8,12 @@ use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::{Creation, Credentials};
 use coordinatool_policy_core::purge::batch::BatchState;
 
+use super::files::Inode;
 use super::lists::Listing;
-use super::namespace::{BatchId, Inode, Name};
 use super::scenario::{KEEP_LEVELS, PolicyFile, Rule, Safeguards};
 use super::site::Site;
 use super::{Check, Exemption};
+use crate::file_system::{BatchId, Name};
 
 const MAX_GAP_MS: u64 = 60_000;
 

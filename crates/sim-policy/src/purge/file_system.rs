@@ -3,7 +3,6 @@
 use std::num::NonZeroU64;
 use std::time::Duration;
 
-use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, Link};
@@ -11,17 +10,16 @@ use coordinatool_policy_core::layout::Ost;
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{
     Changelog, Clearing, Creation, Credentials, Directory, DirectoryPath, Error, Examined, FileSystem,
-    InodeUsage, Location, Lookup, Needs, Parent, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
+    InodeUsage, Lookup, Needs, Place, PurgeFiles, Rebuilder, Record, Removal, Result,
 };
 use coordinatool_policy_core::purge::batch;
 
 use super::checker::{Evidence, Watch};
-use super::namespace::{Inode, Name, ROOT};
-use super::permissions::{batch_attributes, may_remove};
-use super::scenario::{PIN_XATTR, Resource};
+use super::scenario::Resource;
 use super::site::Site;
 use super::thread::Thread;
 use super::users::FILE_BYTES;
+use crate::file_system::{Name, ROOT};
 
 /// The longest time for which a request waits for the failover of an MDT.
 const MAX_FAILOVER_MS: u64 = 3_000_000;
@@ -41,7 +39,7 @@ impl FileSystem for Thread<'_> {
         for directory in directories {
             let entries = self.call("list", Error::Lustre, |site, _| {
                 let children = site.namespace.children(*directory);
-                Ok(children.map(|(fid, link)| site.namespace.inodes[&fid].entry(fid, link)).collect())
+                Ok(children.map(|(fid, link)| site.namespace.entry(fid, link)).collect())
             });
             results.push(match entries {
                 Ok(entries) => Ok(sink(entries)?),
@@ -52,11 +50,7 @@ impl FileSystem for Thread<'_> {
     }
 
     fn look_up(&self, fids: &[Fid]) -> Vec<Result<Lookup<Entry>>> {
-        let look_up = |&fid| {
-            self.call("look_up", Error::Lustre, |site, _| {
-                Ok(site.namespace.look_up(fid, |inode, link| inode.entry(fid, link)))
-            })
-        };
+        let look_up = |&fid| self.call("look_up", Error::Lustre, |site, _| Ok(site.namespace.look_up(fid)));
         fids.iter().map(look_up).collect()
     }
 
@@ -65,24 +59,13 @@ impl FileSystem for Thread<'_> {
     }
 
     fn look_up_directories(&self, directories: &[Fid]) -> Vec<Result<Directory>> {
-        let locate = |&fid| {
-            self.call("locate", Error::Lustre, |site, _| {
-                let location = match site.namespace.look_up(fid, |_, link| link.clone()) {
-                    _ if fid == ROOT => Location::Root,
-                    Lookup::Found(link) => Location::Named(link),
-                    _ => Location::Deleted,
-                };
-                Ok(Directory { mdt: MdtIndex(0), location })
-            })
-        };
+        let locate =
+            |&fid| self.call("locate", Error::Lustre, |site, _| Ok(site.namespace.look_up_directory(fid)));
         directories.iter().map(locate).collect()
     }
 
     fn entry_at(&self, path: &[u8]) -> Result<Option<Entry>> {
-        self.call("entry_at", Error::Lustre, |site, _| {
-            let Some(link) = site.namespace.resolve(path) else { return Ok(None) };
-            Ok(site.namespace.target(&link).map(|fid| site.namespace.inodes[&fid].entry(fid, &link)))
-        })
+        self.call("entry_at", Error::Lustre, |site, _| Ok(site.namespace.entry_at(path)))
     }
 
     fn osts(&self) -> Result<Vec<Ost>> {
@@ -99,8 +82,7 @@ impl PurgeFiles for Thread<'_> {
         let examine = |&fid| {
             self.purge_call("examine", |site, watch| {
                 site.observe_examination(watch, fid);
-                let inode = site.namespace.inodes.get(&fid);
-                Ok(inode.map_or(Lookup::Gone, |inode| Lookup::Found(site.examine(fid, inode, needs))))
+                Ok(site.namespace.examine(fid, &needs.xattrs))
             })
         };
         fids.iter().map(examine).collect()
@@ -121,7 +103,7 @@ impl PurgeFiles for Thread<'_> {
         let read = |fid: &Fid| {
             self.call("directory_path", Error::Lustre, |site, watch| {
                 site.observe_directory_path(watch, *fid);
-                let link = site.namespace.inodes.get(fid).and_then(|inode| inode.links().next());
+                let link = site.namespace.first_link(*fid);
                 Ok(link
                     .map_or(DirectoryPath::Deleted, |link| DirectoryPath::Known(site.namespace.path(link))))
             })
@@ -219,13 +201,8 @@ impl Site {
         let name = inode.names[0].clone();
         let is_last = inode.names.len() == 1;
         let credentials = evidence.credentials.unwrap_or(Credentials::Root);
-        let is_allowed = match &name {
-            Name::OfUser(link) => {
-                may_remove(credentials, &inode.attributes, &self.namespace.inodes[&link.parent].attributes)
-            }
-            Name::InBatch(batch) if self.namespace.batches[batch].is_protected && !has_lost_flag => false,
-            Name::InBatch(_) => may_remove(credentials, &inode.attributes, &batch_attributes()),
-        };
+        let is_append_only = matches!(&name, Name::InBatch(batch) if self.namespace.batches[batch].is_protected && !has_lost_flag);
+        let is_allowed = !is_append_only && self.namespace.may_remove(credentials, fid, &name);
         if !is_allowed || (inode.is_directory() && !is_empty_directory) {
             self.report.moved_files += u64::from(matches!(name, Name::InBatch(_)) && inode.has_link());
             return Some(Removal::Stopped);
@@ -250,35 +227,9 @@ impl Site {
             return Err(Error::Lustre("the file is deleted".to_owned()));
         }
         if self.namespace.is_free(&link) {
-            self.add_name(fid, Name::OfUser(link.clone()));
+            self.add_hard_link(fid, link.clone());
         }
         Ok(if self.namespace.target(&link) == Some(fid) { Creation::Created } else { Creation::NameInUse })
-    }
-
-    fn examine(&self, fid: Fid, inode: &Inode, needs: &Needs) -> Examined {
-        let is_visible = inode.batches().next().is_none();
-        let links = || inode.links().filter(|_| is_visible);
-        let present = needs.xattrs.iter().filter(|name| inode.is_pinned && *name == PIN_XATTR);
-        Examined {
-            details: Details {
-                fid,
-                attributes: inode.attributes_on_mdt(),
-                paths: is_visible.then(|| links().map(|link| self.namespace.path(link)).collect()),
-                xattrs: present.map(|name| (name.clone(), b"yes".to_vec())).collect(),
-                ..Details::default()
-            },
-            parents: links().map(|link| self.parent(link.parent)).collect(),
-            places: Some(self.namespace.places(inode)),
-            is_empty_directory: self.namespace.is_empty_directory(fid),
-            data_on_mdt: batch::DataOnMdt::of(&inode.attributes),
-        }
-    }
-
-    fn parent(&self, fid: Fid) -> Parent {
-        let inode = self.namespace.inodes.get(&fid);
-        let (uid, permissions) =
-            inode.map_or((0, 0), |inode| (inode.attributes.uid, inode.attributes.permissions));
-        Parent { fid, uid, gid: 0, permissions }
     }
 }
 

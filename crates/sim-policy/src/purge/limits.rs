@@ -4,7 +4,7 @@ use coordinatool_policy_core::purge::batch::BatchState;
 
 use super::Check;
 use super::checker::Watch;
-use super::namespace::Inode;
+use super::files::Inode;
 use super::scenario::Resource;
 use super::site::Site;
 

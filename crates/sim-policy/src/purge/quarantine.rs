@@ -1,4 +1,4 @@
-//! The directories of the batches.
+//! The engine's calls on the directories of the batches.
 
 use std::collections::BTreeSet;
 use std::fmt::Debug;
@@ -9,32 +9,10 @@ use coordinatool_policy_core::ports::{Error, Linking, Quarantine, Result};
 use coordinatool_policy_core::purge::batch::{BatchState, QuarantineBatch};
 
 use super::checker::Watch;
-use super::namespace::{Batch, BatchId, Inode, Name, Namespace};
+use super::files::Inode;
 use super::site::Site;
 use super::thread::Thread;
-
-impl Namespace {
-    fn find_batch(&self, name: &QuarantineBatch) -> Option<BatchId> {
-        self.batches.iter().find(|(_, batch)| batch.name == *name).map(|(id, _)| *id)
-    }
-
-    fn has_files_in(&self, batch: BatchId) -> bool {
-        self.inodes.values().any(|inode| inode.names.contains(&Name::InBatch(batch)))
-    }
-
-    fn file_in(&self, batch: BatchId, fid: Fid) -> Option<&Inode> {
-        self.inodes.get(&fid).filter(|inode| inode.names.contains(&Name::InBatch(batch)))
-    }
-
-    /// Nothing can be renamed in or removed from an append-only directory.
-    fn ensure_unprotected(&self, batch: BatchId) -> Result<()> {
-        if self.batches[&batch].is_protected {
-            Err(Error::Lustre("not permitted".to_owned()))
-        } else {
-            Ok(())
-        }
-    }
-}
+use crate::file_system::{BatchId, Name};
 
 impl Thread<'_> {
     fn in_batch<T: Debug>(
@@ -65,18 +43,7 @@ impl Quarantine for Thread<'_> {
             }
 
             site.note(format_args!("creating {batch}"));
-            if site.namespace.find_batch(batch).is_some() {
-                return Err(Error::Lustre(format!("{batch} exists")));
-            }
-            site.namespace.last_id += 1;
-            let batch = Batch {
-                name: batch.clone(),
-                is_protected: true,
-                record: record.to_owned(),
-                returned: BTreeSet::new(),
-            };
-            site.namespace.batches.insert(BatchId(site.namespace.last_id), batch);
-            Ok(())
+            site.namespace.create_protected_batch(batch, record)
         })
     }
 
@@ -151,7 +118,9 @@ impl Quarantine for Thread<'_> {
                 if !site.namespace.inodes.contains_key(&fid) {
                     return Ok(Linking::Gone);
                 }
-                site.add_name(fid, Name::InBatch(id));
+                // The parser of the changelog drops the record of a link into a batch.
+                site.namespace.add_name(fid, Name::InBatch(id));
+                site.set_ctime(fid);
                 site.report.stranded_files += u64::from(batch.state == BatchState::Stranded);
                 Ok(Linking::Linked)
             })

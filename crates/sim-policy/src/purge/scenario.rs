@@ -6,8 +6,9 @@ use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::policy::Policy;
 use coordinatool_sim_common::rng::Rng;
 
+use crate::file_system::PIN_XATTR;
+
 pub const EXCLUDED_DIRECTORY: &str = "keep";
-pub const PIN_XATTR: &str = "user.pin";
 pub const KEEP_LEVELS: usize = 1;
 /// With two rules, the first one takes only the files of this owner.
 const FIRST_OWNER: u32 = 1;

@@ -6,11 +6,12 @@ use coordinatool_policy_core::purge::batch::BatchState;
 use coordinatool_policy_core::{Fid, Step};
 
 use super::checker::Watch;
-use super::namespace::{Inode, Name, ROOT};
+use super::files::Inode;
 use super::scenario::{NO_CAP, Owners, PolicyFile, Resource, Rule, Safeguards, Scenario, Watermark};
 use super::site::{Site, Store};
 use super::workers::Role;
 use super::world::World;
+use crate::file_system::{Name, ROOT};
 
 /// Runs before each call of a port, and gets the name of that call. An error fails the call.
 pub type Script = Box<dyn FnMut(&mut Site, &mut Watch, &str) -> Result<()>>;

@@ -11,8 +11,8 @@ use coordinatool_sim_common::rng::Rng;
 use coordinatool_sim_common::violation::Violation;
 
 use super::checker::Evidence;
+use super::files::Namespace;
 use super::lists::ListDirectory;
-use super::namespace::Namespace;
 use super::scenario::{PolicyFile, Rule, Scenario};
 use super::{Check, Report};
 use crate::policy::database::Database;

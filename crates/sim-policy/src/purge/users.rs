@@ -3,13 +3,13 @@
 use coordinatool_policy_api::file::OstIndex;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType, Link};
-use coordinatool_policy_core::layout::{Layout, Mirror};
+use coordinatool_policy_core::layout::Mirror;
 use coordinatool_policy_core::ports::Change;
 
-use super::namespace::{Inode, Name, ROOT};
-use super::permissions::STICKY;
+use super::files::Inode;
 use super::scenario::{EXCLUDED_DIRECTORY, EXEMPT_GROUP, EXEMPT_OWNER, Resource};
 use super::site::Site;
+use crate::file_system::{Name, ROOT, STICKY};
 
 const DAY_MS: u64 = 86_400_000;
 pub const FILE_BYTES: u64 = 100;
@@ -44,17 +44,23 @@ impl Site {
             (_, true) => 0o444,
             (_, false) => 0o644,
         };
-        let mut attributes =
-            Attributes { file_type, uid, permissions, atime: time, mtime: time, ..Attributes::default() };
-        attributes.size = FILE_BYTES;
+        let attributes = Attributes {
+            file_type,
+            uid,
+            permissions,
+            size: FILE_BYTES,
+            atime: time,
+            mtime: time,
+            ..Attributes::default()
+        };
+        let mut inode = Inode { attributes, ..Inode::default() };
 
         // Only a watermark of space looks at layouts, and copying them takes time.
         if self.scenario.watermark.is_some_and(|watermark| watermark.resource == Resource::Space) {
-            let mirrors = vec![Mirror { osts: vec![OstIndex(0)], ..Mirror::default() }];
-            attributes.layout = Some(Layout { mirrors });
+            inode.mirrors.push(Mirror { osts: vec![OstIndex(0)], ..Mirror::default() });
         }
 
-        let fid = self.create(link.clone(), Inode { attributes, ..Inode::default() });
+        let fid = self.create(link.clone(), inode);
         self.note(format_args!("created {fid} at {}", self.namespace.path(&link).escape_ascii()));
         self.record_use(fid);
     }
@@ -185,9 +191,7 @@ impl Site {
     /// Moves the directory of a name, often into the excluded one.
     fn rename_directory_of(&mut self, link: &Link) {
         let directory = link.parent;
-        let Some(from) =
-            self.namespace.inodes.get(&directory).and_then(|inode| inode.links().next().cloned())
-        else {
+        let Some(from) = self.namespace.first_link(directory).cloned() else {
             return;
         };
         if directory == ROOT || from.name == EXCLUDED_DIRECTORY.as_bytes() {
@@ -218,7 +222,7 @@ impl Site {
         let link = self.random_link();
         if self.namespace.is_free(&link) && !self.namespace.inodes[&fid].is_directory() {
             self.note(format_args!("{fid} is linked to {}", self.namespace.path(&link).escape_ascii()));
-            self.add_name(fid, Name::OfUser(link));
+            self.add_hard_link(fid, link);
         }
     }
 

@@ -13,12 +13,12 @@ use coordinatool_policy_core::undelete::Refusal;
 use coordinatool_sim_common::violation::Violation;
 
 use super::checker::Watch;
-use super::namespace::ROOT;
 use super::scenario::{NO_CAP, PolicyFile, Safeguards};
 use super::site::{ProcessId, Site, Store};
 use super::thread::Thread;
 use super::workers::{Role, Worker};
 use super::{Check, Exemption, Report};
+use crate::file_system::ROOT;
 
 /// The number of calls that can be interrupted at the same time.
 const MAX_NESTING: u32 = 2;

@@ -8,7 +8,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_NOARCHIVE, HS_NORELE
 
 use super::runs::usage_percent;
 use super::{Intent, Watch};
-use crate::policy::namespace::Inode;
+use crate::file_system::Inode;
 use crate::policy::scenario::{PINNED_PROJECT, Placement};
 use crate::policy::site::{ProcessId, Site};
 use crate::policy::{Check, Exemption};
@@ -34,7 +34,7 @@ impl Site {
     /// Returns why a file must not be archived.
     pub(super) fn archive_objection(&self, inode: &Inode) -> Option<&'static str> {
         if self.lacks_needed_paths(inode)
-            || (!inode.hides_paths && inode.links.iter().all(|link| self.is_protected_name(link)))
+            || (!inode.hides_paths && inode.links().all(|link| self.is_protected_name(link)))
         {
             Some("all its names are excluded or unknown")
         } else if inode.attributes.size == 0 || inode.has(HS_NOARCHIVE | HS_RELEASED) {
@@ -48,7 +48,7 @@ impl Site {
     pub(super) fn layout_objection(&self, inode: &Inode) -> Option<&'static str> {
         if self.lacks_needed_paths(inode) {
             Some("its names are unknown")
-        } else if !inode.hides_paths && inode.links.iter().any(|link| self.is_protected_name(link)) {
+        } else if !inode.hides_paths && inode.links().any(|link| self.is_protected_name(link)) {
             Some("one of its names is excluded")
         } else if inode.has(HS_RELEASED) {
             Some("it has no data in Lustre")
@@ -261,8 +261,7 @@ impl Site {
     /// Returns whether a user has protected a file in a way that Lustre does not enforce.
     pub(super) fn is_protected_by_user(&self, fid: Fid) -> bool {
         self.namespace.inodes.get(&fid).is_some_and(|inode| {
-            inode.is_pinned
-                || (!inode.hides_paths && inode.links.iter().any(|link| self.is_protected_name(link)))
+            inode.is_pinned || (!inode.hides_paths && inode.links().any(|link| self.is_protected_name(link)))
         })
     }
 

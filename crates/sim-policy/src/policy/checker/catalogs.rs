@@ -187,7 +187,7 @@ impl Site {
             let entry = entries
                 .remove(&fid)
                 .ok_or_else(|| Check::CatalogConverges.violated(format!("the catalog lacks {fid}")))?;
-            let paths: BTreeSet<_> = inode.links.iter().map(|link| self.namespace.path(link)).collect();
+            let paths: BTreeSet<_> = inode.links().map(|link| self.namespace.path(link)).collect();
             // Ignore the atime, because reads leave no changelog record.
             let attributes =
                 Attributes { atime: entry.attributes.atime, restored: None, ..inode.visible_attributes() };

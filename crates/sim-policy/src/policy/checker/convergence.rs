@@ -7,7 +7,7 @@ use coordinatool_sim_common::violation::Violation;
 
 use super::deletions::KeepReason;
 use super::runs::usage_percent;
-use crate::policy::namespace::Inode;
+use crate::file_system::Inode;
 use crate::policy::scenario::Placement;
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};
@@ -149,5 +149,5 @@ impl Site {
 fn is_current(entry: &Entry, inode: &Inode) -> bool {
     let Attributes { atime, restored, .. } = entry.attributes;
     entry.attributes == Attributes { atime, restored, ..inode.visible_attributes() }
-        && inode.links.iter().any(|link| link.parent == entry.parent && link.name == entry.name)
+        && inode.links().any(|link| link.parent == entry.parent && link.name == entry.name)
 }

@@ -5,11 +5,12 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted, Evidence};
-use coordinatool_policy_core::file::Link;
+use coordinatool_policy_core::file::{Entry, Link};
 use coordinatool_policy_core::ports::Transaction;
 use coordinatool_policy_core::time::RecordTime;
 
-use crate::policy::namespace::{EXCLUDED, Inode};
+use crate::file_system::Inode;
+use crate::policy::files::EXCLUDED;
 use crate::policy::scenario::EXCLUDED_DIRECTORY;
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};
@@ -56,14 +57,14 @@ impl History {
 
     pub fn record_mdt_move(&mut self, old: Fid, new: Fid, inode: &Inode) {
         self.moved.insert(old);
-        inode.links.iter().for_each(|link| self.record_lost_link(old, link));
-        if inode.links.len() > 1 {
+        inode.links().for_each(|link| self.record_lost_link(old, link));
+        if inode.names.len() > 1 {
             self.hard_linked.insert(new);
         }
     }
 
-    pub fn record_found_by_path(&mut self, fid: Fid, inode: &Inode) {
-        self.found_by_path.insert((fid, inode.attributes.size, inode.attributes.mtime));
+    pub fn record_found_by_path(&mut self, entry: &Entry) {
+        self.found_by_path.insert((entry.fid, entry.attributes.size, entry.attributes.mtime));
     }
 
     pub(super) fn last_state(&self, fid: Fid) -> Option<&Inode> {

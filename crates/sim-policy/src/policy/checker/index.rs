@@ -7,6 +7,7 @@ use coordinatool_policy_core::ports::Transaction;
 use lustreapi_sys::abi::HS_EXISTS;
 
 use super::Watch;
+use crate::file_system::Inode;
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};
 
@@ -26,7 +27,7 @@ impl Site {
     /// The file may exist again, because the MDT has lost the deletion in a crash. It then counts as a new
     /// file, and its copy is unknown until the index has a row for the file again.
     pub fn observe_dropped_record(&mut self, fid: Fid) {
-        if self.namespace.inodes.get(&fid).is_some_and(|inode| !inode.links.is_empty()) {
+        if self.namespace.inodes.get(&fid).is_some_and(Inode::has_link) {
             self.ledger.known_copies.remove(&fid);
         }
     }
@@ -120,7 +121,7 @@ impl Site {
             }
         }
         for fid in &transaction.drop_rows {
-            let has_name = self.namespace.inodes.get(fid).is_some_and(|inode| !inode.links.is_empty());
+            let has_name = self.namespace.inodes.get(fid).is_some_and(Inode::has_link);
             self.require(
                 Check::DroppedRowIsDeleted,
                 !has_name,

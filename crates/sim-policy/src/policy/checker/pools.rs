@@ -7,7 +7,7 @@ use coordinatool_policy_core::ports::Operation;
 
 use super::Watch;
 use super::runs::usage_percent;
-use crate::policy::namespace::Inode;
+use crate::file_system::Inode;
 use crate::policy::pools::{DROP_RULE, EVACUATED_OST, mirror_watermark};
 use crate::policy::scenario::OST_BYTES;
 use crate::policy::site::Site;

@@ -8,7 +8,7 @@ use coordinatool_policy_core::ports::{Outcome, RequestKind, Result};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST, HS_RELEASED};
 
 use super::Watch;
-use crate::policy::namespace::Inode;
+use crate::file_system::Inode;
 use crate::policy::scenario::{OST_BYTES, POOLS};
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};

@@ -7,7 +7,7 @@ use coordinatool_policy_core::ports::Queue;
 use coordinatool_policy_core::undelete::{Refusal, Undeleted};
 
 use super::Watch;
-use crate::policy::namespace::Inode;
+use crate::file_system::Inode;
 use crate::policy::site::Site;
 use crate::policy::{Check, Exemption};
 
@@ -121,7 +121,7 @@ impl Site {
         let Some(Recreated { record: file, last_state }) = &watch.step.recreated else { return };
         let fid = file.fid;
 
-        if let Some(last) = last_state.as_ref().filter(|last| last.is(FileType::File))
+        if let Some(last) = last_state.as_ref().filter(|last| last.attributes.file_type == FileType::File)
             && result == Undeleted::Current
         {
             let is_last_version = match self.ledger.rebound_contents.get(&fid) {

@@ -1,18 +1,32 @@
 //! The permissions that the MDT tests when it removes a name by FID.
 
+use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Attributes;
 use coordinatool_policy_core::ports::Credentials;
+
+use super::{Name, Namespace};
 
 pub const STICKY: u16 = 0o1000;
 const WRITE: u16 = 0o2;
 
+impl<H> Namespace<H> {
+    /// Returns whether the owners and modes let `credentials` remove this name of a file.
+    pub fn may_remove(&self, credentials: Credentials, fid: Fid, name: &Name) -> bool {
+        let directory = match name {
+            Name::OfUser(link) => &self.inodes[&link.parent].attributes,
+            Name::InBatch(_) => &batch_attributes(),
+        };
+        may_remove(credentials, &self.inodes[&fid].attributes, directory)
+    }
+}
+
 /// The owner and the mode of a batch.
-pub fn batch_attributes() -> Attributes {
+fn batch_attributes() -> Attributes {
     Attributes { uid: 65534, permissions: STICKY | 0o500, ..Attributes::default() }
 }
 
 /// `mdt_rmfid_check_permission` and `mdd_may_delete`.
-pub fn may_remove(credentials: Credentials, file: &Attributes, directory: &Attributes) -> bool {
+fn may_remove(credentials: Credentials, file: &Attributes, directory: &Attributes) -> bool {
     let (uid, may_write) = match credentials {
         Credentials::Root => return true,
         Credentials::RootWithoutFowner => (0, true),
