@@ -42,9 +42,13 @@ impl<H> Namespace<H> {
         self.read(fid, |inode, _| self.details(fid, inode, xattrs))
     }
 
-    /// Unlike [`Self::inspect`], this also finds a file that has no name that users see.
+    /// Unlike [`Self::inspect`], this also finds a file whose only names are in the quarantine.
     pub fn examine(&self, fid: Fid, xattrs: &[String]) -> Lookup<Examined> {
         let Some(inode) = self.inodes.get(&fid) else { return Lookup::Gone };
+        if inode.names.is_empty() {
+            return Lookup::Unlinked;
+        }
+
         let mut details =
             Details { attributes: inode.attributes_on_mdt(), ..self.details(fid, inode, xattrs) };
         let mut parents = Vec::new();

@@ -2,6 +2,7 @@
 
 use std::collections::BTreeMap;
 
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Link;
 use coordinatool_policy_core::ports::{Change, LostName, NameLoss};
@@ -19,6 +20,8 @@ pub struct Namespace<H = ()> {
     /// Whether an unlink record gets the last-link flag even if the file is still open. Lustre 2.17 and later
     /// do this (`mdd_unlink`, LU-18860).
     pub flags_open_files: bool,
+    /// The number of inodes that have ceased to exist.
+    pub freed_inodes: u64,
     last_oid: u32,
 }
 
@@ -26,6 +29,11 @@ impl<H> Namespace<H> {
     /// Returns the inodes that have a name that users see.
     pub fn named(&self) -> impl Iterator<Item = (Fid, &Inode<H>)> {
         self.inodes.iter().filter(|(_, inode)| inode.has_link()).map(|(fid, inode)| (*fid, inode))
+    }
+
+    /// Returns `None` also for a deleted file that is still open. Such a file cannot get a name again.
+    pub fn living(&self, fid: Fid) -> Option<&Inode<H>> {
+        self.inodes.get(&fid).filter(|inode| !inode.names.is_empty())
     }
 
     pub fn first_link(&self, fid: Fid) -> Option<&Link> {
@@ -85,24 +93,29 @@ impl<H> Namespace<H> {
     }
 
     /// The root directory has the link `Link::default()`.
-    pub fn create(&mut self, mdt: usize, link: Link, inode: Inode<H>) -> Fid {
+    pub fn create(&mut self, mdt: usize, link: Link, inode: Inode<H>, now: Timestamp) -> Fid {
         let fid = self.new_fid(mdt);
         self.inodes.insert(fid, inode);
-        self.add_name(fid, Name::OfUser(link));
+        self.add_name(fid, Name::OfUser(link), now);
         fid
     }
 
-    pub fn add_name(&mut self, fid: Fid, name: Name) {
-        self.inodes.entry(fid).and_modify(|inode| inode.names.push(name));
+    /// Changes the names or the attributes of an inode, if it exists. Each such change sets the ctime.
+    pub fn change(&mut self, fid: Fid, now: Timestamp, change: impl FnOnce(&mut Inode<H>)) {
+        if let Some(inode) = self.inodes.get_mut(&fid) {
+            change(inode);
+            inode.attributes.ctime = now;
+        }
+    }
+
+    pub fn add_name(&mut self, fid: Fid, name: Name, now: Timestamp) {
+        self.change(fid, now, |inode| inode.names.push(name));
     }
 
     /// Removes a name, and returns what the changelog reports. The file is deleted with its last name, unless
     /// it is open.
-    ///
-    /// # Panics
-    /// Panics if the file does not exist.
-    pub fn remove_name(&mut self, fid: Fid, name: &Name) -> (Change, LostName) {
-        self.drop_name(fid, name);
+    pub fn remove_name(&mut self, fid: Fid, name: &Name, now: Timestamp) -> (Change, LostName) {
+        self.change(fid, now, |inode| inode.names.retain(|other| other != name));
 
         let inode = &self.inodes[&fid];
         let last_link = Change::LastLinkRemoved { fid, had_copy: inode.has(HS_EXISTS) };
@@ -123,9 +136,9 @@ impl<H> Namespace<H> {
     }
 
     /// Moves a name to the free name `to`, and returns what the changelog reports.
-    pub fn rename(&mut self, fid: Fid, from: &Link, to: Link) -> (Change, LostName) {
-        self.drop_name(fid, &Name::OfUser(from.clone()));
-        self.add_name(fid, Name::OfUser(to));
+    pub fn rename(&mut self, fid: Fid, from: &Link, to: Link, now: Timestamp) -> (Change, LostName) {
+        self.change(fid, now, |inode| inode.names.retain(|name| *name != Name::OfUser(from.clone())));
+        self.add_name(fid, Name::OfUser(to), now);
         (Change::ReadAgain(fid), LostName { fid, link: from.clone(), cause: NameLoss::Renamed })
     }
 
@@ -135,13 +148,10 @@ impl<H> Namespace<H> {
         self.delete_if_unused(fid);
     }
 
-    fn drop_name(&mut self, fid: Fid, name: &Name) {
-        self.inodes.entry(fid).and_modify(|inode| inode.names.retain(|other| other != name));
-    }
-
     fn delete_if_unused(&mut self, fid: Fid) {
         if self.inodes.get(&fid).is_some_and(|inode| inode.names.is_empty() && !inode.is_open) {
             self.inodes.remove(&fid);
+            self.freed_inodes += 1;
         }
     }
 }

@@ -10,31 +10,27 @@ pub const STICKY: u16 = 0o1000;
 const WRITE: u16 = 0o2;
 
 impl<H> Namespace<H> {
-    /// Returns whether the owners and modes let `credentials` remove this name of a file.
+    /// `mdt_rmfid_check_permission` and `mdd_may_delete`.
     pub fn may_remove(&self, credentials: Credentials, fid: Fid, name: &Name) -> bool {
         let directory = match name {
             Name::OfUser(link) => &self.inodes[&link.parent].attributes,
-            Name::InBatch(_) => &batch_attributes(),
+            Name::InBatch(_) => {
+                &Attributes { uid: 65534, permissions: STICKY | 0o500, ..Attributes::default() }
+            }
         };
-        may_remove(credentials, &self.inodes[&fid].attributes, directory)
+        let file = &self.inodes[&fid].attributes;
+
+        let (uid, may_write) = match credentials {
+            Credentials::Root => return true,
+            Credentials::RootWithoutFowner => (0, true),
+            Credentials::Owner { uid, gid } => {
+                (uid, may_write(uid, gid, file) && may_write(uid, gid, directory))
+            }
+        };
+        let is_stopped_by_sticky_bit =
+            directory.permissions & STICKY != 0 && uid != directory.uid && uid != file.uid;
+        may_write && !is_stopped_by_sticky_bit
     }
-}
-
-/// The owner and the mode of a batch.
-fn batch_attributes() -> Attributes {
-    Attributes { uid: 65534, permissions: STICKY | 0o500, ..Attributes::default() }
-}
-
-/// `mdt_rmfid_check_permission` and `mdd_may_delete`.
-fn may_remove(credentials: Credentials, file: &Attributes, directory: &Attributes) -> bool {
-    let (uid, may_write) = match credentials {
-        Credentials::Root => return true,
-        Credentials::RootWithoutFowner => (0, true),
-        Credentials::Owner { uid, gid } => (uid, may_write(uid, gid, file) && may_write(uid, gid, directory)),
-    };
-    let is_stopped_by_sticky_bit =
-        directory.permissions & STICKY != 0 && uid != directory.uid && uid != file.uid;
-    may_write && !is_stopped_by_sticky_bit
 }
 
 fn may_write(uid: u32, gid: u32, inode: &Attributes) -> bool {

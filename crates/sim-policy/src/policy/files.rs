@@ -1,6 +1,7 @@
 //! The site's first directories, the OSTs of its files, and the changes that log a record.
 
 use coordinatool_policy_api::file::OstIndex;
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{Attributes, FileType, Link};
 use coordinatool_policy_core::layout::{Mirror, MirrorId};
@@ -30,7 +31,7 @@ impl Namespace {
         namespace.flags_open_files = scenario.flags_open_files;
         for link in [Link::default(), Link { parent: ROOT, name: EXCLUDED_DIRECTORY.into() }] {
             let attributes = Attributes { file_type: FileType::Directory, ..Attributes::default() };
-            namespace.create(0, link, Inode { attributes, ..Inode::default() });
+            namespace.create(0, link, Inode { attributes, ..Inode::default() }, Timestamp::default());
         }
         namespace
     }
@@ -47,10 +48,9 @@ impl Namespace {
 }
 
 impl Site {
-    pub fn create(&mut self, link: Link, mut inode: Inode) -> Fid {
+    pub fn create(&mut self, link: Link, inode: Inode) -> Fid {
         let parent = link.parent;
-        inode.attributes.ctime = self.time();
-        let fid = self.namespace.create(self.rng.below(2) as usize, link, inode);
+        let fid = self.namespace.create(self.rng.below(2) as usize, link, inode, self.time());
         self.log(mdt_of(parent), Change::ReadAgain(fid));
         self.note(format_args!("created {fid}: {:?}", self.namespace.inodes[&fid]));
         fid
@@ -58,11 +58,17 @@ impl Site {
 
     pub fn add_hard_link(&mut self, fid: Fid, link: Link) {
         self.ledger.history.record_hard_link(fid);
-        self.namespace.add_name(fid, Name::OfUser(link));
+        self.namespace.add_name(fid, Name::OfUser(link), self.time());
         self.log(mdt_of(fid), Change::ReadAgain(fid));
     }
 
-    /// Changes a file if it exists, and logs a record.
+    /// Like [`Self::update_as`], for a change that sets the ctime.
+    pub fn set_attribute(&mut self, logged: Change, change: impl FnOnce(&mut Inode)) {
+        self.namespace.change(logged.fid(), self.time(), change);
+        self.log(mdt_of(logged.fid()), logged);
+    }
+
+    /// Changes a file if it exists, and logs a record. The ctime stays.
     pub fn update(&mut self, fid: Fid, change: impl FnOnce(&mut Inode)) {
         self.update_as(Change::ReadAgain(fid), change);
     }

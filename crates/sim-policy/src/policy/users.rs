@@ -86,7 +86,7 @@ impl Site {
         };
         self.note(format_args!("user: protects {fid}"));
         if self.rng.one_in(2) {
-            self.update(fid, |inode| inode.is_pinned = true);
+            self.set_attribute(Change::ReadAgain(fid), |inode| inode.is_pinned = true);
         } else {
             self.rename_to(fid, &link, Link { parent: EXCLUDED, name: link.name.clone() });
         }
@@ -133,9 +133,11 @@ impl Site {
                 self.namespace.inodes.entry(fid).and_modify(|inode| inode.attributes.atime = now);
             }
             Operation::OpenOrClose => self.update(fid, |inode| inode.is_open ^= true),
-            Operation::TogglePin => self.update(fid, |inode| inode.is_pinned ^= true),
+            Operation::TogglePin => {
+                self.set_attribute(Change::ReadAgain(fid), |inode| inode.is_pinned ^= true)
+            }
             Operation::ChangeMode => {
-                self.update_as(Change::AccessChanged(fid), |inode| inode.attributes.permissions ^= 0o044);
+                self.set_attribute(Change::AccessChanged(fid), |inode| inode.attributes.permissions ^= 0o044);
             }
             Operation::ToggleFlag(flag) => self.update(fid, |inode| inode.attributes.hsm.flags ^= flag),
             Operation::AddMirror if inode.mirrors.len() != 1 => {}
@@ -203,14 +205,13 @@ impl Site {
         let now = self.time();
         let has_copy = self.namespace.inodes[&fid].has(HS_EXISTS);
         let logged = if has_copy { Change::Dirtied(fid) } else { Change::Written(fid) };
-        self.update_as(logged, |inode| {
+        self.set_attribute(logged, |inode| {
             if inode.mirrors.is_empty() {
                 inode.attributes.size = 100;
                 inode.add_mirror(0);
             }
             inode.content += 1;
             inode.attributes.mtime = now;
-            inode.attributes.ctime = now;
             if inode.has(HS_EXISTS) {
                 inode.attributes.hsm.flags |= HS_DIRTY;
             }
@@ -257,7 +258,7 @@ impl Site {
                 self.deleted_files.insert(fid, inode.clone());
             }
         }
-        self.namespace.remove_name(fid, &Name::OfUser(link.clone()))
+        self.namespace.remove_name(fid, &Name::OfUser(link.clone()), self.time())
     }
 
     fn rename(&mut self, fid: Fid, from: &Link) {
@@ -279,7 +280,7 @@ impl Site {
 
         let mdt = mdt_of(to.parent);
         let (unlink, overwritten) = replaced.map(|other| self.unlink(other, &to)).unzip();
-        let (rename, old_name) = self.namespace.rename(fid, from, to);
+        let (rename, old_name) = self.namespace.rename(fid, from, to, self.time());
         self.ledger.history.record_lost_link(fid, from);
         self.log_with_names(mdt, [Some(rename), unlink], [old_name].into_iter().chain(overwritten).collect());
     }

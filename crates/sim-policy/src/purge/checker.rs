@@ -74,8 +74,8 @@ pub struct Watch {
 pub struct Step {
     id: u64,
     started_ms: u64,
-    /// [`Site::deleted_inodes`] at the start.
-    pub deleted_inodes: u64,
+    /// [`crate::file_system::Namespace::freed_inodes`] at the start.
+    pub freed_inodes: u64,
     /// The files whose names the step has tried to remove.
     pub files: u64,
     pub is_approved: bool,
@@ -149,7 +149,7 @@ impl Site {
         watch.step = Step {
             id: self.report.steps,
             started_ms: self.now_ms,
-            deleted_inodes: self.deleted_inodes,
+            freed_inodes: self.namespace.freed_inodes,
             ..Step::default()
         };
     }

@@ -187,7 +187,9 @@ impl Site {
     pub fn remove_first_name(&mut self, fid: Fid, evidence: &Evidence) -> Option<Removal> {
         let is_empty_directory = self.namespace.is_empty_directory(fid);
         let has_lost_flag = self.scenario.loses_flags && self.strikes(4);
-        let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return Some(Removal::Stopped) };
+        let Some(inode) = self.namespace.inodes.get_mut(&fid).filter(|inode| !inode.names.is_empty()) else {
+            return Some(Removal::Stopped);
+        };
 
         // The MDT revokes the open lock. The client's close can arrive before or after the test.
         let had_cached_read = inode.cached_read.is_some();
@@ -223,7 +225,7 @@ impl Site {
     }
 
     fn link(&mut self, fid: Fid, link: Link) -> Result<Creation> {
-        if !self.namespace.inodes.contains_key(&fid) {
+        if self.namespace.living(fid).is_none() {
             return Err(Error::Lustre("the file is deleted".to_owned()));
         }
         if self.namespace.is_free(&link) {

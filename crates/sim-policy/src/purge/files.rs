@@ -26,7 +26,7 @@ impl Namespace {
 impl Site {
     pub fn create(&mut self, link: Link, inode: Inode) -> Fid {
         let parent = link.parent;
-        let fid = self.namespace.create(0, link, inode);
+        let fid = self.namespace.create(0, link, inode, self.time());
         self.record_new_link(fid, parent);
         if let Some(watermark) = self.scenario.watermark {
             self.peak_usage = self.peak_usage.max(self.usage(watermark.resource));
@@ -37,32 +37,23 @@ impl Site {
 
     pub fn add_hard_link(&mut self, fid: Fid, link: Link) {
         let parent = link.parent;
-        self.namespace.add_name(fid, Name::OfUser(link));
+        self.namespace.add_name(fid, Name::OfUser(link), self.time());
         self.record_new_link(fid, parent);
     }
 
     /// `by_purge` tells whether the engine removes the name.
     pub fn remove_name(&mut self, fid: Fid, name: &Name, by_purge: bool) {
-        let Some(inode) = self.namespace.inodes.get_mut(&fid) else { return };
-        let is_directory = inode.is_directory();
-        if inode.names.len() == 1 {
-            // This simulator has no deleted files that are still open.
-            inode.is_open = false;
-            self.deleted_inodes += 1;
-        }
-
-        let (change, lost) = self.namespace.remove_name(fid, name);
-        self.set_ctime(fid);
+        let Some(is_directory) = self.namespace.inodes.get(&fid).map(Inode::is_directory) else { return };
+        let (change, lost) = self.namespace.remove_name(fid, name, self.time());
         self.touch_directory(lost.link.parent, !(by_purge && is_directory));
         self.log(change, Some(lost));
     }
 
     pub fn rename(&mut self, fid: Fid, from: &Link, to: Link) {
-        let new_parent = to.parent;
-        let (change, lost) = self.namespace.rename(fid, from, to);
         self.touch_directory(from.parent, true);
+        self.touch_directory(to.parent, true);
+        let (change, lost) = self.namespace.rename(fid, from, to, self.time());
         self.log(change, Some(lost));
-        self.record_new_link(fid, new_parent);
         self.update_protections();
     }
 
@@ -80,24 +71,20 @@ impl Site {
     }
 
     fn record_new_link(&mut self, fid: Fid, parent: Fid) {
-        self.set_ctime(fid);
         self.touch_directory(parent, true);
         self.namespace.inodes.entry(fid).and_modify(|inode| inode.history.purge = None);
         self.log(Change::ReadAgain(fid), None);
     }
 
-    pub fn set_ctime(&mut self, fid: Fid) {
-        let time = self.time();
-        self.namespace.inodes.entry(fid).and_modify(|inode| inode.attributes.ctime = time);
-    }
-
     /// Every change restarts the age of a directory, apart from the purge of an empty subdirectory.
+    ///
+    /// Only this simulator sets the times of a directory. The index does not follow them, and the policy
+    /// simulator's checker requires that the index has all attributes of every inode.
     fn touch_directory(&mut self, directory: Fid, restarts_age: bool) {
-        let time = self.time();
-        if let Some(inode) = self.namespace.inodes.get_mut(&directory) {
-            inode.attributes.mtime = time;
-            inode.attributes.ctime = time;
+        let now = self.time();
+        self.namespace.change(directory, now, |inode| {
+            inode.attributes.mtime = now;
             inode.history.changes += u64::from(restarts_age);
-        }
+        });
     }
 }

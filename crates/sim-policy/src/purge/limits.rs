@@ -25,7 +25,7 @@ impl Site {
         let Some(watermark) = self.scenario.watermark else { return };
 
         // The engine can have measured at any time in this step, so this is the highest usage in it.
-        let usage = self.usage(watermark.resource) + self.deleted_inodes - watch.step.deleted_inodes;
+        let usage = self.usage(watermark.resource) + self.namespace.freed_inodes - watch.step.freed_inodes;
         let will_be_freed = |inode: &&Inode| {
             inode.history.was_purged_before(&watch.step)
                 && inode.batches().any(|id| self.namespace.batches[&id].name.state != BatchState::Stranded)

@@ -115,12 +115,11 @@ impl Quarantine for Thread<'_> {
         let link = |&fid| {
             self.world.site().last_handled = fid;
             self.in_batch("link", batch, |site, _, id| {
-                if !site.namespace.inodes.contains_key(&fid) {
+                if site.namespace.living(fid).is_none() {
                     return Ok(Linking::Gone);
                 }
                 // The parser of the changelog drops the record of a link into a batch.
-                site.namespace.add_name(fid, Name::InBatch(id));
-                site.set_ctime(fid);
+                site.namespace.add_name(fid, Name::InBatch(id), site.time());
                 site.report.stranded_files += u64::from(batch.state == BatchState::Stranded);
                 Ok(Linking::Linked)
             })

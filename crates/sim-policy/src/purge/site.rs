@@ -48,7 +48,6 @@ pub struct Site {
     /// The inodes, or the percentage of the space, of files outside the namespace.
     pub other_usage: u64,
     pub peak_usage: u64,
-    pub deleted_inodes: u64,
     /// Another reader keeps all records from being purged.
     pub changelog: Vec<Record>,
     pub lists: BTreeMap<String, ListDirectory>,
@@ -96,7 +95,6 @@ impl Site {
             namespace: Namespace::default(),
             other_usage: 0,
             peak_usage: 0,
-            deleted_inodes: 0,
             changelog: Vec::new(),
             lists: BTreeMap::new(),
             stores: Default::default(),

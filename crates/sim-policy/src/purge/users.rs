@@ -91,7 +91,7 @@ impl Site {
             Some((is_directory, links)) => match self.rng.pick(&links).cloned() {
                 Some(link) if is_directory => self.act_on_directory(fid, &link),
                 Some(link) => self.act_on_file(fid, &link),
-                None => self.act_on_quarantined_file(fid),
+                None => self.act_by_fid(fid),
             },
             None => {
                 let link = self.random_link();
@@ -146,8 +146,8 @@ impl Site {
         }
     }
 
-    /// A quarantined file can still be reached by its FID, or by a handle of NFS.
-    fn act_on_quarantined_file(&mut self, fid: Fid) {
+    /// A quarantined file, or a deleted one that is open, can still be reached by its FID, or by a handle of NFS.
+    fn act_by_fid(&mut self, fid: Fid) {
         let former_link =
             self.namespace.inodes[&fid].history.removed_names.last().map(|removed| removed.link.clone());
         match (self.rng.below(8), former_link) {
@@ -171,19 +171,16 @@ impl Site {
         let time = self.time();
         if self.namespace.inodes[&fid].is_open {
             self.use_file(fid, "closed", |inode| inode.attributes.atime = time);
+            self.namespace.close(fid);
         } else {
             self.note(format_args!("{fid} is opened"));
+            self.namespace.inodes.entry(fid).and_modify(|inode| inode.is_open = true);
         }
-        self.namespace.inodes.entry(fid).and_modify(|inode| inode.is_open ^= true);
     }
 
     fn change(&mut self, logged: Change, change: impl FnOnce(&mut Inode)) {
-        let time = self.time();
         self.note(format_args!("{logged:?}"));
-        self.namespace.inodes.entry(logged.fid()).and_modify(|inode| {
-            change(inode);
-            inode.attributes.ctime = time;
-        });
+        self.namespace.change(logged.fid(), self.time(), change);
         self.log(logged, None);
         self.update_protections();
     }
@@ -220,7 +217,9 @@ impl Site {
 
     fn link_somewhere(&mut self, fid: Fid) {
         let link = self.random_link();
-        if self.namespace.is_free(&link) && !self.namespace.inodes[&fid].is_directory() {
+        if self.namespace.is_free(&link)
+            && self.namespace.living(fid).is_some_and(|inode| !inode.is_directory())
+        {
             self.note(format_args!("{fid} is linked to {}", self.namespace.path(&link).escape_ascii()));
             self.add_hard_link(fid, link);
         }

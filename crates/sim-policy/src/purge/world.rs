@@ -229,8 +229,8 @@ impl World {
     fn undeletable_files(&self) -> Vec<Deleted> {
         let site = &*self.site();
         let records = site.active_store().database.deleted.values();
-        let has_no_name = |fid| site.namespace.inodes.get(fid).is_some_and(|inode| !inode.has_link());
-        records.filter(|record| has_no_name(&record.fid)).cloned().collect()
+        let has_no_name = |fid| site.namespace.living(fid).is_some_and(|inode| !inode.has_link());
+        records.filter(|record| has_no_name(record.fid)).cloned().collect()
     }
 
     fn undelete_something(&self) {
