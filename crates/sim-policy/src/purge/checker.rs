@@ -337,7 +337,7 @@ impl Site {
     /// The MDT is about to remove a name on the engine's request.
     pub fn check_removal(&mut self, fid: Fid, name: &Name, evidence: &Evidence) {
         let inode = self.namespace.inodes[&fid].clone();
-        let violation = format_args!("{fid} loses {name:?} with {evidence:?}: {inode:?}");
+        let violation = &format!("{fid} loses {name:?} with {evidence:?}: {inode:?}");
         if inode.names.len() == 1 {
             self.require(Check::DeletionIsLogged, evidence.is_logged, violation);
         }
@@ -412,7 +412,7 @@ impl Site {
     /// The engine or undelete is about to take a file out of a batch.
     pub fn check_leaving(&mut self, watch: &Watch, fid: Fid) {
         let inode = self.namespace.inodes[&fid].clone();
-        let violation = format_args!("{fid} leaves its batch: {inode:?}");
+        let violation = &format!("{fid} leaves its batch: {inode:?}");
         let is_deleted = inode.names.len() == 1 && inode.history.purge.is_some();
         self.require(Check::LeavingDeletesNothing, !is_deleted, violation);
 
@@ -437,7 +437,7 @@ impl Site {
         let is_first_start = self.namespace.batches[&batch].name.state == BatchState::Unfinished;
         for fid in self.purged_files_in(batch) {
             let evidence = watch.step.checks.get(&fid);
-            let violation = format_args!("{fid} is quarantined with {evidence:?}");
+            let violation = &format!("{fid} is quarantined with {evidence:?}");
             let Some(Finding::InBatch { is_unprotected, is_unused, .. }) =
                 evidence.map(|found| &found.finding)
             else {

@@ -1,7 +1,7 @@
 //! The state of everything outside the policy engine.
 
 use std::collections::{BTreeMap, BTreeSet};
-use std::fmt::Arguments;
+use std::fmt::{Arguments, Display};
 
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
@@ -189,7 +189,7 @@ impl Site {
     }
 
     /// Makes a check, and fails the run unless its invariant holds.
-    pub(super) fn require(&mut self, check: Check, holds: bool, violation: Arguments<'_>) {
+    pub(super) fn require(&mut self, check: Check, holds: bool, violation: impl Display) {
         check.reached();
         if !holds {
             self.violation.get_or_insert_with(|| check.violated(violation.to_string()));
