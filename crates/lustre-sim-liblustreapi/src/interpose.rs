@@ -78,6 +78,7 @@ unsafe fn argument(request: u64, arg: *const u8) -> Option<Argument> {
         protocol::ioctl::GETOBDCOUNT => Argument::Both(4),
         protocol::ioctl::DATA_VERSION => Argument::Both(16),
         protocol::ioctl::DATA_VERSION_SET => Argument::In(16),
+        protocol::ioctl::SET_LEASE => Argument::In(12),
         protocol::ioctl::RMFID => Argument::Both(16 * (1 + word(0).min(MAX_REMOVED_FIDS + 1))),
         protocol::ioctl::SETFLAGS => Argument::In(4),
         _ => return None,
@@ -189,12 +190,13 @@ unsafe fn read_operation(name: *const c_char) -> Option<u64> {
     // SAFETY: the caller guarantees that the argument is a valid C string.
     match unsafe { CStr::from_ptr(name) }.to_bytes() {
         b"lustre.lov" => Some(protocol::OP_GET_LAYOUT),
+        b"trusted.hsm" => Some(protocol::OP_GET_HSM_XATTR),
         b"trusted.som" => Some(protocol::OP_GET_SOM),
         _ => None,
     }
 }
 
-/// Replaces libc's `fgetxattr`, reading `lustre.lov` and `trusted.som` from the embedded Lustre.
+/// Replaces libc's `fgetxattr`, reading `lustre.lov`, `trusted.hsm` and `trusted.som` from the embedded Lustre.
 ///
 /// # Safety
 /// The requirements of fgetxattr(2) apply.

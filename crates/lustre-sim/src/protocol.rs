@@ -68,6 +68,8 @@ pub const OP_GET_XATTR: u64 = (1 << 32) + 17;
 pub const OP_READ_CHANGELOG: u64 = (1 << 32) + 18;
 /// Writes the body to a changelog device (the first descriptor).
 pub const OP_WRITE_CHANGELOG: u64 = (1 << 32) + 19;
+/// Returns the extended attribute `trusted.hsm` of a file (the first descriptor).
+pub const OP_GET_HSM_XATTR: u64 = (1 << 32) + 20;
 
 const REQUEST_HEADER_BYTES: usize = 32;
 const REPLY_HEADER_BYTES: usize = 16;
@@ -363,4 +365,6 @@ pub mod ioctl {
     pub const SETFLAGS: u64 = ioc(1, 2, 8);
     /// `LL_IOC_HSM_DATA_VERSION`: sets the data version of the archived copy.
     pub const DATA_VERSION_SET: u64 = ioc(1, 254, 16);
+    /// `LL_IOC_SET_LEASE`: the argument is a `struct ll_ioc_lease`. A lease lasts until its file is closed.
+    pub const SET_LEASE: u64 = ioc(3, 243, 12);
 }

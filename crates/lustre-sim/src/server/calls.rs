@@ -209,6 +209,11 @@ impl<'a> Server<'a> {
                 let fid = self.file(fd)?;
                 self.done(client, Call::SetArchivedVersion { fid, version: body.u64(0)? })
             }
+            protocol::ioctl::SET_LEASE => {
+                let fid = self.file(fd)?;
+                self.shared.lock().tree.grant_lease(fid, fd).map_err(errno)?;
+                Ok((0, Vec::new()))
+            }
             protocol::OP_VOLATILE => self.volatile(client, fd, &body),
             protocol::OP_CLIENT_UUID => {
                 let state = self.shared.lock();
@@ -271,7 +276,12 @@ impl<'a> Server<'a> {
                 Ok((0, Vec::new()))
             }
             // Linux hides `trusted.*` from unprivileged processes.
-            protocol::OP_GET_XATTR if !self.cred.admin => Err(Errno::NODATA),
+            protocol::OP_GET_XATTR | protocol::OP_GET_HSM_XATTR if !self.cred.admin => Err(Errno::NODATA),
+            protocol::OP_GET_HSM_XATTR => {
+                let mut state = self.shared.lock();
+                let fid = state.fid_of(fd, None)?;
+                Ok((0, state.hsm_xattr(fid)?))
+            }
             protocol::OP_GET_XATTR => {
                 let mut names = request.body.split(|byte| *byte == 0);
                 let mut state = self.tracked_state()?;
@@ -539,7 +549,7 @@ impl<'a> Server<'a> {
         if hua == HUA_RELEASE {
             // Release the files one at a time, and stop at the first error.
             for (fid, _) in items {
-                self.wait_for_close(fid)?;
+                self.wait_for_close(client, fid)?;
                 self.call(client, Call::Release { fid })?;
             }
             return Ok((0, Vec::new()));
@@ -551,13 +561,25 @@ impl<'a> Server<'a> {
         self.done(client, Call::Request(call))
     }
 
-    /// Waits briefly for a file to be closed, because an open file cannot be released. A copytool closes the
-    /// file only after the MDT has accepted the completion of the request. A user can request the release in
-    /// between.
-    fn wait_for_close(&self, fid: Fid) -> Result<(), Errno> {
+    /// Returns whether an open descriptor prevents a release.
+    ///
+    /// Since Lustre 2.15, only a lease or two writers do (LU-13668). The embedded Lustre cannot restore a file
+    /// that is accessed through an old descriptor, so it also refuses one writer, and a reader during an archive.
+    fn blocks_release(&self, client: ClientId, fid: Fid) -> bool {
+        let current = self.call(client, Call::CurrentAction { fid });
+        let is_archiving =
+            matches!(current, Ok(Answer::Action(current)) if current.action == Some(Action::Archive));
+
+        let tree = &self.shared.lock().tree;
+        tree.is_open(fid) && (is_archiving || tree.has_lease(fid) || tree.has_writer(fid))
+    }
+
+    /// Waits briefly for a file to be closed. A copytool closes the file only after the MDT has accepted the
+    /// completion of the request. A user can request the release in between.
+    fn wait_for_close(&self, client: ClientId, fid: Fid) -> Result<(), Errno> {
         const CLOSE_TIMEOUT: Duration = Duration::from_secs(1);
         let start = Instant::now();
-        while self.shared.lock().tree.is_open(fid) {
+        while self.blocks_release(client, fid) {
             if start.elapsed() > CLOSE_TIMEOUT {
                 return Err(Errno::BUSY);
             }
@@ -676,6 +698,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::ioctl::OBD_STATFS => "OBD_STATFS",
         protocol::ioctl::DATA_VERSION => "DATA_VERSION",
         protocol::ioctl::DATA_VERSION_SET => "DATA_VERSION_SET",
+        protocol::ioctl::SET_LEASE => "SET_LEASE",
         protocol::OP_VOLATILE => "CREATE_VOLATILE",
         protocol::OP_CLIENT_UUID => "CLIENT_UUID",
         protocol::OP_GET_LAYOUT => "GET_LAYOUT",
@@ -685,7 +708,7 @@ fn name(op: u64, body: &[u8]) -> String {
         protocol::ioctl::LMV_SETSTRIPE => "LMV_SETSTRIPE",
         protocol::OP_SET_LAYOUT => "SET_LAYOUT",
         protocol::OP_GETATTR | protocol::ioctl::GETFILEINFO => "GETFILEINFO",
-        protocol::OP_GET_XATTR => "GET_XATTR",
+        protocol::OP_GET_XATTR | protocol::OP_GET_HSM_XATTR => "GET_XATTR",
         protocol::OP_READ_CHANGELOG => "READ_CHANGELOG",
         protocol::OP_WRITE_CHANGELOG => "WRITE_CHANGELOG",
         _ => return format!("{op:#x}"),

@@ -97,10 +97,14 @@ impl State {
         let node = self.namespace.nodes.get(&fid).ok_or(Errno::NOENT)?;
         match name {
             b"trusted.link" if !node.links.is_empty() => Ok(link_xattr(&node.links)),
-            b"trusted.hsm" => self.file_with_hsm_state(fid).map(hsm_xattr).ok_or(Errno::NODATA),
+            b"trusted.hsm" => self.hsm_xattr(fid),
             b"trusted.projid" => Ok(b"0".to_vec()),
             _ => Err(Errno::NODATA),
         }
+    }
+
+    pub fn hsm_xattr(&self, fid: Fid) -> Result<Vec<u8>, Errno> {
+        self.file_with_hsm_state(fid).map(hsm_attrs).ok_or(Errno::NODATA)
     }
 
     fn file_with_hsm_state(&self, fid: Fid) -> Option<&File> {
@@ -109,7 +113,7 @@ impl State {
 }
 
 /// Returns `struct hsm_attrs`.
-fn hsm_xattr(file: &File) -> Vec<u8> {
+fn hsm_attrs(file: &File) -> Vec<u8> {
     let mut out = [0, file.hsm.flags].map(u32::to_le_bytes).concat();
     out.extend([file.hsm.archive_id.into(), file.archived_version].map(u64::to_le_bytes).concat());
     out

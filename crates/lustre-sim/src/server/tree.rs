@@ -16,6 +16,8 @@ use rustix::fs::{AtFlags, CWD, Mode, OFlags, SeekFrom, StatxFlags, Timespec, Tim
 use crate::mdt::{ROOT_FID, directory_sequence};
 use crate::protocol;
 
+/// The byte whose lock stands for a Lustre lease.
+const LEASE_MARK: u32 = u32::MAX;
 /// The maximum directory depth searched for the path of a FID.
 const MAX_DEPTH: usize = 64;
 /// The xattr that holds the default layout of a backing directory. Only a released layout is stored there.
@@ -335,6 +337,18 @@ impl Tree {
     pub fn touch_ctime(&self, fid: Fid) -> io::Result<()> {
         let path = self.by_fid(fid);
         fs::set_permissions(&path, path.metadata()?.permissions())
+    }
+
+    /// Gives the open file `fd` a Lustre lease. Fails with EBUSY if the file has one.
+    pub fn grant_lease(&self, fid: Fid, fd: BorrowedFd<'_>) -> io::Result<()> {
+        if self.has_lease(fid) {
+            return Err(io::Error::from_raw_os_error(libc::EBUSY));
+        }
+        super::lease::mark(fd, LEASE_MARK)
+    }
+
+    pub fn has_lease(&self, fid: Fid) -> bool {
+        File::open(self.by_fid(fid)).is_ok_and(|file| super::lease::is_marked(file.as_fd(), LEASE_MARK))
     }
 
     pub fn has_writer(&self, fid: Fid) -> bool {

@@ -156,14 +156,19 @@ fn data_written_after_archiving_is_dirty_and_cannot_be_released() {
 }
 
 #[test]
-fn an_open_file_cannot_be_released() {
+fn a_reader_prevents_a_release_only_with_a_lease() {
+    use std::os::fd::AsFd;
     let sim = Sim::start(&[]);
     let _copytool = sim.copytool(&[]);
     let file = sim.file("f", b"data");
     sim.archive(&file);
     let open = std::fs::File::open(&file).unwrap();
+    let read_lease = [1, 0, 0].map(u32::to_ne_bytes).concat();
+    sim.client.ioctl("lease", lustre_sim::protocol::ioctl::SET_LEASE, &read_lease, open.as_fd()).unwrap();
     assert_eq!(sim.request(HUA_RELEASE, &file, b"").unwrap_err().errno(), Some(libc::EBUSY));
+
     drop(open);
+    let _reader = std::fs::File::open(&file).unwrap();
     sim.release(&file);
 }
 
