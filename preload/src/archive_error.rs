@@ -5,10 +5,9 @@
 //! (`hsm_cdt_request_completed`). If the dirty file is also released, Lustre refuses to restore it.
 
 use std::ffi::c_int;
-use std::os::fd::AsRawFd;
 
-use lustreapi_sys::abi::{self, HS_ARCHIVED, HS_DIRTY, hsm_user_state};
-use lustreapi_sys::ioctl;
+use coordinatool_mover_link::guards::HsmFile;
+use lustreapi_sys::abi::{self, HS_ARCHIVED, HS_DIRTY};
 
 use crate::attempts::{self, Attempt};
 
@@ -29,9 +28,6 @@ fn may_end_archive(attempt: &Attempt) -> bool {
 }
 
 fn has_current_copy(attempt: &Attempt) -> bool {
-    let Some(file) = attempt.handle.open_file(attempt.key.fid) else { return false };
-    let mut state = hsm_user_state::default();
-    // SAFETY: the argument of this request is a struct hsm_user_state.
-    let rc = unsafe { libc::ioctl(file.as_raw_fd(), ioctl::HSM_STATE_GET, &mut state) };
-    rc == 0 && state.hus_states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED
+    let flags = attempt.handle.open_file(attempt.key.fid).and_then(|file| file.flags());
+    flags.is_ok_and(|flags| flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED)
 }

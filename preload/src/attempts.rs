@@ -4,8 +4,9 @@
 //! that a child forked at any moment can use its copy.
 
 use std::ptr;
-use std::sync::atomic::{AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
+use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize, Ordering};
 
+use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
 use lustreapi_sys::Fid;
 
@@ -21,6 +22,9 @@ pub(crate) struct Attempt {
     pub action: u32,
     /// The refusal counter when the attempt began. Only later refusals stop the attempt.
     pub generation: u64,
+    /// The process that began the attempt.
+    pub pid: i32,
+    pub began_at: Mono,
     /// The copytool that runs the attempt.
     pub handle: &'static Handle,
 }
@@ -42,6 +46,8 @@ struct Node {
     dfid: [AtomicU64; 2],
     action: AtomicU32,
     generation: AtomicU64,
+    pid: AtomicI32,
+    began_at: AtomicU64,
     handle: AtomicPtr<Handle>,
     next: *mut Node,
 }
@@ -68,6 +74,8 @@ impl Node {
         store(&self.dfid, attempt.dfid);
         self.action.store(attempt.action, Ordering::Relaxed);
         self.generation.store(attempt.generation, Ordering::Relaxed);
+        self.pid.store(attempt.pid, Ordering::Relaxed);
+        self.began_at.store(attempt.began_at.0, Ordering::Relaxed);
         self.handle.store(ptr::from_ref(attempt.handle).cast_mut(), Ordering::Relaxed);
     }
 
@@ -80,6 +88,8 @@ impl Node {
             dfid: load(&self.dfid),
             action: self.action.load(Ordering::Relaxed),
             generation: self.generation.load(Ordering::Relaxed),
+            pid: self.pid.load(Ordering::Relaxed),
+            began_at: Mono(self.began_at.load(Ordering::Relaxed)),
             handle,
         })
     }
@@ -127,6 +137,8 @@ fn add_claimed_node(bucket: &'static AtomicPtr<Node>) -> &'static Node {
         dfid: Default::default(),
         action: AtomicU32::new(0),
         generation: AtomicU64::new(0),
+        pid: AtomicI32::new(0),
+        began_at: AtomicU64::new(0),
         handle: AtomicPtr::new(ptr::null_mut()),
         next: ptr::null_mut(),
     }));
@@ -165,6 +177,11 @@ fn all() -> impl Iterator<Item = (&'static Node, Attempt)> {
         .flat_map(nodes)
         .filter(|node| node.hcp.load(Ordering::Acquire) > CLAIMED)
         .filter_map(|node| node.attempt().map(|attempt| (node, attempt)))
+}
+
+/// Returns the attempts that a newly forked process has copied from its parent.
+pub(crate) fn inherited() -> impl Iterator<Item = Attempt> {
+    all().map(|(_, attempt)| attempt)
 }
 
 /// Returns the running attempt for a request, ignoring attempts that only acknowledge a cancel.

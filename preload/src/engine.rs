@@ -6,12 +6,14 @@ use std::ops::ControlFlow;
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::action::{ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
 use coordinatool_hsm_protocol::shim::{Effect, Event, Level, MoverCompletion, Shim};
 use coordinatool_mover_link::{Connection, Servers, net};
 use lustreapi_sys::abi::{hsm_action_list, lu_fid};
+use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::{Fid, abi, ioctl};
 
+use crate::children::{self, Children, Orphan};
 use crate::descriptors::watch;
 use crate::handle::Handle;
 use crate::record::{self, Kind, Record};
@@ -49,6 +51,7 @@ pub(crate) struct Engine {
     list: Vec<u64>,
     armed: Option<Mono>,
     blocking_tasks: Vec<BlockingTask>,
+    children: Children,
     buffer: Vec<u8>,
 }
 
@@ -64,6 +67,7 @@ impl Engine {
             list: Vec::new(),
             armed: None,
             blocking_tasks: Vec::new(),
+            children: Children::default(),
             buffer: vec![0; 64 << 10],
         }
     }
@@ -96,6 +100,9 @@ impl Engine {
         // epoll ready.
         for _ in 0..16 {
             let mut busy = self.read_records(handle);
+            for orphan in self.children.take_orphans(clock::now(), children::is_running) {
+                self.end_orphan(handle, orphan);
+            }
             busy |= self.read_socket(handle);
             self.handle_event(Event::Tick);
             busy |= self.apply_effects(handle, name_lookup);
@@ -150,8 +157,13 @@ impl Engine {
     }
 
     /// Returns the next action list and its length. The pointer is valid until the next call.
-    pub(crate) fn next_list(&mut self) -> Option<(*mut hsm_action_list, usize)> {
+    pub(crate) fn next_list(&mut self, handle: &Handle) -> Option<(*mut hsm_action_list, usize)> {
         let bytes = self.shim.take_list(clock::now())?;
+        let items = ActionList::parse(&bytes).into_iter().flat_map(|list| list.items);
+        items
+            .filter(|item| item.action == abi::HSMA_CANCEL)
+            .for_each(|item| handle.shared.note_cancel(item.cookie));
+
         self.list.clear();
         self.list.resize(bytes.len().div_ceil(8), 0);
         for (word, chunk) in self.list.iter_mut().zip(bytes.chunks(8)) {
@@ -192,11 +204,20 @@ impl Engine {
     }
 
     fn handle_record(&mut self, handle: &'static Handle, record: &Record) {
-        let Record { key, dfid, status, unheard, cancel, .. } = *record;
-        if record.kind != Kind::Begun && record.pid != clock::pid() {
-            attempts::remove_ended_in_child(handle, &key, cancel);
+        let Record { key, dfid, status, unheard, .. } = *record;
+        let cancel = record.is_cancel();
+        if record.pid != clock::pid() {
+            self.children.observe(record);
+            if !matches!(record.kind, Kind::Begun | Kind::Forked) {
+                attempts::remove_ended_in_child(handle, &key, cancel);
+            }
+        } else if !cancel {
+            // This process has taken over the request from its child.
+            self.children.forget(&key);
         }
+
         let event = match record.kind {
+            Kind::Forked => return,
             Kind::Begun => Event::Begun { key },
             Kind::Ended => Event::Ended(MoverCompletion { key, dfid, status, unheard, cancel }),
             Kind::NoCopy => Event::Withheld(MoverCompletion { key, dfid, status, unheard, cancel }),
@@ -205,12 +226,40 @@ impl Engine {
         self.handle_event(event);
     }
 
+    /// Gives the request of a dead child back to the daemon, or fails it if that has not helped before.
+    fn end_orphan(&mut self, handle: &'static Handle, orphan: Orphan) {
+        let (Orphan::FirstTime(begun) | Orphan::Again(begun)) = orphan;
+        let Record { key, dfid, action, pid, .. } = begun;
+        if action == abi::HSMA_REMOVE {
+            handle.shared.end_remove(&key);
+        }
+        if !self.shim.holds(&key) {
+            return;
+        }
+
+        let cause = format!("the copytool's process {pid} has exited without ending {key}");
+        let (Orphan::Again(_), Some(action)) = (orphan, Action::from_hsma(action)) else {
+            log::line(Level::Warn, &format!("{cause}; returning the request to the coordinator"));
+            return self.handle_event(Event::Abandoned { key });
+        };
+        log::line(Level::Error, &format!("{cause}, as an earlier process did; failing the request"));
+
+        // With any other errno, the MDT can mark a file as dirty that another request has archived.
+        let errno = if action == Action::Archive { libc::EALREADY } else { libc::EIO };
+        let item = ActionItem::new(action, key.fid, key.cookie, 0);
+        self.blocking_tasks.push(BlockingTask::ReportFailure(Box::new(item), errno));
+        let completion = MoverCompletion { key, dfid, status: libc::EIO, unheard: false, cancel: false };
+        self.handle_event(Event::Ended(completion));
+    }
+
     /// Completes a pending connection attempt, or reads up to 1 MiB from the daemon. Returns whether it made
     /// progress.
     fn read_socket(&mut self, handle: &'static Handle) -> bool {
         let Some(socket) = &mut self.socket else { return false };
         let result = socket.receive(&mut self.buffer, |event| {
-            self.shim.handle(clock::now(), event, &mut self.effects);
+            let now = clock::now();
+            handle.shared.record_daemon_heard(now);
+            self.shim.handle(now, event, &mut self.effects);
             let is_closed = self.effects.iter().any(|effect| matches!(effect, Effect::Close { .. }));
             if is_closed { ControlFlow::Break(()) } else { ControlFlow::Continue(()) }
         });
@@ -282,7 +331,10 @@ impl Engine {
             }
 
             // `refuse` stops all attempts at a request and blocks new ones. `revive` allows new ones again.
-            Effect::Refused { key } => handle.shared.refuse(&key),
+            Effect::Refused { key } => {
+                self.children.forget(&key);
+                handle.shared.refuse(&key);
+            }
             Effect::Revived { key } => handle.shared.revive(&key),
 
             // Both effects concern a request that the copytool has read but never begun. The probe checks
@@ -350,7 +402,7 @@ impl Engine {
     fn arm(&mut self, handle: &Handle, now: Mono) {
         let timer = handle.fds().timer.get();
         let fired = drain_counter(timer);
-        let deadline = self.shim.next_deadline();
+        let deadline = self.shim.next_deadline().into_iter().chain(self.children.next_check()).min();
         if deadline == self.armed && !fired {
             return;
         }

@@ -343,16 +343,16 @@ impl Handle {
 
     /// Opens a file to read its attributes. liblustreapi opens a released file in the same way, which does
     /// not wait for a restore.
-    pub(crate) fn open_file(&self, fid: lustreapi_sys::Fid) -> Option<std::fs::File> {
-        let name = std::ffi::CString::new(fid.file_name()).ok()?;
+    pub(crate) fn open_file(&self, fid: lustreapi_sys::Fid) -> io::Result<std::fs::File> {
+        let name = std::ffi::CString::new(fid.file_name())?;
         let flags = libc::O_RDONLY | libc::O_NOFOLLOW | libc::O_NONBLOCK | libc::O_CLOEXEC;
         // SAFETY: the name is NUL-terminated.
         let fd = unsafe { libc::openat(self.by_fid_fd(), name.as_ptr(), flags) };
         if fd < 0 {
-            return None;
+            return Err(io::Error::last_os_error());
         }
         // SAFETY: the descriptor was just opened and has no other owner.
-        Some(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
+        Ok(unsafe { std::os::fd::FromRawFd::from_raw_fd(fd) })
     }
 
     /// Writes a record to the record pipe. The process that owns the connection to the daemon reads that

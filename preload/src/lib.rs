@@ -14,10 +14,12 @@
 
 mod archive_error;
 mod attempts;
+mod children;
 mod clock;
 mod descriptor;
 mod descriptors;
 mod engine;
+mod guards;
 mod handle;
 mod lock;
 mod log;
@@ -100,6 +102,7 @@ pub unsafe extern "C" fn llapi_hsm_copytool_register(
 
         match Handle::register(mnt, archives, rfd_flags) {
             Ok(handle) => {
+                children::watch_forks();
                 // SAFETY: the caller passes a writable pointer.
                 unsafe { *priv_ = handle.as_ct() };
                 0
@@ -254,7 +257,7 @@ fn poll_for_list(handle: &'static Handle, engine: &mut Engine) -> (Option<Action
     }
 
     engine.run(handle, NameLookup::Allowed);
-    let list = engine.next_list();
+    let list = engine.next_list(handle);
     if list.is_some() {
         // Prefetch the next list for a polling copytool, and update the descriptor's readiness.
         engine.run(handle, NameLookup::Deferred);
@@ -276,7 +279,8 @@ fn run_blocking_task(handle: &'static Handle, task: BlockingTask) {
 
 /// Begins an action through the real library if its request is still assigned to this mover.
 ///
-/// Otherwise it returns ECANCELED, even if `is_error` is set, so that nothing is reported to the MDT.
+/// Otherwise it returns ECANCELED, even if `is_error` is set, so that nothing is reported to the MDT. The REMOVE
+/// of a released file fails with EBUSY.
 ///
 /// # Safety
 ///
@@ -312,6 +316,8 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             dfid: hai.hai_dfid.into(),
             action: hai.hai_action,
             generation: handle.shared.generation(),
+            pid: clock::pid(),
+            began_at: clock::now(),
             handle,
         };
         if let Err(rc) = admit(&attempt) {
@@ -324,7 +330,13 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             return -libc::ECANCELED;
         }
 
-        let rc = call_real();
+        // With `is_error`, the copytool only wants to report a failure.
+        let rc = if is_remove && !is_error {
+            // SAFETY: `phcp` is not null, and `call_real` is the real begin with that pointer.
+            unsafe { guards::begin_remove(&attempt, phcp, call_real) }
+        } else {
+            call_real()
+        };
         if is_remove && rc != 0 {
             handle.shared.end_remove(&attempt.key);
         }
@@ -390,7 +402,7 @@ fn record(attempt: &Attempt, kind: Kind, status: c_int) -> Record {
         dfid: attempt.dfid,
         status,
         unheard: false,
-        cancel: attempt.action == abi::HSMA_CANCEL,
+        action: attempt.action,
         pid: clock::pid(),
     }
 }
@@ -514,6 +526,10 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
         };
 
         let rc = if let Some(reason) = decide_withholding(&attempt, errval) {
+            if errval == 0 {
+                // SAFETY: `hcp` comes from the real begin and has not been freed.
+                unsafe { guards::after_unreported_success(&attempt, hcp) };
+            }
             // SAFETY: `hcp` comes from the real begin, and no other thread uses it during end.
             unsafe { withhold(hcp) };
             let rc = call_real(0, if errval == 0 { libc::ESTALE } else { errval });
@@ -533,6 +549,13 @@ pub unsafe extern "C" fn llapi_hsm_action_end(
         };
 
         if attempt.action == abi::HSMA_REMOVE {
+            if errval != 0 {
+                let text = format!(
+                    "the remove of {} has failed; the file needs `ctool file archive` before a release",
+                    key.fid
+                );
+                log::line(Level::Normal, &text);
+            }
             handle.shared.end_remove(&key);
         }
         handle.drive_connection(NameLookup::Deferred);
@@ -574,6 +597,9 @@ enum Withhold {
     /// A restore found no usable copy. Reporting the error would fail the reads that wait for the restore,
     /// although another mover may find the copy.
     NoCopy,
+    /// The MDT no longer has the request, or cannot be asked. It may have given the cookie to the restore of
+    /// another file. The value is the errno for the daemon.
+    Unconfirmed(c_int),
 }
 
 /// Decides whether to withhold a completion from the MDT. This function also blocks a cancelled request from
@@ -609,6 +635,16 @@ fn decide_withholding(attempt: &Attempt, errval: c_int) -> Option<Withhold> {
     if action == abi::HSMA_RESTORE && is_missing_copy(attempt, errno) {
         return Some(Withhold::NoCopy);
     }
+
+    if errval == 0 && guards::may_have_lost_cookie(attempt) {
+        if action == abi::HSMA_RESTORE {
+            // If the cookie now belongs to another restore, this report binds that restore to our file. The MDT
+            // then rejects our volatile file (`mdt_hsm_update_request_state`), so the result does not matter.
+            restore_progress(attempt, hsm_extent::default(), 0);
+        } else if let Err(error) = guards::confirm_request(attempt) {
+            return Some(Withhold::Unconfirmed(error.raw_os_error().unwrap_or(libc::EIO)));
+        }
+    }
     None
 }
 
@@ -640,6 +676,14 @@ fn report_withheld(attempt: &Attempt, reason: Withhold, errval: c_int, rc: c_int
         Withhold::RemoveIsRunning => {
             log::line(Level::Warn, &format!("cancel of {key} ignored: its REMOVE has already begun"));
             handle.send_record(&record(attempt, Kind::Ended, libc::ENOSYS));
+        }
+        Withhold::Unconfirmed(errno) => {
+            log::line(
+                Level::Warn,
+                &format!("not completing {key}: the MDT does not confirm that it has the request"),
+            );
+            handle.send_record(&Record { unheard: true, ..record(attempt, Kind::Ended, errno) });
+            return -errno;
         }
         Withhold::NoCopy => handle.send_record(&record(attempt, Kind::NoCopy, errval.saturating_abs())),
     }

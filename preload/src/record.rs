@@ -2,7 +2,7 @@
 //! daemon connection.
 
 use coordinatool_hsm_protocol::action::RequestKey;
-use lustreapi_sys::Fid;
+use lustreapi_sys::{Fid, abi};
 
 /// Size of a record in bytes. It must not exceed `PIPE_BUF`, so that writes are atomic.
 pub(crate) const LEN: usize = 72;
@@ -10,8 +10,6 @@ const _: () = assert!(LEN <= libc::PIPE_BUF);
 
 /// The first bytes of every record. They include the layout version.
 const MAGIC: u32 = 0xC0DE_0001;
-const CANCEL_FLAG: u32 = 1;
-const UNHEARD_FLAG: u32 = 2;
 
 /// The event that a record reports.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -25,6 +23,8 @@ pub(crate) enum Kind {
     /// A restore found no usable copy. The error was not reported to the MDT, so the daemon decides what
     /// happens next.
     NoCopy,
+    /// A child has forked while it was running the attempt. The record comes from the new process.
+    Forked,
 }
 
 /// A report about one attempt.
@@ -39,13 +39,18 @@ pub(crate) struct Record {
     /// The MDT did not accept the completion. Either the copytool succeeded but the real end failed, or the
     /// MDT has forgotten a restore that seemed to find no copy. See `is_unheard`.
     pub unheard: bool,
-    /// Whether the attempt acknowledges a cancel request.
-    pub cancel: bool,
+    /// An `HSMA_*` value.
+    pub action: u32,
     /// The process that wrote the record.
     pub pid: i32,
 }
 
 impl Record {
+    /// Returns whether the attempt acknowledges a cancel request.
+    pub(crate) fn is_cancel(&self) -> bool {
+        self.action == abi::HSMA_CANCEL
+    }
+
     /// Returns the bytes for the pipe, padded with zeros. `decode` reads the fields in the same order.
     pub(crate) fn encode(&self) -> [u8; LEN] {
         let kind: u32 = match self.kind {
@@ -53,6 +58,7 @@ impl Record {
             Kind::Ended => 2,
             Kind::Abandoned => 3,
             Kind::NoCopy => 4,
+            Kind::Forked => 5,
         };
 
         // Both ends of the pipe are on one host, so the byte order is the native one.
@@ -73,14 +79,9 @@ impl Record {
         }
         put(&self.status.to_ne_bytes());
         put(&self.pid.to_ne_bytes());
-        put(&self.flags().to_ne_bytes());
+        put(&self.action.to_ne_bytes());
+        put(&u32::from(self.unheard).to_ne_bytes());
         out
-    }
-
-    fn flags(&self) -> u32 {
-        let cancel = if self.cancel { CANCEL_FLAG } else { 0 };
-        let unheard = if self.unheard { UNHEARD_FLAG } else { 0 };
-        cancel | unheard
     }
 
     /// Returns `None` if the bytes are not a valid record.
@@ -95,6 +96,7 @@ impl Record {
             2 => Kind::Ended,
             3 => Kind::Abandoned,
             4 => Kind::NoCopy,
+            5 => Kind::Forked,
             _ => return None,
         };
 
@@ -103,12 +105,9 @@ impl Record {
         let dfid = take_fid(&mut rest)?;
         let status = take(&mut rest).map(i32::from_ne_bytes)?;
         let pid = take(&mut rest).map(i32::from_ne_bytes)?;
-
-        let flags = take_u32(&mut rest)?;
-        let cancel = flags & CANCEL_FLAG != 0;
-        // `unheard` means that the MDT did not accept the completion.
-        let unheard = flags & UNHEARD_FLAG != 0;
-        Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, cancel, pid })
+        let action = take_u32(&mut rest)?;
+        let unheard = take_u32(&mut rest)? != 0;
+        Some(Self { kind, key: RequestKey { cookie, fid }, dfid, status, unheard, action, pid })
     }
 }
 
@@ -139,6 +138,7 @@ mod tests {
             (Kind::Ended, 2, true, false),
             (Kind::Abandoned, -1, false, false),
             (Kind::NoCopy, 74, false, false),
+            (Kind::Forked, 0, false, false),
         ] {
             let record = Record {
                 kind,
@@ -146,7 +146,7 @@ mod tests {
                 dfid: Fid::new(0x2_4000_0402, 3, 0),
                 status,
                 unheard,
-                cancel,
+                action: if cancel { abi::HSMA_CANCEL } else { abi::HSMA_RESTORE },
                 pid: 4711,
             };
             assert_eq!(Record::decode(&record.encode()), Some(record));

@@ -48,7 +48,7 @@ pub(crate) unsafe fn shortfall(handle: &Handle, fid: Fid, hcp: *const Hcp) -> Op
 }
 
 fn size_at_release(handle: &Handle, fid: Fid) -> Option<u64> {
-    let file = handle.open_file(fid)?;
+    let file = handle.open_file(fid).ok()?;
     let mut som = [0u8; SOM_BYTES];
     // SAFETY: the name is NUL-terminated, and the buffer has the given length.
     let len = unsafe {

@@ -7,6 +7,7 @@ use std::sync::atomic::{AtomicI32, AtomicU32, AtomicU64, Ordering, fence};
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_mover_link::guards::SearchBudget;
 use lustreapi_sys::Fid;
 
 /// Size of the hash table of refused requests, several times the number that a mover can hold. Only used
@@ -19,6 +20,8 @@ const PROBE_SLOTS: usize = 32;
 /// Number of counters of running REMOVEs. Requests share them by hash. A collision only causes a cancel to be
 /// ignored, which is always safe.
 const REMOVE_COUNTERS: usize = 1 << 16;
+
+const CANCEL_SLOTS: usize = 1 << 12;
 
 /// Slot state: never used.
 const EMPTY: u32 = 0;
@@ -88,10 +91,15 @@ pub(crate) struct Shared {
     driven_at: AtomicU64,
     /// Lease expiry in nanoseconds since boot; 0 if there is no lease.
     lease_until: AtomicU64,
+    /// When the owner process last received data from the daemon, in nanoseconds since boot.
+    daemon_heard_at: AtomicU64,
+    search_budget: SearchBudget,
     /// Incremented for each refusal.
     generation: AtomicU64,
     slots: [Slot; SLOTS],
     running_removes: [AtomicU32; REMOVE_COUNTERS],
+    /// The cookies of the latest cancels, each at the index that its value gives.
+    cancels: [AtomicU64; CANCEL_SLOTS],
 }
 
 impl Shared {
@@ -146,6 +154,27 @@ impl Shared {
     pub(crate) fn record_driven(&self, now: Mono, lease: Option<Mono>) {
         self.lease_until.store(lease.map_or(0, |until| until.0.max(1)), Ordering::Release);
         self.driven_at.store(now.0, Ordering::Release);
+    }
+
+    pub(crate) fn daemon_heard_at(&self) -> Mono {
+        Mono(self.daemon_heard_at.load(Ordering::Acquire))
+    }
+
+    pub(crate) fn record_daemon_heard(&self, now: Mono) {
+        self.daemon_heard_at.store(now.0, Ordering::Release);
+    }
+
+    /// Records that the copytool has received the cancel of a request.
+    pub(crate) fn note_cancel(&self, cookie: u64) {
+        self.cancels[cookie as usize % CANCEL_SLOTS].store(cookie, Ordering::Release);
+    }
+
+    pub(crate) fn has_received_cancel(&self, cookie: u64) -> bool {
+        self.cancels[cookie as usize % CANCEL_SLOTS].load(Ordering::Acquire) == cookie
+    }
+
+    pub(crate) fn search_budget(&self) -> &SearchBudget {
+        &self.search_budget
     }
 
     /// Returns whether the lease that the owner process last published has expired.

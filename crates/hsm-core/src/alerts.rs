@@ -10,7 +10,7 @@ use coordinatool_hsm_api::{
 };
 use coordinatool_hsm_protocol::action::Action;
 
-use crate::UnresponsiveMover;
+use crate::{OverdueRestores, UnresponsiveMover};
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
 /// The subject of an alert that is not about one object.
@@ -95,7 +95,8 @@ fn missing_copies(facts: &Facts<'_>) -> Option<HsmAlert> {
     let unnamed = count.saturating_sub(files.len() as u64);
     let more = if unnamed > 0 { format!(" and {unnamed} more") } else { String::new() };
     let text = format!(
-        "DATA LOST: the archive has no copy of {}: {}{more} (a damaged copy counts as missing)",
+        "DATA LOST: the archive has no copy of {}: {}{more} (a damaged or doubtful copy counts as \
+         missing; the mover's log has the cause)",
         plural(count, "released file"),
         files.join(", ")
     );
@@ -333,6 +334,22 @@ pub fn unresponsive_mover(mover: &UnresponsiveMover) -> HsmAlert {
         text.push_str(&format!("; {} still assigned to it", plural(mover.removes.into(), "REMOVE request")));
     }
     alert::new(Critical, AlertKind::MoverUnresponsive, &mover.id, text, Some(ListMovers))
+}
+
+/// Returns the alert about restores that Lustre alone would have ended by now, if there are any.
+pub fn overdue_restores(overdue: &OverdueRestores) -> Option<HsmAlert> {
+    if overdue.count == 0 {
+        return None;
+    }
+    let files: Vec<String> = overdue.files.iter().map(ToString::to_string).collect();
+    let text = format!(
+        "{} not finished after {} seconds (including {}); readers of these files are waiting. \
+         `ctool file explain FILE` shows the mover, or why none has the request",
+        plural(overdue.count, "restore"),
+        overdue.timeout.as_secs(),
+        files.join(", ")
+    );
+    Some(alert::new(Warning, AlertKind::RestoreOverdue, WHOLE_DAEMON, text, NO_ACTION))
 }
 
 /// Returns the alert about restores that wait for the daily limit of recalls, if there are any.

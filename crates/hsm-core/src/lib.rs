@@ -61,6 +61,7 @@ pub use dispatch::{NoEligibleMover, NoEligibleMover as Stranded};
 pub use effect::{Effect, Effects};
 pub use event::{ConnId, Event};
 pub use lookup::{Attributes, LocateRequest, Located, Location, WantedAttributes};
+pub use mdt::OverdueRestores;
 pub use operator::{CancelReport, OperatorCommand, OperatorCommandId, OperatorReply};
 pub use views::TopWalk;
 

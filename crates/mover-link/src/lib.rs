@@ -11,6 +11,9 @@ pub mod completion;
 mod config;
 mod connection;
 mod error;
+pub mod guards;
+#[allow(unsafe_code, reason = "Lustre's ioctls")]
+mod hsm_file;
 #[allow(unsafe_code, reason = "a copytool can close our sockets, so they cannot be owned descriptors")]
 pub mod net;
 mod servers;

@@ -115,6 +115,11 @@ impl Lustre {
         }
     }
 
+    /// Asks for the release of a file, and returns whether Lustre has released it.
+    pub fn try_release(&self, path: &Path) -> bool {
+        self.client.request(Ask::Release as u32, 0, 0, &[path], &[]).is_ok()
+    }
+
     /// Gives a file this value of `lustre.lov`.
     pub fn set_layout(&self, path: &Path, layout: &[u8]) {
         let change = LayoutChange::SetBytes(layout.to_vec());

@@ -87,6 +87,13 @@ impl TestbedSettings {
         self
     }
 
+    /// Keeps all files on one MDT, so that their requests share one sequence of cookies.
+    #[must_use]
+    pub fn one_mdt(mut self) -> Self {
+        self.mdts = 1;
+        self
+    }
+
     /// Sets the first cookie that the MDTs assign. Cookies count up from the wall clock time in seconds.
     #[must_use]
     pub fn first_cookie(self, cookie: u64) -> Self {

@@ -37,6 +37,8 @@ alert_kinds! {
         ArchiveUnavailable = "archive_unavailable";
         /// Restores wait because the daily limit of recalls from cold storage is reached.
         RecallLimit = "recall_limit";
+        /// Restores have taken longer than the MDT's `active_request_timeout`, and do not wait for a recall.
+        RestoreOverdue = "restore_overdue";
         /// A setting of an MDT may prevent the delivery of requests.
         MdtSettings = "mdt_settings";
         /// The MDTs have requests that they have not delivered.

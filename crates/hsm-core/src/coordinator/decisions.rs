@@ -144,7 +144,10 @@ impl Coordinator {
         let now = self.cx.now.mono;
         for _ in 0..SLICE_SIZE {
             let is_alive = |mover| self.dispatch.movers.is_alive(mover, now);
-            let Some(decision) = self.mdt.timer_expired(&mut self.cx, timer, is_alive, effects) else {
+            let awaits_recall = |handle| self.dispatch.view().awaits_recall(handle);
+            let Some(decision) =
+                self.mdt.timer_expired(&mut self.cx, timer, is_alive, awaits_recall, effects)
+            else {
                 break;
             };
             self.apply_decision(decision, effects);

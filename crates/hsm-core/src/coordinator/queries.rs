@@ -14,7 +14,7 @@ use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
 use crate::dispatch::movers::{RefusedMover, UnresponsiveMover};
-use crate::mdt::{FailedRequest, MissingCopies};
+use crate::mdt::{FailedRequest, MissingCopies, OverdueRestores};
 use crate::ops;
 use crate::recalls::RecallSummary;
 use crate::views::feed::FeedEvent;
@@ -87,6 +87,11 @@ impl Coordinator {
     /// Returns the connected movers that have stopped renewing their lease.
     pub fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
         self.dispatch.movers.view().unresponsive_movers()
+    }
+
+    /// Returns the restores that have taken longer than the MDT's `active_request_timeout`.
+    pub fn overdue_restores(&self) -> OverdueRestores {
+        self.mdt.view().overdue_restores(&self.cx)
     }
 
     /// Returns the names of the drained movers.

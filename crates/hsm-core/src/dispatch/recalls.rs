@@ -235,6 +235,10 @@ impl Dispatch {
 }
 
 impl QueuesView<'_> {
+    pub(crate) fn awaits_recall(&self, handle: Handle) -> bool {
+        self.dispatch.recalls.by_request.contains_key(&handle)
+    }
+
     /// Returns `None` unless the request is set aside for a recall.
     pub(crate) fn recall_wait(&self, cx: &Context, handle: Handle) -> Option<RecallWait> {
         let Recalls { by_request, checks, budget, .. } = &self.dispatch.recalls;

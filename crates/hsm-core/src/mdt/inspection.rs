@@ -8,7 +8,7 @@ use coordinatool_hsm_protocol::action::{Action, Kind};
 use lustreapi_sys::Fid;
 
 use super::failed_request::RetryStage;
-use super::{FailedRequest, Mdt, MissingCopies};
+use super::{FailedRequest, Mdt, MissingCopies, OverdueRestores};
 use crate::context::Context;
 use crate::counters::Counters;
 use crate::ids::Handle;
@@ -24,6 +24,10 @@ const MAX_NAMED_FILES: usize = 3;
 pub(crate) struct MdtView<'a>(pub(super) &'a Mdt);
 
 impl<'a> MdtView<'a> {
+    pub(crate) fn overdue_restores(&self, cx: &Context) -> OverdueRestores {
+        self.0.overdue_restores.summary(cx)
+    }
+
     /// Iterates over the requests that are set aside for their check, starting at `from`.
     pub(crate) fn checked_from(&self, from: Bound<Handle>) -> impl Iterator<Item = Handle> {
         self.0.checks.aside.range((from, Bound::Unbounded)).copied()

@@ -182,6 +182,7 @@ impl Mdt {
         &mut self,
         cx: &mut Context,
         is_mover_alive: impl Fn(MoverId) -> bool,
+        awaits_recall: impl Fn(Handle) -> bool,
         effects: &mut Effects,
     ) {
         self.keepalive.is_scheduled = false;
@@ -207,7 +208,7 @@ impl Mdt {
             at_even_pace.min(u128::from(capacity)) as u32
         };
 
-        let next_step = match self.sweep(cx, target, is_mover_alive, effects) {
+        let next_step = match self.sweep(cx, target, is_mover_alive, awaits_recall, effects) {
             Sweep::Throttled => {
                 self.log_slow_round(cx, elapsed, interval);
                 now + THROTTLE_DELAY
@@ -236,6 +237,7 @@ impl Mdt {
         cx: &mut Context,
         target: u32,
         is_mover_alive: impl Fn(MoverId) -> bool,
+        awaits_recall: impl Fn(Handle) -> bool,
         effects: &mut Effects,
     ) -> Sweep {
         // The rate limit is a budget of time, of which each keepalive costs a fixed amount. A rate of 0 gives
@@ -253,6 +255,7 @@ impl Mdt {
             }
 
             let handle = Handle::new(self.keepalive.cursor);
+            self.overdue_restores.visit(cx, handle, &awaits_recall);
             if self.send_keepalive_if_needed(cx, handle, &is_mover_alive, effects) {
                 self.keepalive.spare_ns -= cost_ns;
                 self.keepalive.sent_at = Some(cx.now.mono);

@@ -14,6 +14,7 @@ mod keepalive;
 mod lost_requests;
 mod missing_copies;
 mod needed_actions;
+mod overdue_restores;
 mod pending_completions;
 mod queries;
 mod recent_changes;
@@ -40,6 +41,8 @@ pub(super) use lost_requests::Investigation;
 use lost_requests::Investigations;
 pub use missing_copies::MissingCopies;
 pub(super) use missing_copies::{CopySearch, ReleasedFile};
+pub use overdue_restores::OverdueRestores;
+use overdue_restores::OverdueSet;
 use pending_completions::PendingCompletions;
 use queries::MdtReply;
 use recent_changes::{RecentChanges, StoppedArchive};
@@ -74,6 +77,7 @@ pub(super) struct Mdt {
     removed_copies: RemovedCopies,
     pending_completions: PendingCompletions,
     keepalive: KeepAlive,
+    overdue_restores: OverdueSet,
     failed: Failures,
     reconciling: Option<Box<reconcile::Reconciliation>>,
     waiting_at_mdts: Undelivered,
@@ -199,6 +203,7 @@ impl Mdt {
     pub(crate) fn removed(&mut self, cx: &mut Context, handle: Handle, key: RequestKey) {
         self.forget_check(handle);
         self.reused_cookies.forget(handle);
+        self.overdue_restores.forget(handle);
         self.tombstones.add(key, ());
         self.disarm_keepalive(cx);
     }
@@ -226,13 +231,14 @@ impl Mdt {
         cx: &mut Context,
         timer: MdtTimer,
         is_mover_alive: impl Fn(MoverId) -> bool,
+        awaits_recall: impl Fn(Handle) -> bool,
         effects: &mut Effects,
     ) -> Option<Decision> {
         match timer {
             MdtTimer::PendingCompletion => self.resend_completions(cx, effects),
             MdtTimer::Checks => return self.repeat_due_check(cx, effects),
             MdtTimer::Bound => self.advance_bound_restores(cx, effects),
-            MdtTimer::KeepAlive => self.keepalive_step(cx, is_mover_alive, effects),
+            MdtTimer::KeepAlive => self.keepalive_step(cx, is_mover_alive, awaits_recall, effects),
             MdtTimer::Investigation => self.send_investigation_queries(cx, effects),
             MdtTimer::Retry => self.resubmit_due_failures(cx, effects),
         }

@@ -7,10 +7,10 @@ use coordinatool_hsm_api::{
     ApiAlert, ApiStatus, CancelReport, Counts, History, HsmAlert, Lock, Mover, PausedArchive, Severity,
     Store, Stranded, Top,
 };
-use coordinatool_hsm_core::UnresponsiveMover;
 use coordinatool_hsm_core::alerts::{self, Facts};
 use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
+use coordinatool_hsm_core::{OverdueRestores, UnresponsiveMover};
 use coordinatool_http::envelope::success;
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
@@ -39,6 +39,7 @@ struct AlertInputs {
     refused_movers: Vec<(String, String)>,
     unresponsive_movers: Vec<UnresponsiveMover>,
     over_recall_limit: u64,
+    overdue_restores: OverdueRestores,
 }
 
 /// Returns the status without queues, movers and alerts, and the further facts from which the alerts are
@@ -91,6 +92,7 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
                 .collect(),
             unresponsive_movers: core.unresponsive_movers(),
             over_recall_limit: core.recalls(now).over_limit,
+            overdue_restores: core.overdue_restores(),
         };
         (status, inputs)
     })
@@ -191,6 +193,7 @@ fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity
     found.extend(status.holds.iter().flatten().map(|hold| hold.hsm_alert(status.now)));
     found.extend(inputs.unresponsive_movers.iter().map(alerts::unresponsive_mover));
     found.extend(alerts::recall_limit(inputs.over_recall_limit));
+    found.extend(alerts::overdue_restores(&inputs.overdue_restores));
     found.extend(alerts::from_store(&status.store));
     found.extend(alerts::unconfirmed_copies(
         inputs.unconfirmed_copies.count,

@@ -1,0 +1,245 @@
+//! The checks at the beginning and the end of a request that keep races between requests from losing data.
+//! `coordinatool-mover` and the preload library both make them.
+
+use std::io;
+use std::sync::atomic::{AtomicU64, Ordering};
+use std::time::Duration;
+
+use coordinatool_base::time::Mono;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_LOST, HS_NORELEASE, HS_RELEASED};
+
+/// An MDT cannot forget a request and give its cookie to another one in less time than this. It has to restart
+/// its coordinator, which dispatches at most once a second (`mdt_coordinator`).
+pub const MIN_COOKIE_REUSE_TIME: Duration = Duration::from_millis(500);
+
+/// An open Lustre file. Since Lustre 2.15, a file can be released although it is open for reading (LU-13668).
+pub trait HsmFile {
+    /// Returns the `HS_*` flags.
+    fn flags(&self) -> io::Result<u32>;
+
+    fn set_flags(&self, flags: u32) -> io::Result<()>;
+
+    fn clear_flags(&self, flags: u32) -> io::Result<()>;
+
+    /// Returns the file's oldest waiting or running request. The MDT searches its whole request log for it
+    /// (`mdt_hsm_get_action`).
+    fn first_request(&self) -> io::Result<LoggedRequest>;
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum LoggedRequest {
+    None,
+    Archive,
+    Other,
+}
+
+/// Why a file could not be protected from a release.
+#[derive(Debug, thiserror::Error)]
+pub enum GuardError {
+    #[error("the file is released, so its copy is its only data")]
+    Released,
+    #[error("cannot {operation}: {source}")]
+    Lustre { operation: &'static str, source: io::Error },
+}
+
+impl GuardError {
+    pub fn errno(&self) -> i32 {
+        match self {
+            Self::Released => libc::EBUSY,
+            Self::Lustre { source, .. } => source.raw_os_error().unwrap_or(libc::EIO),
+        }
+    }
+}
+
+fn failed(operation: &'static str) -> impl Fn(io::Error) -> GuardError {
+    move |source| GuardError::Lustre { operation, source }
+}
+
+/// Keeps a file from being released until it is archived again, even if this process dies. Call it before the
+/// file's copy is removed, because Lustre lets users release a file during its REMOVE.
+pub fn prevent_release(file: &impl HsmFile) -> Result<(), GuardError> {
+    let read_flags = || file.flags().map_err(failed("read the HSM state"));
+    let flags = read_flags()?;
+    if flags & HS_RELEASED != 0 {
+        return Err(GuardError::Released);
+    }
+    if flags & HS_ARCHIVED == 0 {
+        return Ok(());
+    }
+    file.set_flags(HS_LOST).map_err(failed("protect the file from a release"))?;
+
+    // A user may have released the file meanwhile. In that case, clear the flag `lost` again, because Lustre
+    // refuses to restore a file with that flag.
+    if read_flags()? & HS_RELEASED != 0 {
+        file.clear_flags(HS_LOST).map_err(failed("clear the flag `lost` of the released file"))?;
+        return Err(GuardError::Released);
+    }
+    Ok(())
+}
+
+/// How [`distrust_copy`] has protected a file.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum Protection {
+    UntilNextArchive,
+    /// The file has the flag `norelease`, which an administrator must clear.
+    UntilCleared,
+}
+
+/// Keeps a file from being released after a copytool has removed or overwritten its copy too late. Another mover
+/// may have written that copy.
+pub fn distrust_copy(file: &impl HsmFile) -> Result<Protection, GuardError> {
+    // The destroyed copy may be that of an archive request that has not ended yet. Its success would clear the
+    // flag `lost`. Look for it first, so that it is seen either here or in the flags.
+    let mut protection = Protection::UntilNextArchive;
+    if file.first_request().map_err(failed("read the file's requests"))? == LoggedRequest::Archive {
+        file.set_flags(HS_NORELEASE).map_err(failed("protect the file from a release"))?;
+        protection = Protection::UntilCleared;
+    }
+
+    prevent_release(file)?;
+    Ok(protection)
+}
+
+/// Fails with ENOENT, as a completion would, if the MDT has no request for the file any more. Call it before
+/// reporting the success of an ARCHIVE or a REMOVE that is older than [`MIN_COOKIE_REUSE_TIME`].
+///
+/// A restarted MDT may have given the request's cookie to the restore of another file. It would take the success
+/// for that of the restore, and swap the data of the two files (`mdt_hsm_update_request_state`).
+pub fn confirm_request(file: &impl HsmFile, budget: &SearchBudget, now: impl Fn() -> Mono) -> io::Result<()> {
+    let start = now();
+    if !budget.allows_search(start) {
+        return Ok(());
+    }
+
+    let request = file.first_request();
+    budget.spend(start, now().since(start));
+    match request {
+        Ok(LoggedRequest::None) => Err(io::Error::from_raw_os_error(libc::ENOENT)),
+        Ok(LoggedRequest::Archive | LoggedRequest::Other) => Ok(()),
+        // The file is deleted, so the MDT has no data to swap.
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(()),
+        Err(error) => Err(error),
+    }
+}
+
+/// Limits the share of its time for which one mover makes an MDT search its request log. The log can have
+/// millions of records, and the MDT cannot change it during a search. All zeros is the initial state.
+#[derive(Debug, Default)]
+#[repr(transparent)]
+pub struct SearchBudget {
+    /// When the time of all searches so far will have been earned, in nanoseconds.
+    paid_at: AtomicU64,
+}
+
+impl SearchBudget {
+    /// Searches may take one part in this many.
+    const SHARE: u32 = 50;
+    /// The time for searches that an idle mover saves up. It is also the most that one search is charged,
+    /// because a call to a restarting MDT blocks without searching.
+    const BURST: Duration = Duration::from_secs(1);
+
+    fn allows_search(&self, now: Mono) -> bool {
+        Mono(self.paid_at.load(Ordering::Relaxed)).since(now) <= Self::BURST * Self::SHARE
+    }
+
+    fn spend(&self, now: Mono, duration: Duration) {
+        let cost = duration.min(Self::BURST) * Self::SHARE;
+        self.paid_at.fetch_max(now.0, Ordering::Relaxed);
+        self.paid_at.fetch_add(cost.as_nanos() as u64, Ordering::Relaxed);
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use std::cell::Cell;
+
+    use super::*;
+
+    const RELEASED: u32 = HS_ARCHIVED | HS_RELEASED;
+
+    struct Model {
+        flags: Cell<u32>,
+        request: LoggedRequest,
+        /// A user releases the file just before its flags are set.
+        is_released_meanwhile: bool,
+        searches: Cell<u32>,
+    }
+
+    fn file(flags: u32, request: LoggedRequest) -> Model {
+        Model { flags: flags.into(), request, is_released_meanwhile: false, searches: 0.into() }
+    }
+
+    impl HsmFile for Model {
+        fn flags(&self) -> io::Result<u32> {
+            Ok(self.flags.get())
+        }
+
+        fn set_flags(&self, flags: u32) -> io::Result<()> {
+            let released = if self.is_released_meanwhile { HS_RELEASED } else { 0 };
+            self.flags.set(self.flags.get() | flags | released);
+            Ok(())
+        }
+
+        fn clear_flags(&self, flags: u32) -> io::Result<()> {
+            self.flags.set(self.flags.get() & !flags);
+            Ok(())
+        }
+
+        fn first_request(&self) -> io::Result<LoggedRequest> {
+            self.searches.set(self.searches.get() + 1);
+            Ok(self.request)
+        }
+    }
+
+    #[test]
+    fn a_remove_begins_only_if_the_file_keeps_its_data() {
+        for (before, is_released_meanwhile, may_remove, after) in [
+            (0, false, true, 0),
+            (HS_ARCHIVED, false, true, HS_ARCHIVED | HS_LOST),
+            (RELEASED, false, false, RELEASED),
+            (HS_ARCHIVED, true, false, RELEASED),
+        ] {
+            let file = Model { is_released_meanwhile, ..file(before, LoggedRequest::Other) };
+            assert_eq!(prevent_release(&file).is_ok(), may_remove, "{before:#x}");
+            assert_eq!(file.flags.get(), after, "{before:#x}");
+        }
+    }
+
+    #[test]
+    fn a_running_archive_cannot_undo_the_protection_after_a_late_remove() {
+        for (before, request, protection, after) in [
+            (HS_ARCHIVED, LoggedRequest::None, Protection::UntilNextArchive, HS_ARCHIVED | HS_LOST),
+            (0, LoggedRequest::Other, Protection::UntilNextArchive, 0),
+            (0, LoggedRequest::Archive, Protection::UntilCleared, HS_NORELEASE),
+        ] {
+            let file = file(before, request);
+            assert_eq!(distrust_copy(&file).unwrap(), protection);
+            assert_eq!(file.flags.get(), after, "{request:?}");
+        }
+    }
+
+    #[test]
+    fn only_a_file_without_any_request_shows_that_the_cookie_may_be_reused() {
+        let confirm = |request| confirm_request(&file(0, request), &SearchBudget::default(), || Mono(0));
+        assert_eq!(confirm(LoggedRequest::None).unwrap_err().raw_os_error(), Some(libc::ENOENT));
+        // An older request hides the one that is running.
+        assert!(confirm(LoggedRequest::Other).is_ok() && confirm(LoggedRequest::Archive).is_ok());
+    }
+
+    #[test]
+    fn slow_searches_take_a_fiftieth_of_the_time_and_quick_ones_are_all_made() {
+        let searches_in_1000_seconds = |search_time: Duration| {
+            let (file, budget) = (file(0, LoggedRequest::Archive), SearchBudget::default());
+            for completion in 0..10_000 {
+                let start = Mono(0) + Duration::from_millis(100) * completion;
+                let searches = file.searches.get();
+                let now = || if file.searches.get() == searches { start } else { start + search_time };
+                confirm_request(&file, &budget, now).unwrap();
+            }
+            file.searches.get()
+        };
+
+        assert_eq!(searches_in_1000_seconds(Duration::from_millis(1)), 10_000);
+        assert_eq!(searches_in_1000_seconds(Duration::from_millis(100)), 210);
+    }
+}

@@ -1,0 +1,187 @@
+//! Applies the checks of [`coordinatool_mover_link::guards`] to the attempts of a copytool.
+
+use std::ffi::c_int;
+use std::fs::File;
+use std::io;
+use std::os::fd::{AsRawFd, IntoRawFd};
+
+use coordinatool_hsm_protocol::shim::Level;
+use coordinatool_mover_link::guards::{self, GuardError, MIN_COOKIE_REUSE_TIME, Protection};
+use lustreapi_sys::abi;
+
+use crate::attempts::Attempt;
+use crate::real::Hcp;
+use crate::{clock, log};
+
+/// Calls `begin`, unless the file is released. The file cannot be released afterwards. Returns 0 or a negative
+/// errno.
+///
+/// The daemon has checked the file before the dispatch, but the request may have waited in the copytool since.
+///
+/// # Safety
+///
+/// If `begin` returns 0, it must have stored an action handle of the real library in `*phcp`.
+pub(crate) unsafe fn begin_remove(
+    attempt: &Attempt,
+    phcp: *mut *mut Hcp,
+    begin: impl FnOnce() -> c_int,
+) -> c_int {
+    let file = match open_and_prevent_release(attempt) {
+        Ok(file) => file,
+        Err(error) => {
+            log::line(Level::Error, &format!("not removing the copy of {}: {error}", attempt.key.fid));
+            return -error.errno();
+        }
+    };
+
+    let rc = begin();
+    if rc == 0
+        && let Some(file) = file
+    {
+        // SAFETY: `begin` has succeeded, and no other thread knows the new handle yet.
+        unsafe { keep_open_until_end(*phcp, file) };
+    }
+    rc
+}
+
+/// Returns `None` if the file is deleted, as it is for most remove requests.
+fn open_and_prevent_release(attempt: &Attempt) -> Result<Option<File>, GuardError> {
+    let Some(file) =
+        open(attempt).map_err(|source| GuardError::Lustre { operation: "open the file", source })?
+    else {
+        return Ok(None);
+    };
+    match guards::prevent_release(&file) {
+        Err(error) if error.errno() == libc::ENOENT => return Ok(None),
+        result => result?,
+    }
+
+    // This fails with EBUSY if an earlier attempt still has the lease. The flag `lost` protects this attempt.
+    if let Err(error) = take_lease(&file) {
+        log::line(Level::Debug, &format!("no lease on {} during its remove: {error}", attempt.key.fid));
+    }
+    Ok(Some(file))
+}
+
+fn open(attempt: &Attempt) -> io::Result<Option<File>> {
+    match attempt.handle.open_file(attempt.key.fid) {
+        Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(None),
+        result => result.map(Some),
+    }
+}
+
+/// Keeps the file from being released while `file` is open, even after another mover has archived it again and so
+/// has cleared the flag `lost`. A frozen copytool could still remove that new copy.
+///
+/// Since Lustre 2.15, an open file can be released (LU-13668). But a release needs a lease, and the MDT grants no
+/// second one until the first is closed, even if it is broken (`mdt_object_open_lock`).
+fn take_lease(file: &File) -> io::Result<()> {
+    /// `_IOWR('f', 243, struct ll_ioc_lease)`.
+    const LL_IOC_SET_LEASE: libc::Ioctl = 0xc00c_66f3;
+    const LL_LEASE_RDLCK: u32 = 1;
+
+    let mut lease = [LL_LEASE_RDLCK, 0, 0];
+    // SAFETY: the argument of this request is a struct ll_ioc_lease: the mode, the flags and a count of ids.
+    let rc = unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_SET_LEASE, &mut lease) };
+    if rc < 0 { Err(io::Error::last_os_error()) } else { Ok(()) }
+}
+
+/// Leaves it to the real `llapi_hsm_action_end` to close `file`, as the action's `source_fd`. The liblustreapi of
+/// Lustre 2.15 has opened one for a REMOVE, and that of 2.12 has not.
+///
+/// # Safety
+///
+/// `hcp` must come from the real begin, and no other thread may be using it.
+unsafe fn keep_open_until_end(hcp: *mut Hcp, file: File) {
+    // SAFETY: every action handle starts with its magic number, and this one implies liblustreapi's layout. The
+    // action owns `source_fd`, which a REMOVE never hands to the copytool.
+    unsafe {
+        if (*hcp).magic != abi::CP_PRIV_MAGIC {
+            return;
+        }
+        let replaced = std::mem::replace(&mut (*hcp).source_fd, file.into_raw_fd());
+        if replaced >= 0 {
+            libc::close(replaced);
+        }
+    }
+}
+
+/// Returns whether the MDT could have given the attempt's cookie to another request without this mover being
+/// stopped. The daemon stops it, but the request may have waited in the copytool while the daemon was silent.
+pub(crate) fn may_have_lost_cookie(attempt: &Attempt) -> bool {
+    let since = attempt.began_at.min(attempt.handle.shared.daemon_heard_at());
+    clock::now().since(since) >= MIN_COOKIE_REUSE_TIME
+}
+
+/// Fails if the success of this ARCHIVE or REMOVE could end the restore of another file.
+pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
+    // The MDT's log does not show a cancelled request, although the MDT waits for its result.
+    if attempt.handle.shared.has_received_cancel(attempt.key.cookie) {
+        return Ok(());
+    }
+    match open(attempt)? {
+        Some(file) => guards::confirm_request(&file, attempt.handle.shared.search_budget(), clock::now),
+        None => Ok(()),
+    }
+}
+
+/// Protects the file of an attempt whose success the MDT does not learn. Another mover may have archived the file
+/// meanwhile, and the copytool may have removed or overwritten that copy.
+///
+/// # Safety
+///
+/// `hcp` must be the live action handle of `attempt`.
+pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp) {
+    if ![abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&attempt.action) {
+        return;
+    }
+    let result = match open(attempt) {
+        Ok(None) => return,
+        // SAFETY: the caller passes a live action.
+        Ok(Some(file)) if attempt.action == abi::HSMA_ARCHIVE && unsafe { is_unchanged(&file, hcp) } => {
+            return;
+        }
+        Ok(Some(file)) => guards::distrust_copy(&file),
+        Err(source) => Err(GuardError::Lustre { operation: "open the file", source }),
+    };
+
+    let cause =
+        format!("the copytool has finished {} too late, and may have destroyed a newer copy", attempt.key);
+    let (level, consequence) = match result {
+        Ok(Protection::UntilNextArchive) => (
+            Level::Warn,
+            "the file cannot be released until `ctool file archive` has archived it again".to_owned(),
+        ),
+        Ok(Protection::UntilCleared) => (
+            Level::Error,
+            "the file has got the flag `norelease`. Run `ctool file archive --force` on it, and then \
+             `lfs hsm_clear --norelease`"
+                .to_owned(),
+        ),
+        Err(error) => (Level::Error, format!("{error}. Check that the archive has a current copy")),
+    };
+    log::line(level, &format!("{cause}; {consequence}"));
+}
+
+/// Returns whether the file has the data that it had when its ARCHIVE began. A late copy of that data is harmless.
+///
+/// # Safety
+///
+/// `hcp` must be a live archive action from the real begin.
+unsafe fn is_unchanged(file: &File, hcp: *const Hcp) -> bool {
+    /// `_IOR('f', 218, struct ioc_data_version)`.
+    const LL_IOC_DATA_VERSION: libc::Ioctl = 0x8010_66da;
+    const LL_DV_RD_FLUSH: u32 = 1;
+    #[repr(C)]
+    struct DataVersion {
+        version: u64,
+        layout_version: u32,
+        flags: u32,
+    }
+
+    let mut current = DataVersion { version: 0, layout_version: 0, flags: LL_DV_RD_FLUSH };
+    // SAFETY: the argument of this request is a struct ioc_data_version.
+    let rc = unsafe { libc::ioctl(file.as_raw_fd(), LL_IOC_DATA_VERSION, &mut current) };
+    // SAFETY: every action handle starts with its magic number, and this one implies liblustreapi's layout.
+    rc == 0 && unsafe { (*hcp).magic == abi::CP_PRIV_MAGIC && (*hcp).copy.hc_data_version == current.version }
+}

@@ -1,0 +1,175 @@
+//! Races and crashes inside a copytool, which only the preload library can see. Each test ends by reading the
+//! file.
+
+use std::fs;
+use std::time::{Duration, Instant};
+
+use coordinatool_mover_link::guards::MIN_COOKIE_REUSE_TIME;
+use harness::{
+    ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Step, Testbed,
+    TestbedSettings,
+};
+use lustreapi_sys::abi::HS_LOST;
+use rustix::process::{Pid, kill_process};
+
+fn steps(mover: &Mover<'_>, step: &str, action: &str) -> Vec<Step> {
+    mover.journal().into_iter().filter(|entry| entry.step == step && entry.action == action).collect()
+}
+
+/// Waits until the copytool has made a step `count` times, and returns the last one.
+fn wait_step(bed: &Testbed, mover: &Mover<'_>, step: &str, action: &str, count: usize) -> Step {
+    bed.wait_for(&format!("{action} is {step} {count} times"), || {
+        steps(mover, step, action).into_iter().nth(count - 1)
+    })
+}
+
+fn archived(files: &FileSet<'_>) {
+    files.archive(&Request::archive(1));
+    files.wait_archived();
+    files.wait_ended();
+}
+
+fn read(bed: &Testbed, files: &FileSet<'_>, number: u32) -> Result<String, String> {
+    bed.lustre().read(&files.path(number)).finish_text()
+}
+
+#[test]
+fn a_file_that_is_released_while_its_remove_waits_in_the_copytool_keeps_its_copy() {
+    let bed = Testbed::start("guard-queued-remove");
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let gate = Gate::open_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "a", 1).argument("--threads=1").behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    let (precious, other) = (files.part(0..1), files.part(1..2));
+    archived(&precious);
+
+    gate.close();
+    other.archive(&Request::archive(1));
+    wait_step(&bed, &mover, "begun", "ARCHIVE", 2);
+    precious.remove(&Request::default());
+    bed.wait("the remove is dispatched", || daemon.status()["running_remove"] == 1);
+    precious.release();
+
+    gate.open();
+    files.wait_ended();
+    daemon.wait_known(0);
+    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+}
+
+#[test]
+fn a_remove_that_ends_after_the_next_archive_leaves_the_file_unreleasable() {
+    let bed = Testbed::start("guard-late-remove");
+    let mut daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 3000").line("client_grace_ms 3000"));
+    let gate = Gate::open_for_all(&bed, "1");
+    let mut frozen = MoverSettings::new(&bed, "a", 1).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    archived(&files);
+
+    gate.close();
+    files.remove(&Request::default());
+    wait_step(&bed, &frozen, "begun", "REMOVE", 1);
+    frozen.freeze();
+    gate.open();
+
+    // The restart ends the frozen copytool's connection, so another one repeats the remove.
+    daemon.restart();
+    let _other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    files.wait_removed();
+    files.wait_ended();
+    archived(&files);
+    assert!(!bed.lustre().try_release(&files.path(0)), "the frozen copytool can still remove the copy");
+
+    frozen.signal(Signal::CONT);
+    wait_step(&bed, &frozen, "ended", "REMOVE", 1);
+    assert_eq!(frozen.copies(), 0, "the late remove has had no effect");
+    assert_eq!(files.states()[0] & (ARCHIVED | HS_LOST), ARCHIVED | HS_LOST);
+    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+}
+
+#[test]
+fn an_archive_does_not_complete_the_restore_that_has_got_its_cookie() {
+    const BURST: u32 = 200;
+    let bed = TestbedSettings::new("guard-cookie").one_mdt().parameter("grace_delay=1").start();
+    let mut daemon = Daemon::start(&bed, &Settings::new());
+    let gate = Gate::open_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "a", 1).argument("--no-progress").behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..BURST + 10);
+    let (released, busy) = (files.part(0..1), files.part(1..2));
+    archived(&released);
+    released.release();
+
+    // A restarted MDT with an empty log takes its cookies from the clock. A burst takes them ahead of it.
+    archived(&FileSet::create(&bed, 1000..1000 + BURST));
+
+    gate.close();
+    busy.archive(&Request::archive(1));
+    let archives = BURST as usize + 2;
+    let cookie = wait_step(&bed, &mover, "begun", "ARCHIVE", archives).cookie;
+    let begun_at = Instant::now();
+
+    daemon.freeze();
+    bed.lustre().set_parameter("hsm_control", "purge");
+    bed.wait("the MDT's log is empty", || bed.lustre().parameter(0, "hsm.actions").trim().is_empty());
+    bed.lustre().restart_mdt(0);
+    let first = files.part(2..3);
+    first.archive(&Request::archive(1));
+    let unused_cookies = u32::try_from(cookie - first.entries()[0].cookie - 1).unwrap();
+    files.part(3..3 + unused_cookies).archive(&Request::archive(1));
+    released.restore(&Request::default());
+    let restore = format!("/{cookie:#x} action=RESTORE");
+    bed.wait("the restore has the archive's cookie", || bed.lustre().active_requests(0).contains(&restore));
+
+    // A real MDT cannot restart as quickly as the embedded one.
+    std::thread::sleep(MIN_COOKIE_REUSE_TIME.saturating_sub(begun_at.elapsed()) + Duration::from_millis(1));
+    gate.open();
+    wait_step(&bed, &mover, "ended", "ARCHIVE", archives);
+    daemon.signal(Signal::CONT);
+
+    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+    assert_eq!(fs::read_to_string(files.path(1)).unwrap(), "foo.1\n");
+}
+
+#[test]
+fn the_restore_of_a_killed_child_runs_again() {
+    let bed = Testbed::start("guard-dead-child");
+    let _daemon = Daemon::start(&bed, &Settings::new());
+    let gate = Gate::open_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "a", 1).argument("--fork-per-action").behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    archived(&files);
+    files.release();
+
+    gate.close();
+    let reader = bed.lustre().read(&files.path(0));
+    let child = wait_step(&bed, &mover, "begun", "RESTORE", 1).pid;
+    kill_process(Pid::from_raw(child.cast_signed()).unwrap(), Signal::KILL).unwrap();
+
+    gate.open();
+    assert_eq!(reader.finish_text().unwrap(), "foo.0\n");
+}
+
+#[test]
+fn a_restore_that_outlasts_the_timeout_raises_an_alert_whether_it_runs_or_waits() {
+    let bed = TestbedSettings::new("guard-overdue").parameter("active_request_timeout=8").start();
+    let daemon = Daemon::start(&bed, &Settings::new().line("request_timeout_sec 8"));
+    let gate = Gate::open_for_all(&bed, "1");
+    let mover = MoverSettings::new(&bed, "a", 1).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    archived(&files);
+    files.release();
+
+    gate.close();
+    files.part(0..1).restore(&Request::default());
+    wait_step(&bed, &mover, "begun", "RESTORE", 1);
+    daemon.lock(1);
+    files.part(1..2).restore(&Request::default());
+    bed.wait("the alert names both files", || {
+        let alerts = bed.alerts("restore_overdue");
+        alerts.iter().any(|alert| files.fids().iter().all(|fid| alert["text"].to_string().contains(fid)))
+    });
+
+    gate.open();
+    daemon.lock(0);
+    bed.wait("the alert has cleared", || bed.alerts("restore_overdue").is_empty());
+    assert_eq!(read(&bed, &files, 1).unwrap(), "foo.1\n");
+}
