@@ -8,7 +8,7 @@ use harness::{Daemon, FileSet, Request, Settings, Testbed, copies, copy_path};
 use super::{archive, native, run, wait_unavailable};
 
 /// Only root can use `trusted` xattrs.
-fn is_root() -> bool {
+pub(super) fn is_root() -> bool {
     let is_root = rustix::process::geteuid().is_root();
     if !is_root {
         harness::skip("needs root");

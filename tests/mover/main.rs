@@ -7,6 +7,7 @@ mod identity;
 mod interruptions;
 mod maintenance;
 mod outages;
+mod reset_xattrs;
 
 use std::path::Path;
 

@@ -10,6 +10,7 @@ use crate::client::{Client, Retry};
 use crate::evidence::{Digests, Receipt};
 use crate::failure::if_found;
 use crate::keys::{self, MARKER};
+use crate::lifecycle::Lifecycle;
 use crate::request::{S3Request, receipt_of};
 use crate::settings::{OldVersions, Settings};
 use crate::xml;
@@ -78,8 +79,20 @@ impl BucketTest {
         if self.client.settings.old_versions == OldVersions::Delete || !self.is_versioned()? {
             return Ok(false);
         }
-        let rules = self.configuration("lifecycle")?.unwrap_or_default();
-        Ok(!String::from_utf8_lossy(&rules).contains("<NoncurrentVersionExpiration>"))
+        Ok(!self.lifecycle()?.expires_old_versions)
+    }
+
+    /// Returns whether a lifecycle rule is known to delete current copies.
+    pub fn expires_copies(&self) -> Result<bool> {
+        Ok(self.lifecycle()?.expires_copies)
+    }
+
+    fn lifecycle(&self) -> Result<Lifecycle> {
+        let Some(rules) = self.configuration("lifecycle")? else { return Ok(Lifecycle::default()) };
+        Lifecycle::parse(&rules, &self.client.settings.prefix).ok_or_else(|| Error::Other {
+            errno: libc::EPROTO,
+            message: format!("cannot parse the lifecycle rules of {}", self.client.settings.name()),
+        })
     }
 
     fn is_versioned(&self) -> Result<bool> {

@@ -3,9 +3,9 @@
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
-use coordinatool_archive::{Control, Error, Result};
+use coordinatool_archive::{Control, Error, Readiness, Result};
 use futures_util::TryStreamExt;
-use hyper::Method;
+use hyper::{Method, StatusCode};
 use object_store::aws::AwsCredentialProvider;
 use object_store::list::{PaginatedListOptions, PaginatedListStore};
 use object_store::{Attributes as Headers, GetResult, ObjectStoreExt, PutPayload};
@@ -22,7 +22,7 @@ use crate::session::Session;
 use crate::settings::{OldVersions, Settings, SettingsError};
 use crate::tls::TlsError;
 use crate::versions::{self, Versions};
-use crate::{credentials, keys, tls};
+use crate::{credentials, keys, metadata, tls};
 
 /// The delay before the second retry. The first retry has no delay, because the first failure is usually
 /// caused by an idle connection that the server has closed.
@@ -83,12 +83,15 @@ pub(crate) struct Object {
 
 impl Object {
     fn without_content(response: &GetResult) -> Self {
-        Self {
-            size: response.meta.size,
-            headers: response.attributes.clone(),
-            state: response.extensions.get().copied().unwrap_or_default(),
-            content: None,
-        }
+        let headers = response.attributes.clone();
+        let state: StorageState = response.extensions.get().copied().unwrap_or_default();
+
+        // Ceph reports the length 0 for an object in its cloud tier (`write_cloud_tier` in rgw_sal_rados.cc).
+        let size = match metadata::uploaded_length(&headers) {
+            Some(uploaded) if response.meta.size == 0 && state.readiness != Readiness::Online => uploaded,
+            _ => response.meta.size,
+        };
+        Self { size, headers, state, content: None }
     }
 }
 
@@ -312,6 +315,27 @@ impl Client {
             }
             Err(Failure::transport("the server has stored bytes that differ from those that the mover sent"))
         })
+    }
+
+    /// Writes a small object unless it exists. A server that ignores `If-None-Match` overwrites it.
+    pub(crate) fn put_if_missing(&self, key: &str, content: &[u8]) -> Result<()> {
+        let data = PutPayload::from(content.to_vec());
+        let request = S3Request::to_object(&self.settings, Method::PUT, key, "")
+            .creating(&Headers::new())
+            .header("if-none-match", "*")
+            .with_data(content.len() as u64, &Digests::of(&data));
+
+        let is_supported =
+            self.call_with_retries(Retry::Briefly, "write", key, async |session| {
+                match request.send(session, data.clone()).await {
+                    Ok(_) | Err(Failure::Response { status: StatusCode::PRECONDITION_FAILED, .. }) => {
+                        Ok(true)
+                    }
+                    Err(Failure::Response { status: StatusCode::NOT_IMPLEMENTED, .. }) => Ok(false),
+                    Err(failure) => Err(failure),
+                }
+            })?;
+        if is_supported { Ok(()) } else { self.put(Retry::Briefly, key, content) }
     }
 
     async fn read_back(&self, session: &Session, key: &str) -> AttemptResult<Digests> {

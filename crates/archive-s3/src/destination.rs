@@ -283,7 +283,7 @@ impl Destination for S3 {
     }
 
     fn set_owner(&self, owner: FileSystemId) -> Result<()> {
-        self.client.put(Retry::Briefly, OWNER, format!("{owner}\n").as_bytes())
+        self.client.put_if_missing(OWNER, format!("{owner}\n").as_bytes())
     }
 
     fn owner_location(&self) -> String {
@@ -348,6 +348,12 @@ impl Destination for S3 {
             ))),
             copy => Ok(copy),
         }
+    }
+
+    /// Needs only one listing, because a copy in the trash stays at its key.
+    fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
+        let keys = self.objects(fid)?.into_iter().filter_map(|object| Key::parse(&object.key));
+        Ok(keys.map(|key| key.generation).collect())
     }
 
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {

@@ -24,6 +24,7 @@ mod download;
 mod evidence;
 mod failure;
 pub mod keys;
+mod lifecycle;
 mod metadata;
 mod multipart;
 mod parts;

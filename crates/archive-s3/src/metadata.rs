@@ -4,7 +4,7 @@ use std::os::unix::ffi::OsStrExt;
 use std::str::FromStr;
 
 use base64::prelude::{BASE64_STANDARD, Engine};
-use coordinatool_archive::{Attributes, Checksum, CopyInfo, Metadata, Readiness, Version};
+use coordinatool_archive::{Attributes, Checksum, CopyInfo, DataVersion, Fid, Metadata, Readiness, Version};
 use object_store::{Attribute, Attributes as Headers};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
@@ -18,6 +18,7 @@ const SPARSE_SIZE: &str = "sparse-size";
 /// The field that marks the object of a file's first archive request. Older objects with the same FID belong
 /// to another file.
 const FIRST_ARCHIVE: &str = "first";
+const DATA_VERSION: &str = "data-version";
 /// S3 allows 2 KB of metadata. Two fields of this length leave 400 bytes for the others.
 const MAX_FIELD_BYTES: usize = 800;
 /// The header value of a field whose real value is in a side object. No encoded path or layout can equal this
@@ -34,6 +35,7 @@ pub(crate) struct Encoded {
 /// Returns the headers of a new object. A path or a layout that is too long for a header is returned in
 /// `side_objects`, which the caller must upload. The file's extended attributes are not included.
 pub(crate) fn encode(
+    fid: Fid,
     metadata: &Metadata,
     packing: &Packing,
     checksum: Checksum,
@@ -52,6 +54,7 @@ pub(crate) fn encode(
         ("atime", atime.to_string()),
         ("mtime", mtime.to_string()),
     ];
+    fields.extend(metadata.data_version_for(checksum).map(|version| (DATA_VERSION, version.encode(fid))));
     if packing.is_packed() {
         fields.push((SPARSE_SIZE, size.to_string()));
     }
@@ -111,6 +114,7 @@ pub(crate) fn decode(key: Key, location: String, size: u64, headers: &Headers) -
         location,
         attributes,
         version: Some(version),
+        data_version: field(headers, DATA_VERSION).and_then(|text| DataVersion::decode(key.fid, text)),
         // The next three fields help to detect the copies of other copytools. Those tools write only to
         // directories, so the fields do not apply to S3.
         mtime_was_reset: false,
@@ -137,6 +141,10 @@ pub(crate) fn form(length: u64, headers: &Headers) -> Form {
         (Some(recorded), Some(file_size)) if recorded == length => Form::Packed { file_size },
         (Some(_), _) => Form::Plain,
     }
+}
+
+pub(crate) fn uploaded_length(headers: &Headers) -> Option<u64> {
+    number(headers, "size")
 }
 
 pub(crate) fn is_first_archive(headers: &Headers) -> bool {

@@ -151,8 +151,8 @@ fn verify_source(client: &Client, source: Key, mut read: impl FnMut() -> Result<
 }
 
 fn describe(client: &Client, new: &NewCopy<'_>, source: &Source<'_>, checksum: Checksum) -> (Key, Encoded) {
-    let encoded =
-        metadata::encode(new.metadata, &source.packing, checksum, client.settings.storage_class.as_deref());
+    let storage_class = client.settings.storage_class.as_deref();
+    let encoded = metadata::encode(new.fid, new.metadata, &source.packing, checksum, storage_class);
     (Key::new(new.fid, new.generation, checksum), encoded)
 }
 

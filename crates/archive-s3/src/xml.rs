@@ -12,6 +12,10 @@ pub fn element(body: &[u8], name: &str) -> Option<String> {
     child_text(parse(body)?.root_element(), name).map(str::to_owned)
 }
 
+pub(crate) fn root_name(body: &[u8]) -> Option<String> {
+    Some(parse(body)?.root_element().tag_name().name().to_owned())
+}
+
 /// Returns the ids of the versions and delete markers of `key` in a response to ListObjectVersions, the
 /// newest first. Returns `None` for any other document.
 pub fn version_ids(body: &[u8], key: &str) -> Option<Vec<String>> {
@@ -37,6 +41,28 @@ fn parse(body: &[u8]) -> Option<Document<'_>> {
         return None;
     }
     // A server sends spaces while it completes an upload, also before the XML declaration.
+    Document::parse(text.trim_start()).ok()
+}
+
+/// Parses a document that may have any number of tags, but fewer than `MAX_TAGS` levels.
+pub(crate) fn parse_flat(body: &[u8]) -> Option<Document<'_>> {
+    let text = std::str::from_utf8(body).ok()?;
+
+    // This count errs only towards more levels. A comment could hide end tags from it, and an attribute could
+    // make a tag look empty.
+    let mut depth = 0usize;
+    for tag in text.split('<').skip(1) {
+        let inside = tag.split('>').next().unwrap_or(tag);
+        if inside.starts_with('/') {
+            depth = depth.saturating_sub(1);
+        } else if !inside.ends_with('/') || inside.contains('=') {
+            depth += 1;
+        }
+        let is_declaration = inside.starts_with("?xml") && inside.ends_with('?');
+        if depth >= MAX_TAGS || inside.starts_with('!') || (inside.starts_with('?') && !is_declaration) {
+            return None;
+        }
+    }
     Document::parse(text.trim_start()).ok()
 }
 

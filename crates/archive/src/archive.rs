@@ -6,11 +6,13 @@ use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
+use crate::confirm::Confirmed;
 use crate::error::overall_error;
 use crate::hand_over::check_not_handed_over;
 use crate::known_damage::KnownDamage;
 use crate::owner::{Ownership, RecordOwner};
 use crate::restore::RestoreSources;
+use crate::room::OldestEntries;
 use crate::selection::{self, judge_copies};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
@@ -18,16 +20,14 @@ use crate::{
     OldDestinations, Purpose, Result, Version,
 };
 
-const ROOM_POLL_INTERVAL: Duration = Duration::from_secs(5);
-
 pub struct Archive {
     destinations: Vec<Box<dyn Destination>>,
     /// The ownership of each destination, in the order of the destinations.
     ownership: [Ownership; 2],
     files: Arc<dyn FileSystem>,
-    /// When a destination is full, all running requests notice it. This lock lets only one of them empty the
-    /// trash.
-    making_room: Mutex<()>,
+    /// In the order of the destinations. When one is full, all running requests notice it, and the lock lets only
+    /// one of them make room.
+    pub(crate) oldest_in_trash: Mutex<[OldestEntries; 2]>,
     old_destinations: OldDestinations,
     pub(crate) known_damage: KnownDamage,
     clock: Box<dyn Fn() -> SystemTime + Send + Sync>,
@@ -59,7 +59,7 @@ impl Archive {
             destinations: [first].into_iter().chain(second).collect(),
             ownership: Default::default(),
             files,
-            making_room: Mutex::default(),
+            oldest_in_trash: Mutex::default(),
             old_destinations: OldDestinations::default(),
             known_damage: KnownDamage::default(),
             clock: Box::new(SystemTime::now),
@@ -142,7 +142,7 @@ impl Archive {
     /// right for a released file, whether or not Lustre learns of this archive.
     ///
     /// The destinations are written one after the other. If the second one fails, the first keeps its new
-    /// copy. A destination that is full first empties its whole trash, except for the copies that files need.
+    /// copy. A destination that is full first deletes the oldest copies in its trash.
     pub fn store(
         &self,
         fid: Fid,
@@ -188,49 +188,21 @@ impl Archive {
     /// Returns a generation that is higher than every earlier generation of the file, even if a clock was
     /// wrong.
     fn choose_generation(&self, fid: Fid, metadata: &Metadata) -> Result<Generation> {
-        // Without a reference, only the earlier copies can tell which generations the file has had.
-        let has_unknown_copies = metadata.was_archived && metadata.reference.is_none();
-        let previous = if has_unknown_copies { self.stat_all(fid) } else { Vec::new() };
-        check_reachable(&previous)?;
+        // The reference does not tell which generations the file has had. It may have been set back, and a
+        // failed request leaves a copy without a reference.
+        let mut of_copies = Vec::new();
+        if !metadata.is_first_archive() {
+            for destination in &self.destinations {
+                of_copies.extend(destination.generations(fid)?);
+            }
+        }
 
-        Ok(Generation::of_archive(Generation::newest(&previous, metadata), self.now()))
+        Ok(Generation::of_archive(Generation::newest(of_copies, metadata), self.now()))
     }
 
-    /// Stores a copy in one destination. If the destination is full, empties its trash and tries once more.
     pub(crate) fn store_in(&self, index: usize, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         self.require_owner(index, RecordOwner::IfCopiesMatch)?;
-        let destination = &self.destinations[index];
-        match destination.store(new, control) {
-            Err(full @ Error::Full(_)) if !self.make_room(index) => Err(full),
-            Err(Error::Full(_)) => destination.store(new, control),
-            result => result,
-        }
-    }
-
-    /// Returns whether a destination may have more free space than before.
-    fn make_room(&self, index: usize) -> bool {
-        let Some(_turn) = self.making_room.try_lock() else {
-            // Wait for the request that is emptying the trash. It can be stuck in a destination that hangs,
-            // so stop waiting if a probe fails.
-            while self.making_room.try_lock_for(ROOM_POLL_INTERVAL).is_none()
-                && self.destinations.iter().all(|destination| destination.probe(Adopt::Never).is_ok())
-            {
-            }
-            return true;
-        };
-
-        let (emptied, result) = self.empty_trash(index, Duration::ZERO);
-        let name = self.destinations[index].name();
-        if let Err(error) = result {
-            tracing::warn!("cannot empty the trash of the full archive {name}: {error}");
-        }
-        if emptied.deleted > 0 {
-            tracing::warn!(
-                "the archive {name} is full; deleted {} copies from its trash to make room",
-                emptied.deleted
-            );
-        }
-        emptied.deleted > 0
+        self.store_making_room(index, new, control)
     }
 
     /// Finds the copies to restore from. Fails if no copy can hold the file's current version, or if all such
@@ -238,7 +210,10 @@ impl Archive {
     pub fn find_restore_sources(&self, fid: Fid, expected: &Expected) -> Result<RestoreSources<'_>> {
         let search = || match self.origin_in_use(fid, expected)? {
             Some(origin) => self.find_sources_of_origin(&origin),
-            None => RestoreSources::new(self, self.find_all(fid, expected, Purpose::Read), expected),
+            None => {
+                let Confirmed { expected, copies } = self.find_confirmed(fid, expected, Purpose::Read);
+                RestoreSources::new(self, copies, &expected)
+            }
         };
         match search() {
             // Search again, because the first search misses a copy that leaves the trash at the same time.
@@ -257,7 +232,8 @@ impl Archive {
     /// findings describe the old destinations.
     pub fn verify(&self, fid: Fid, expected: &Expected, depth: Depth, control: &Control) -> Vec<Finding> {
         self.verify_origin(fid, expected, depth, control).unwrap_or_else(|| {
-            self.verify_copies(self.find_all(fid, expected, Purpose::Inspect), expected, depth, control)
+            let Confirmed { expected, copies } = self.find_confirmed(fid, expected, Purpose::Inspect);
+            self.verify_copies(copies, &expected, depth, control)
         })
     }
 
@@ -283,8 +259,8 @@ impl Archive {
         self.check_writable()?;
 
         let mut found = false;
-        for destination in &self.destinations {
-            found |= destination.remove(fid)?;
+        for index in self.indexes() {
+            found |= self.remove_making_room(index, fid)?;
         }
         Ok(found)
     }
@@ -309,14 +285,16 @@ impl Archive {
         Ok(())
     }
 
-    fn trash(&self, index: usize, trash_period: Duration) -> Trash<'_> {
+    pub(crate) fn trash(&self, index: usize, trash_period: Duration) -> Trash<'_> {
         let destination = &*self.destinations[index];
         Trash {
             destination,
             files: &*self.files,
             trash_period,
             clock: &*self.clock,
+            latest_entry: None,
             emptied: Emptied::default(),
+            deleted_bytes: 0,
         }
     }
 

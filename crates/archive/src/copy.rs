@@ -50,10 +50,15 @@ impl Generation {
 
     /// Returns the highest generation among a file's copies, its reference and its `Stamp` (the xattr that
     /// older movers set instead of a reference).
-    pub(crate) fn newest(copies: &[crate::Result<CopyInfo>], metadata: &Metadata) -> Option<Self> {
-        let versions = copies.iter().flatten().filter_map(|copy| copy.version).chain(metadata.reference);
+    pub(crate) fn newest(of_copies: impl IntoIterator<Item = Self>, metadata: &Metadata) -> Option<Self> {
+        let referenced = metadata.reference.map(|reference| reference.generation);
         let stamped = metadata.stamp.map(|stamp| stamp.generation);
-        versions.map(|version| version.generation).chain(stamped).max()
+        of_copies.into_iter().chain(referenced).chain(stamped).max()
+    }
+
+    /// Returns the start of the archive request, in seconds since 1970.
+    pub(crate) fn seconds(self) -> i64 {
+        (self.0 / 1_000_000_000) as i64
     }
 
     pub(crate) fn advance(self, steps: u64) -> Self {
@@ -103,6 +108,25 @@ impl Version {
     }
 }
 
+/// Lustre's data version of a file. Each write changes it, and so does each restore or migration.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct DataVersion(pub u64);
+
+impl DataVersion {
+    /// Returns the text that is stored with a copy of the file `fid`.
+    pub fn encode(self, fid: Fid) -> String {
+        format!("1 {} {:x}", fid.file_name(), self.0)
+    }
+
+    /// Returns `None` for an unknown format, and for the data version of another file than `fid`. A copy that
+    /// was rebound or imported has that of its first file.
+    pub fn decode(fid: Fid, text: &str) -> Option<Self> {
+        let ["1", owner, version] = text.split(' ').collect::<Vec<_>>()[..] else { return None };
+        let version = u64::from_str_radix(version, 16).ok()?;
+        if owner.parse() == Ok(fid) { Some(Self(version)) } else { None }
+    }
+}
+
 /// Times are whole seconds since 1970, as in Lustre.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Attributes {
@@ -136,6 +160,7 @@ pub struct Metadata {
     /// The content of the `.lov` file, stored unchanged.
     pub layout: Option<Vec<u8>>,
     pub xattrs: Vec<(OsString, Vec<u8>)>,
+    pub data_version: Option<DataVersion>,
     /// Lustre's flag `archived`. Like the following fields, it is not stored with the copy.
     pub was_archived: bool,
     pub stamp: Option<Stamp>,
@@ -147,6 +172,16 @@ impl Metadata {
     /// file.
     pub fn is_first_archive(&self) -> bool {
         !self.was_archived && self.stamp.is_none() && self.reference.is_none()
+    }
+
+    /// Returns the data version to store with a copy that has this checksum.
+    ///
+    /// A file that has only ever held zeros gets none, because it may be a placeholder. Lustre does not learn of
+    /// a rebind, so the data version would still identify the zeros afterwards.
+    pub fn data_version_for(&self, checksum: Checksum) -> Option<DataVersion> {
+        let had_data = self.reference.map_or(self.was_archived, |reference| !reference.is_only_zeros());
+        let has_data = checksum != RangeHasher::new(self.attributes.size).finish();
+        if had_data || has_data { self.data_version } else { None }
     }
 }
 
@@ -160,6 +195,8 @@ pub struct CopyInfo {
     pub attributes: Attributes,
     /// `None` if another tool wrote the copy, or if its record is lost.
     pub version: Option<Version>,
+    /// The data version that the file had when it was archived. Not every copy has it.
+    pub data_version: Option<DataVersion>,
     /// The copy's mtime was set to another whole second after `version` was recorded. `lhsmtool_posix` does
     /// that when it rewrites a copy in place.
     pub mtime_was_reset: bool,
@@ -184,6 +221,26 @@ pub struct Expected {
     pub reference: Option<Version>,
     /// Present if the file was recovered from the archive of another file system.
     pub origin: Option<Origin>,
+    /// `None` if the other fields come from a catalog or an index. The reference is then not checked.
+    pub inode: Option<InodeState>,
+}
+
+/// The properties of a Lustre file that no tool can set back.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct InodeState {
+    /// In seconds since 1970. Each change of an xattr advances it.
+    pub ctime: i64,
+    /// The data version that the file had at its last archive or restore. It can be outdated in the client's
+    /// cache, unless the file is released.
+    pub archived_version: Option<DataVersion>,
+    pub is_released: bool,
+}
+
+impl InodeState {
+    /// Returns the data version that the file had at its release, or `None` if it is not released.
+    pub fn released_version(self) -> Option<DataVersion> {
+        if self.is_released { self.archived_version } else { None }
+    }
 }
 
 impl Expected {

@@ -7,7 +7,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use crate::{
-    CatalogFiles, Checksum, Control, CopyInfo, Fid, FileSystemId, Generation, Metadata, Result, Version,
+    CatalogFiles, Checksum, Control, CopyInfo, Error, Fid, FileSystemId, Generation, Metadata, Result,
+    Version,
 };
 
 /// When to create the marker in a destination that has none.
@@ -47,6 +48,14 @@ pub struct Trashed {
     pub since: SystemTime,
 }
 
+/// The free space of a destination. A quota can allow less.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub struct Space {
+    pub bytes: u64,
+    /// `None` if there is no fixed number of inodes.
+    pub inodes: Option<u64>,
+}
+
 /// An unreachable destination fails every call with [`crate::Error::Unavailable`]. It never appears empty.
 ///
 /// Only [`Self::delete`] destroys a copy. All other calls are harmless, however late they take effect.
@@ -61,6 +70,16 @@ pub trait Destination: Send + Sync {
     /// have time limits need not do anything.
     fn test_write(&self) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns `None` if the destination does not tell.
+    fn space(&self) -> Result<Option<Space>> {
+        Ok(None)
+    }
+
+    /// Returns the user that owns all copies, if the storage keeps root from giving them their files' owners.
+    fn squashed_uid(&self) -> Result<Option<u32>> {
+        Ok(None)
     }
 
     /// Returns the file system whose copies the destination holds, if that is recorded.
@@ -96,6 +115,16 @@ pub trait Destination: Send + Sync {
     /// Like [`Self::stat`], but may return the copy that `reference` names without looking for others.
     fn find(&self, fid: Fid, _reference: Option<Version>, _purpose: Purpose) -> Result<Option<CopyInfo>> {
         self.stat(fid)
+    }
+
+    /// Returns the generations of a file's copies, including those in the trash.
+    fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
+        let current = match self.stat(fid) {
+            Err(Error::Damaged(_)) => None,
+            result => result?,
+        };
+        let copies = current.into_iter().chain(self.trashed(fid)?.into_iter().map(|entry| entry.copy));
+        Ok(copies.filter_map(|copy| copy.version).map(|record| record.generation).collect())
     }
 
     /// Returns the copies outside the trash that are not current, such as the displaced ones.
@@ -143,7 +172,7 @@ pub trait Destination: Send + Sync {
     /// Takes a copy out of the trash. It never replaces another copy.
     fn reinstate(&self, trashed: &Trashed) -> Result<()>;
 
-    /// Deletes a copy from the trash for good.
+    /// Deletes a copy for good. It is in the trash, unless its file is deleted and the trash has no room.
     fn delete(&self, trashed: &Trashed) -> Result<()>;
 
     /// Deletes the leftovers of crashes that are older than `min_age`, and returns their number.

@@ -36,6 +36,18 @@ impl FromStr for FileSystemId {
     }
 }
 
+/// What a file system stores about its id.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum StoredId {
+    Known(FileSystemId),
+    /// The file system is new, or a tool has deleted its id.
+    Missing,
+    /// A tool has copied the id from another file system, or the MDT was restored from a backup of its files.
+    Copied,
+    /// The caller is not permitted to read the id.
+    Hidden,
+}
+
 /// What Lustre's flags say about a file's copy.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum CopyState {
@@ -62,9 +74,11 @@ pub struct Residence {
 }
 
 pub trait FileSystem: Send + Sync {
-    /// Returns the id, after creating it if necessary. `None` means that the caller is not permitted to read
-    /// it.
-    fn ensure_id(&self) -> Result<Option<FileSystemId>>;
+    fn id(&self) -> Result<StoredId>;
+
+    /// Stores `id`, or a random one for `None`, unless the file system has an id by now. Returns what is stored
+    /// afterwards.
+    fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId>;
 
     /// Returns `None` if the file has been deleted. An implementation must read the file's HSM flags before
     /// its reference xattr.

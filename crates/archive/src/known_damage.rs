@@ -62,6 +62,7 @@ mod tests {
             location: "the same in both destinations".to_owned(),
             attributes: Attributes::default(),
             version: None,
+            data_version: None,
             mtime_was_reset: false,
             has_mover_mtime_mark: true,
             copied_reference: None,

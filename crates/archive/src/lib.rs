@@ -11,6 +11,7 @@ mod archive;
 mod catalog_files;
 mod checksum;
 mod cold;
+mod confirm;
 mod control;
 mod copy;
 mod destination;
@@ -27,6 +28,7 @@ mod rebind;
 mod recovered;
 pub mod reference;
 mod restore;
+mod room;
 mod selection;
 mod sys;
 #[cfg(test)]
@@ -40,11 +42,12 @@ pub use checksum::{Checksum, InvalidChecksum, RangeHasher};
 pub use cold::{ColdCopy, ColdStorage, Readiness};
 pub use control::{Control, Limits, Reservation};
 pub use copy::{
-    Attributes, CopyInfo, Expected, Generation, InvalidGeneration, InvalidStamp, Metadata, Stamp, Version,
+    Attributes, CopyInfo, DataVersion, Expected, Generation, InodeState, InvalidGeneration, InvalidStamp,
+    Metadata, Stamp, Version,
 };
-pub use destination::{Adopt, Destination, NewCopy, Purpose, Trashed};
+pub use destination::{Adopt, Destination, NewCopy, Purpose, Space, Trashed};
 pub use error::{Error, Result};
-pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence};
+pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence, StoredId};
 pub use hand_over::check_not_handed_over;
 pub use lustreapi_sys::Fid;
 pub use old_destinations::OldDestinations;

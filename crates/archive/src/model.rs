@@ -5,11 +5,13 @@ use std::sync::Arc;
 
 use parking_lot::Mutex;
 
-use crate::{CopyState, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Version};
+use crate::{
+    CopyState, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, StoredId, Version,
+};
 
 #[derive(Debug)]
 pub struct ModelFileSystem {
-    id: FileSystemId,
+    id: Mutex<StoredId>,
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
     residences: Mutex<BTreeMap<Fid, Residence>>,
@@ -19,11 +21,15 @@ impl ModelFileSystem {
     /// Returns a file system without files.
     pub fn new(id: FileSystemId) -> Arc<Self> {
         Arc::new(Self {
-            id,
+            id: Mutex::new(StoredId::Known(id)),
             files: Mutex::default(),
             requests: Mutex::default(),
             residences: Mutex::default(),
         })
+    }
+
+    pub fn lose_id(&self) {
+        *self.id.lock() = StoredId::Missing;
     }
 
     /// Creates a file, or changes its state.
@@ -48,8 +54,16 @@ impl ModelFileSystem {
 }
 
 impl FileSystem for ModelFileSystem {
-    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
-        Ok(Some(self.id))
+    fn id(&self) -> Result<StoredId> {
+        Ok(*self.id.lock())
+    }
+
+    fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId> {
+        let mut stored = self.id.lock();
+        if *stored == StoredId::Missing {
+            *stored = StoredId::Known(id.unwrap_or(FileSystemId(u128::MAX)));
+        }
+        Ok(*stored)
     }
 
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {

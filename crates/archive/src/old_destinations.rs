@@ -13,7 +13,8 @@ use crate::archive::check_reachable;
 use crate::selection::{Candidate, conflict, judge_copies};
 use crate::{
     Adopt, Archive, CatalogFiles, Checksum, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem,
-    FileSystemId, LivingFile, NewCopy, Origin, Purpose, Residence, Result, Trashed, Version,
+    FileSystemId, Generation, LivingFile, NewCopy, Origin, Purpose, Residence, Result, Space, StoredId,
+    Trashed, Version,
 };
 
 /// The old destinations of one archive id. They can belong to several file systems.
@@ -45,7 +46,8 @@ impl OldDestinations {
         for first in 0..destinations.len() {
             for last in first..destinations.len() {
                 let second = if last == first { None } else { Some(boxed(last)) };
-                let archive = Archive::new(boxed(first), second, Arc::new(LostFileSystem));
+                let archive =
+                    Archive::new(boxed(first), second, Arc::new(LostFileSystem(destinations[first].clone())));
                 archives.insert((first, last), archive.without_owner_checks());
             }
         }
@@ -196,6 +198,14 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
+    fn space(&self) -> Result<Option<Space>> {
+        self.inner.space()
+    }
+
+    fn squashed_uid(&self) -> Result<Option<u32>> {
+        self.inner.squashed_uid()
+    }
+
     fn owner(&self) -> Result<Option<FileSystemId>> {
         if let Some(owner) = self.owner.get() {
             return Ok(*owner);
@@ -239,6 +249,10 @@ impl Destination for ReadOnly {
 
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
         self.inner.find(fid, reference, purpose)
+    }
+
+    fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
+        self.inner.generations(fid)
     }
 
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
@@ -300,8 +314,8 @@ impl Destination for ReadOnly {
     }
 }
 
-/// The file system of an old destination. Its files must not appear deleted, so every query fails.
-struct LostFileSystem;
+/// The file system of this old destination. Its files must not appear deleted, so every query about them fails.
+struct LostFileSystem(ReadOnly);
 
 fn lost<T>() -> Result<T> {
     Err(Error::other(
@@ -311,7 +325,11 @@ fn lost<T>() -> Result<T> {
 }
 
 impl FileSystem for LostFileSystem {
-    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
+    fn id(&self) -> Result<StoredId> {
+        Ok(self.0.owner()?.map_or(StoredId::Missing, StoredId::Known))
+    }
+
+    fn store_id(&self, _id: Option<FileSystemId>) -> Result<StoredId> {
         lost()
     }
 

@@ -4,12 +4,15 @@
 
 use std::sync::atomic::{AtomicBool, Ordering};
 
-use crate::CopyInfo;
-use crate::hand_over::handed_over;
-use crate::{Adopt, CopyState, Destination, Error, FileSystem, FileSystemId, LivingFile, Result};
+use parking_lot::Mutex;
 
-/// How many copies are compared with their files before a destination counts as foreign. Most copies of an
-/// old archive can belong to deleted files.
+use crate::hand_over::handed_over;
+use crate::{
+    Adopt, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile,
+    Result, StoredId,
+};
+
+/// How many copies one search compares with their files.
 const MAX_SAMPLED_COPIES: usize = 10_000;
 const SAMPLE_PAGE_SIZE: usize = 100;
 
@@ -31,6 +34,8 @@ pub(crate) struct Ownership {
     /// Whether the last verification found the mark of a hand-over. A mover repeats the verification with
     /// each probe.
     is_handed_over: AtomicBool,
+    /// Where the last search for a copy of an existing file has stopped.
+    last_searched: Mutex<Option<Fid>>,
 }
 
 impl Ownership {
@@ -72,23 +77,167 @@ impl Ownership {
             return Err(handed_over(destination));
         }
 
-        let result = match (owner, files.ensure_id()?) {
-            (Some(owner), Some(id)) => check_same_owner(destination, owner, id),
-            (None, _) | (_, None) if when == RecordOwner::Never => return Ok(()),
-            (None, Some(id)) => record_owner(destination, files, id, when),
-            (Some(_), None) => Err(Error::Unavailable(format!(
+        let result = match (owner, files.id()?) {
+            (Some(owner), StoredId::Known(id)) => check_same_owner(destination, owner, id),
+            (Some(owner), StoredId::Missing | StoredId::Copied) => {
+                self.take_id_from(destination, files, owner)
+            }
+            (None, _) | (_, StoredId::Hidden) if when == RecordOwner::Never => return Ok(()),
+            (Some(_), StoredId::Hidden) => Err(Error::Unavailable(format!(
                 "cannot check that the archive {} belongs to this file system, because this user may not \
                  read the file system's id; run as root",
                 destination.name()
             ))),
             // The caller has no permission to read the file system's id. So the caller is not root, and
             // cannot record an owner.
-            (None, None) => Ok(()),
+            (None, StoredId::Hidden) => Ok(()),
+            (None, _) => self.record_owner(destination, files, when),
         };
 
         self.is_verified.store(result.is_ok(), Ordering::Relaxed);
         result
     }
+
+    /// Gives a file system without an id that of the destination, if a copy proves that the file system has had
+    /// this id. A copy of the tree in another file system has no such proof, because no tool can copy the flag
+    /// `archived`.
+    fn take_id_from(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        owner: FileSystemId,
+    ) -> Result<()> {
+        if self.search_copies(destination, files, Match::Reference)? != Sample::HasMatch {
+            return Err(Error::Unavailable(format!(
+                "the archive {} belongs to another file system (id {owner}), and FIDs would collide; use \
+                 another archive. {}. If this file system wrote the copies and a tool has deleted its id, \
+                 see \"One archive serves one file system\" in docs/hsm/mover.md",
+                destination.name(),
+                advice_for_foreign_archive(destination)
+            )));
+        }
+
+        tracing::warn!(
+            "the file system had lost its id; restoring it from the archive {}",
+            destination.name()
+        );
+        match files.store_id(Some(owner))? {
+            StoredId::Known(id) => check_same_owner(destination, owner, id),
+            // Lustre is mounted read-only. The proof holds even so.
+            StoredId::Missing | StoredId::Copied | StoredId::Hidden => Ok(()),
+        }
+    }
+
+    /// Records the file system as the owner of a destination that has none.
+    ///
+    /// `RecordOwner::Always` is an administrator's command: any copies are accepted, and a failure to write the
+    /// owner is an error. Otherwise this fails if the copies seem to come from another file system, and ignores
+    /// a failure to write. A destination that is handed over stays without an owner.
+    fn record_owner(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        when: RecordOwner,
+    ) -> Result<()> {
+        // The copies of deleted files look the same as those of another file system.
+        if when != RecordOwner::Always
+            && self.search_copies(destination, files, Match::Plausible)? == Sample::NoMatch
+        {
+            return Err(Error::Unavailable(format!(
+                "the copies in the archive {} belong to no file of this file system. If this file system wrote \
+                 them, repeat the mover's command line with `--adopt`. If a lost file system wrote them, \
+                 configure the archive as an `old_destination`; see `ctool recover --help`. Otherwise, use \
+                 another archive",
+                destination.name()
+            )));
+        }
+
+        // Do not give an owner to a destination that was handed over without one. The recovered files of the
+        // successor have origin xattrs that name a destination without an owner.
+        if destination.is_handed_over()? {
+            return Ok(());
+        }
+
+        // Another destination may yet prove that an id which seems copied is the right one. So only an
+        // administrator replaces such an id.
+        if when != RecordOwner::Always && files.id()? == StoredId::Copied {
+            return Ok(());
+        }
+
+        let StoredId::Known(id) = files.store_id(None)? else { return Ok(()) };
+        match destination.set_owner(id) {
+            // Another file system can have recorded its id at the same time, and the first one wins.
+            Ok(()) => match destination.owner()? {
+                Some(recorded_owner) => check_same_owner(destination, recorded_owner, id),
+                None => Ok(()),
+            },
+            Err(error) if when == RecordOwner::Always => Err(error),
+            // Ignore the failure, because a full or read-only archive can still serve restores.
+            Err(error) => {
+                tracing::debug!("{error}");
+                Ok(())
+            }
+        }
+    }
+
+    /// Looks for a copy that belongs to a file of this file system, among up to `MAX_SAMPLED_COPIES`.
+    ///
+    /// Most copies of an old archive can belong to deleted files. Each search therefore continues where the last
+    /// one has stopped, and a mover searches with each probe. Among so many copies one may be plausible by
+    /// chance, so only the first search accepts that.
+    fn search_copies(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+        least: Match,
+    ) -> Result<Sample> {
+        let mut last_listed = *self.last_searched.lock();
+        let needed = if last_listed.is_none() { least } else { least.max(Match::SizeAndTime) };
+
+        for _ in 0..MAX_SAMPLED_COPIES / SAMPLE_PAGE_SIZE {
+            let fids = destination.list(last_listed, SAMPLE_PAGE_SIZE)?;
+            let Some(last) = fids.last() else {
+                *self.last_searched.lock() = None;
+                return Ok(if last_listed.is_some() { Sample::NoMatch } else { Sample::Empty });
+            };
+            last_listed = Some(*last);
+
+            for fid in fids {
+                // Skip the copies of deleted files, and damaged copies. They cannot show who owns the
+                // destination.
+                let Some(file) = files.inspect(fid)? else { continue };
+                let copy = match destination.stat(fid) {
+                    Ok(Some(copy)) => copy,
+                    Ok(None) | Err(Error::Damaged(_)) => continue,
+                    Err(error) => return Err(error),
+                };
+
+                if compare(&copy, &file) >= Some(needed) {
+                    return Ok(Sample::HasMatch);
+                }
+            }
+        }
+
+        *self.last_searched.lock() = last_listed;
+        Ok(Sample::NoMatch)
+    }
+}
+
+/// How well a copy matches the file with its FID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+enum Match {
+    Plausible,
+    /// The copy has the file's size, and is not older than the file.
+    SizeAndTime,
+    /// The file's reference names this very copy.
+    Reference,
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum Sample {
+    Empty,
+    HasMatch,
+    NoMatch,
 }
 
 fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: FileSystemId) -> Result<()> {
@@ -97,84 +246,33 @@ fn check_same_owner(destination: &dyn Destination, owner: FileSystemId, id: File
     }
     Err(Error::Unavailable(format!(
         "the archive {} belongs to another file system (id {owner}, not {id}), and FIDs would collide; use \
-         another archive. To get that file system's files back, see `ctool recover --help`. To abandon \
-         those files and reuse the archive, delete {} and run `coordinatool-mover --adopt`",
+         another archive. {}",
         destination.name(),
-        destination.owner_location()
+        advice_for_foreign_archive(destination)
     )))
 }
 
-/// Records `id` as the owner of a destination that has none.
-///
-/// `RecordOwner::Always` is an administrator's command: any copies are accepted, and a failure to write the
-/// owner is an error. Otherwise this fails if the copies seem to come from another file system, and ignores a
-/// failure to write. A destination that is handed over stays without an owner.
-fn record_owner(
-    destination: &dyn Destination,
-    files: &dyn FileSystem,
-    id: FileSystemId,
-    when: RecordOwner,
-) -> Result<()> {
-    if when != RecordOwner::Always && has_copies_but_none_matches(destination, files)? {
-        return Err(Error::Unavailable(format!(
-            "the copies in the archive {} belong to no file of this file system. If this file system wrote \
-             them, repeat the mover's command line with `--adopt`. If a lost file system wrote them, \
-             configure the archive as an `old_destination`; see `ctool recover --help`. Otherwise, use \
-             another archive",
-            destination.name()
-        )));
-    }
-
-    // Do not give an owner to a destination that was handed over without one. The recovered files of the
-    // successor have origin xattrs that name a destination without an owner.
-    if destination.is_handed_over()? {
-        return Ok(());
-    }
-
-    match destination.set_owner(id) {
-        // Another file system can have recorded its id at the same time, and the first one wins.
-        Ok(()) => match destination.owner()? {
-            Some(recorded_owner) => check_same_owner(destination, recorded_owner, id),
-            None => Ok(()),
-        },
-        Err(error) if when == RecordOwner::Always => Err(error),
-        // Ignore the failure, because a full or read-only archive can still serve restores.
-        Err(error) => {
-            tracing::debug!("{error}");
-            Ok(())
-        }
-    }
+fn advice_for_foreign_archive(destination: &dyn Destination) -> String {
+    format!(
+        "To get that file system's files back, see `ctool recover --help`. To abandon those files and reuse the \
+         archive, delete {} and run `coordinatool-mover --adopt`",
+        destination.owner_location()
+    )
 }
 
-/// Returns whether the destination has copies, and none of them matches an existing file of this file system.
-///
-/// Only the first `MAX_SAMPLED_COPIES` are examined. The result is also true if all of these belong to
-/// deleted files: they look the same as the copies of another file system, so an administrator must decide.
-fn has_copies_but_none_matches(destination: &dyn Destination, files: &dyn FileSystem) -> Result<bool> {
-    let mut last_listed = None;
-    for _ in 0..MAX_SAMPLED_COPIES / SAMPLE_PAGE_SIZE {
-        let fids = destination.list(last_listed, SAMPLE_PAGE_SIZE)?;
-        let Some(last) = fids.last() else { break };
-        last_listed = Some(*last);
-
-        for fid in fids {
-            // Skip the copies of deleted files, and damaged copies. They cannot show who owns the
-            // destination.
-            let Some(file) = files.inspect(fid)? else { continue };
-            let copy = match destination.stat(fid) {
-                Ok(Some(copy)) => copy,
-                Ok(None) | Err(Error::Damaged(_)) => continue,
-                Err(error) => return Err(error),
-            };
-
-            if belongs_to(&copy, &file) {
-                return Ok(false);
-            }
-        }
+fn compare(copy: &CopyInfo, file: &LivingFile) -> Option<Match> {
+    let Expected { reference, mtime, .. } = file.expected;
+    if !belongs_to(copy, file) {
+        None
+    } else if reference.is_some() && reference == copy.version {
+        Some(Match::Reference)
+    } else if file.copy_state == CopyState::Current
+        && mtime.is_some_and(|mtime| mtime <= copy.attributes.mtime)
+    {
+        Some(Match::SizeAndTime)
+    } else {
+        Some(Match::Plausible)
     }
-
-    let has_copies = last_listed.is_some();
-    Ok(has_copies)
 }
 
 /// Returns whether `copy` is from `file`, and not from a file of another file system with the same FID.

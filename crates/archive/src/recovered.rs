@@ -6,11 +6,43 @@ use crate::old_destinations::{OldArchive, not_configured};
 use crate::owner::RecordOwner;
 use crate::restore::RestoreSources;
 use crate::{
-    Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result, Version,
+    Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result, StoredId,
+    Version,
 };
 
 /// The destination name in a [`Finding`] for a recovered file whose old destination was not found.
 const UNKNOWN_DESTINATION: &str = "old_destination";
+
+/// Whether a copy under the FID of a recovered file is a later version of that file.
+enum LaterCopy {
+    Own,
+    Unclear,
+    Foreign,
+}
+
+/// Judges a copy of our mover that has other content than the origin, for a file whose xattrs name the origin.
+fn judge_later_copy(copy: &CopyInfo, record: Version, origin: &Origin, expected: &Expected) -> LaterCopy {
+    let Some(inode) = expected.inode else { return LaterCopy::Foreign };
+
+    // A recovered file has the data version 0 until its first restore, and cannot have changed before that.
+    let was_never_restored = inode.released_version().is_some_and(|version| version.0 == 0);
+    if was_never_restored || expected.size.is_some_and(|size| size != record.size) {
+        return LaterCopy::Foreign;
+    }
+
+    let has_data_version = copy.data_version.is_some() && copy.data_version == inode.released_version();
+    let has_later_mtime = expected.mtime == Some(record.mtime) && record.mtime != origin.mtime;
+    if has_data_version || has_later_mtime {
+        return LaterCopy::Own;
+    }
+
+    // A restore from the origin has stored the reference, and nothing ties the copy to this file.
+    if expected.reference.is_some() && copy.data_version.is_none() {
+        LaterCopy::Foreign
+    } else {
+        LaterCopy::Unclear
+    }
+}
 
 impl Archive {
     /// Returns the origin of a file if a restore must use it.
@@ -43,15 +75,19 @@ impl Archive {
         for copy in self.copies_in(index, fid)? {
             let Some(copy) = copy else { return Ok(!is_unchanged) };
 
-            // Our mover wrote this copy. It belongs to the recovered file only if it has the origin's
-            // content: if our mover had archived other content for this file, the file would have a reference
-            // to that content.
+            // Our mover wrote this copy. If it had archived other content than the origin's for this file, the
+            // file would have a reference to that content, unless a tool has reset the xattrs.
             if let Some(record) = copy.version
                 && !copy.mtime_was_reset
             {
                 let content = |version: Version| (version.size, version.checksum);
                 if origin.version().map(content) == Some(content(record)) {
                     return Ok(true);
+                }
+                match judge_later_copy(&copy, record, origin, expected) {
+                    LaterCopy::Own => return Ok(true),
+                    LaterCopy::Unclear => unclear = Some(copy.location),
+                    LaterCopy::Foreign => {}
                 }
                 continue;
             }
@@ -120,7 +156,8 @@ impl Archive {
     }
 
     pub(crate) fn is_own(&self, origin: &Origin) -> Result<bool> {
-        Ok(origin.file_system.is_some() && origin.file_system == self.files().ensure_id()?)
+        let Some(owner) = origin.file_system else { return Ok(false) };
+        Ok(self.files().id()? == StoredId::Known(owner))
     }
 
     pub(crate) fn find_sources_of_origin(&self, origin: &Origin) -> Result<RestoreSources<'_>> {

@@ -61,6 +61,13 @@ pub enum Replacement {
     Overtaken,
     /// The file is immutable or append-only, or the caller is not root.
     NotPermitted,
+    /// The file has too many other xattrs. It has no reference now.
+    NoRoom,
+}
+
+/// ldiskfs keeps the small xattrs of a file in its inode and one block, and reports ENOSPC beyond that.
+fn lacks_room(error: &io::Error) -> bool {
+    matches!(Errno::from_io_error(error), Some(Errno::NOSPC | Errno::TOOBIG))
 }
 
 impl References {
@@ -106,8 +113,20 @@ impl References {
     /// holds this version.
     pub fn replace(&self, file: &(impl Xattrs + ?Sized), fid: Fid, version: Version) -> Result<Replacement> {
         let number = self.numbers.last().map_or(1, |last| last.saturating_add(1));
-        match file.create(&xattr_name(number), encode(fid, version).as_bytes()) {
+        let create = || file.create(&xattr_name(number), encode(fid, version).as_bytes());
+
+        // The old references may leave no room for the new one. No reference is better than a wrong one.
+        let mut created = create();
+        if created.as_ref().is_err_and(lacks_room) && !self.numbers.is_empty() {
+            self.remove(file)?;
+            created = create();
+        }
+        match created {
             Ok(()) => {}
+            Err(error) if lacks_room(&error) => {
+                tracing::warn!("{fid} has no room for its reference xattr: {error}");
+                return Ok(Replacement::NoRoom);
+            }
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists => return Ok(Replacement::Overtaken),
             Err(error) if error.kind() == io::ErrorKind::PermissionDenied => {
                 return Ok(Replacement::NotPermitted);

@@ -155,9 +155,10 @@ impl<'a> RestoreSources<'a> {
 
         for (destination, chosen) in self.archive.destinations().iter().zip(&self.copies) {
             let Ok(chosen) = chosen else { continue };
-            for fallback in
-                selection::fallbacks_in_trash(&self.copies, &destination.trashed(chosen.fid)?, &self.expected)
-            {
+            let mut trashed = destination.trashed(chosen.fid)?;
+            trashed.retain(|entry| entry.copy.location != chosen.location);
+
+            for fallback in selection::fallbacks_in_trash(&self.copies, &trashed, &self.expected) {
                 match fallback.read(&**destination, Some(target), control) {
                     Ok(checksum) => {
                         resize(target, fallback.copy.attributes.size)?;
@@ -253,6 +254,16 @@ impl Restored<'_> {
     /// A file that only other tools have archived gets no reference. The reference would become outdated when
     /// such a tool archives the file again.
     pub fn new_reference(&self, metadata: &Metadata) -> Option<Version> {
+        // Another mover has restored the file already, so the size and the data version have not identified the copy.
+        if self
+            .sources
+            .expected
+            .inode
+            .is_some_and(|inode| inode.archived_version.is_some() && !inode.is_released)
+        {
+            return None;
+        }
+
         match (self.verified, metadata.reference) {
             (None, None) => None,
             (verified, reference) if verified == reference => None,
@@ -273,7 +284,8 @@ impl Restored<'_> {
     /// Returns the generation after the newest known one. The clock is used only if none is known, because a
     /// delayed repair must not outrank a later archive request.
     fn next_generation(&self, metadata: &Metadata) -> Generation {
-        match Generation::newest(&self.sources.copies, metadata) {
+        let records = self.sources.copies.iter().flatten().filter_map(|copy| copy.version);
+        match Generation::newest(records.map(|record| record.generation), metadata) {
             Some(newest) => newest.advance(1),
             None => Generation::at(self.sources.archive.now()),
         }
@@ -318,6 +330,7 @@ impl Restored<'_> {
         // would use it without verifying it.
         let mut metadata = metadata.clone();
         metadata.attributes.mtime = version.mtime;
+        metadata.data_version = self.copy.data_version;
 
         let new = NewCopy {
             fid: self.copy.fid,

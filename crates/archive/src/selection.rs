@@ -139,16 +139,24 @@ pub(crate) fn fallbacks_in_trash(
     let in_trash = trashed.iter().map(|one| &one.copy);
 
     // What seems to be damage can be another tool's later version.
+    let may_be_later = |copy: &CopyInfo| {
+        may_be_later_version(copy, reference) && !is_older_than_unchanged_file(copy, reference, expected)
+    };
     let mut all_copies = chosen.iter().flatten().chain(in_trash.clone());
-    if all_copies.any(|copy| copy.mtime_was_reset || may_be_later_version(copy, reference)) {
+    if all_copies.any(|copy| copy.mtime_was_reset || may_be_later(copy)) {
         return Vec::new();
     }
 
-    let is_chosen = |copy: &CopyInfo| chosen.iter().flatten().any(|other| other.location == copy.location);
     in_trash
-        .filter(|copy| may_hold(copy, reference) && !is_chosen(copy))
+        .filter(|copy| may_hold(copy, reference))
         .map(|copy| Candidate { copy: copy.clone(), version: Some(reference), other_copy_checksum: None })
         .collect()
+}
+
+/// Returns whether the file still has the mtime of its reference, and `copy` has an earlier one. A delayed pass
+/// over the trash can put such a copy back in place of the referenced one.
+fn is_older_than_unchanged_file(copy: &CopyInfo, reference: Version, expected: &Expected) -> bool {
+    expected.mtime == Some(reference.mtime) && mtime(copy) < reference.mtime
 }
 
 /// Returns whether `copy` may have the content of `version`, judged by its length and its checksum record.
@@ -173,8 +181,8 @@ fn may_be_later_version(copy: &CopyInfo, reference: Version) -> bool {
 
 /// Returns whether a tool that stores no references may have written `copy` after `reference` was stored.
 ///
-/// A copy from a mover that stores references never shows that the reference is outdated. If such a copy is
-/// newer than the reference, its request has failed, or the MDT has lost the result of the request.
+/// A later copy from a mover that stores references does not count. The module `confirm` has already compared
+/// the reference with such copies.
 fn may_be_from_later_tool(copy: &CopyInfo, reference: Version) -> bool {
     match copy.version {
         Some(own) => own.generation > reference.generation && !own.generation.is_from_mover_with_references(),
@@ -194,7 +202,7 @@ fn forget_record_if_rewritten(copy: &mut CopyInfo, expected: &Expected) {
 }
 
 /// Returns whether there is evidence that `copy` was archived after the file's reference was written.
-fn is_newer_than_reference(copy: &CopyInfo, expected: &Expected) -> bool {
+pub(crate) fn is_newer_than_reference(copy: &CopyInfo, expected: &Expected) -> bool {
     let Some(reference) = expected.reference else { return false };
 
     // Other copytools copy all extended attributes of the file (`ct_copy_xattr` in lhsmtool_posix.c). So a
@@ -312,6 +320,8 @@ impl Rules<'_> {
             (None, Some(theirs)) if self.reference.is_none() && self.is_known_to_be_old(theirs) => {
                 Ok(Usable::Yes)
             }
+            // Both records fit the reference. If they differ, one is damaged, and only a read shows which.
+            (Some(_), Some(_)) if self.reference.is_some() => Ok(Usable::Yes),
             (Some(ours), Some(theirs)) => {
                 let is_superseded = ours.generation < theirs.generation && ours.checksum != theirs.checksum;
                 if is_superseded { Err(outdated(copy)) } else { Ok(Usable::Yes) }

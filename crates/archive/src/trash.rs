@@ -1,17 +1,22 @@
-//! Empties the trash of a destination. This is the only place that destroys a copy.
+//! Empties the trash of a destination. This is the only place that destroys a copy of an existing file.
 //!
 //! The deletion of a copy can be delayed for any time, so the decision to delete must never become wrong.
 //! This holds because each archive request writes a new copy. If a file has no HSM request and does not need
 //! a copy in the trash now, it will never need that copy.
 
+use std::path::Path;
 use std::time::{Duration, SystemTime};
 
+use crate::confirm::{self, Verdict};
 use crate::hand_over::check_not_handed_over;
 use crate::selection::{self, TrashCandidates, judge_copies};
 use crate::{
-    Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose, Result,
-    Trashed, Version,
+    Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose,
+    Readiness, Result, Trashed, Version,
 };
+
+/// If this many files in a row are unavailable, the cause is the destination and not one of its files.
+const FAILURES_OF_AN_OUTAGE: usize = 10;
 
 /// What happened to the copies that have been in the trash for `trash_period`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -76,7 +81,31 @@ pub(crate) struct Trash<'a> {
     pub files: &'a dyn FileSystem,
     pub trash_period: Duration,
     pub clock: &'a dyn Fn() -> SystemTime,
+    /// Copies that entered the trash after this time stay, whatever `trash_period` is.
+    pub latest_entry: Option<SystemTime>,
     pub emptied: Emptied,
+    pub deleted_bytes: u64,
+}
+
+/// Calls `visit` for each FID that has copies in the trash. Continues after an error that affects only one file,
+/// such as a locked object or a bad sector, and returns the first such error.
+pub(crate) fn visit_each_file(
+    destination: &dyn Destination,
+    mut visit: impl FnMut(Fid) -> Result<()>,
+) -> Result<Option<Error>> {
+    let mut first_error = None;
+    let mut failures_in_a_row = 0;
+    destination.visit_trash(&mut |fid| {
+        let result = visit(fid);
+        let may_be_outage = matches!(result, Err(Error::Unavailable(_)));
+        failures_in_a_row = if may_be_outage { failures_in_a_row + 1 } else { 0 };
+        if failures_in_a_row == FAILURES_OF_AN_OUTAGE {
+            return result;
+        }
+        first_error = first_error.take().or(result.err());
+        Ok(())
+    })?;
+    Ok(first_error)
 }
 
 /// The copy of a file that a restore would use.
@@ -91,20 +120,11 @@ struct NeededCopy {
 }
 
 impl Trash<'_> {
-    /// Deletes the expired copies that no file needs. Continues after an error that affects only one file,
-    /// such as a locked object, and returns the first such error at the end.
+    /// Deletes the expired copies that no file needs. Returns the first error at the end.
     pub(crate) fn empty(&mut self) -> Result<()> {
         check_not_handed_over(self.destination)?;
 
-        let mut first_error = None;
-        self.destination.visit_trash(&mut |fid| match self.empty_file(fid) {
-            Err(error @ Error::Unavailable(_)) => Err(error),
-            Err(error) => {
-                first_error.get_or_insert(error);
-                Ok(())
-            }
-            Ok(()) => Ok(()),
-        })?;
+        let first_error = visit_each_file(self.destination, |fid| self.empty_file(fid))?;
         first_error.map_or(Ok(()), Err)
     }
 
@@ -126,9 +146,12 @@ impl Trash<'_> {
         // No request can need a copy that is older than the file's reference and has other content. This is
         // the common case. Delete these copies first. Then the call of `has_request` below, which makes the
         // MDT search its log, is usually not needed.
-        if let Some(reference) = file.expected.reference {
-            let (superseded, others) =
-                expired.into_iter().partition(|entry| is_superseded(&entry.copy, reference));
+        //
+        // A reference to zeros may be that of a placeholder, which is newer than the copy that it has got.
+        if let Some(reference) = file.expected.reference.filter(|reference| !reference.is_only_zeros()) {
+            let (superseded, others) = expired.into_iter().partition(|entry| {
+                is_superseded(&entry.copy, reference) && !confirm::is_contested(&entry.copy, &file.expected)
+            });
             expired = others;
             self.delete_all(&superseded)?;
         }
@@ -159,14 +182,22 @@ impl Trash<'_> {
         trashed: &[Trashed],
         mut expired: Vec<&Trashed>,
     ) -> Result<()> {
+        // Only a proof may overrule the reference here, because a deletion cannot be undone.
+        let expected = match confirm::judge_in(self.destination, fid, &file.expected)? {
+            Verdict::Unchanged => file.expected,
+            Verdict::Proven(version) => file.expected.with_reference(version),
+            Verdict::Likely(_) | Verdict::Unclear(_) => return Ok(()),
+        };
         let Some(NeededCopy { needed, was_found_in_trash, may_leave_trash }) =
-            self.find_needed_copy(fid, &file.expected)?
+            self.find_needed_copy(fid, &expected)?
         else {
             return Ok(());
         };
         let trash_entry = trashed.iter().find(|entry| entry.copy.location == needed.copy.location);
         let is_outside_trash = !was_found_in_trash && trash_entry.is_none();
-        expired.retain(|entry| entry.copy.location != needed.copy.location);
+        expired.retain(|entry| {
+            entry.copy.location != needed.copy.location && !confirm::is_contested(&entry.copy, &expected)
+        });
 
         // A *duplicate* is a copy that may have the same content as the needed copy. Two movers could each
         // keep a different duplicate and delete the other one. To prevent that, delete a duplicate only if
@@ -188,6 +219,11 @@ impl Trash<'_> {
             match needed.read(self.destination, None, &Control::default()) {
                 Ok(_checksum) => {}
                 Err(error) if error.is_missing_or_damaged() => return Ok(()),
+                // A cold copy cannot be read without a recall, but its upload was verified. A cold duplicate is
+                // no better, and would otherwise stay forever.
+                Err(Error::Cold(_)) if needed.has_matching_record() => expired.retain(|entry| {
+                    !is_duplicate(&entry.copy, &needed) || entry.copy.readiness != Readiness::Online
+                }),
                 Err(error) => return Err(error),
             }
         }
@@ -227,7 +263,8 @@ impl Trash<'_> {
     }
 
     fn is_expired(&self, trashed: &Trashed) -> bool {
-        (self.clock)().duration_since(trashed.since).unwrap_or_default() >= self.trash_period
+        let age = (self.clock)().duration_since(trashed.since).unwrap_or_default();
+        age >= self.trash_period && self.latest_entry.is_none_or(|latest| trashed.since <= latest)
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
@@ -241,6 +278,7 @@ impl Trash<'_> {
         for copy in copies {
             self.destination.delete(copy)?;
             self.emptied.deleted += 1;
+            self.deleted_bytes = self.deleted_bytes.saturating_add(copy.copy.attributes.size);
         }
         Ok(())
     }
@@ -255,7 +293,13 @@ fn is_duplicate(copy: &CopyInfo, needed: &selection::Candidate) -> bool {
 }
 
 fn is_later(copy: &CopyInfo, other: &CopyInfo) -> bool {
-    copy.version.zip(other.version).is_some_and(|(own, theirs)| own.generation > theirs.generation)
+    let Some((own, theirs)) = copy.version.zip(other.version) else { return false };
+
+    // A repeated rebind gives a bucket two objects of one generation. Their keys order them. In a directory, a
+    // delayed deletion cannot hit a copy that has left the trash, because that copy has another path.
+    let [path, other_path] = [copy, other].map(|copy| Path::new(&copy.location));
+    let has_later_key = path.parent() == other_path.parent() && path > other_path;
+    own.generation > theirs.generation || (own.generation == theirs.generation && has_later_key)
 }
 
 /// Returns whether the file's reference can never name `copy` again. An archive request that starts after

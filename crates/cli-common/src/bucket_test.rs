@@ -13,6 +13,9 @@ pub enum BucketReport {
         /// The bucket has versioning enabled, and neither the mover nor a lifecycle rule is known to delete
         /// old versions.
         keeps_deleted_objects: bool,
+        /// A lifecycle rule deletes current copies. Older movers do not report this.
+        #[serde(default)]
+        expires_copies: bool,
     },
     /// The test cannot start here, for example without the credentials. The text is the reason.
     NotStarted(String),

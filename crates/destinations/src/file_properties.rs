@@ -5,7 +5,9 @@ use std::fs::File;
 use std::io;
 
 use coordinatool_archive::reference::{References, XATTR_NAMESPACE, Xattrs};
-use coordinatool_archive::{Attributes, Error, Expected, Fid, Origin, Result, Stamp};
+use coordinatool_archive::{
+    Attributes, DataVersion, Error, Expected, Fid, InodeState, Origin, Result, Stamp,
+};
 use coordinatool_lustre::{attributes, import};
 use rustix::fs::{SeekFrom, seek};
 
@@ -55,6 +57,17 @@ pub fn expected_copy(file: &File, fid: Fid, size: u64) -> Result<Expected> {
         stamp: stamp(file, fid)?,
         reference: References::read(file, fid)?.current(),
         origin: Origin::read(file, fid)?,
+        inode: Some(inode_state(file)?),
+    })
+}
+
+pub fn inode_state(file: &File) -> Result<InodeState> {
+    let stat = attributes::cached_stat(file).or_cannot("read the file's attributes")?;
+    let archived = attributes::archived_version(file).or_cannot("read the file's data version")?;
+    Ok(InodeState {
+        ctime: stat.stx_ctime.tv_sec,
+        archived_version: archived.map(|archived| DataVersion(archived.version)),
+        is_released: archived.is_some_and(|archived| archived.is_released),
     })
 }
 

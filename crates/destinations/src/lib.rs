@@ -11,6 +11,7 @@
 
 mod config;
 pub mod file_properties;
+mod file_system_id;
 mod locations;
 mod lustre_files;
 

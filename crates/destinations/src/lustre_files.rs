@@ -4,23 +4,26 @@ use std::fs::File;
 use std::io;
 use std::path::Path;
 use std::sync::{Arc, OnceLock};
+use std::time::SystemTime;
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
-    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
+    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp,
+    StoredId, Version,
 };
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::{Mount, MountError};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 
 use crate::file_properties::{self, LustreResult};
+use crate::file_system_id::Root;
 
 /// With this size, `expected_copy` accepts a copy of any length.
 const UNKNOWN_SIZE: u64 = 0;
 
 pub struct LustreFiles {
     mount: Mount,
-    /// The file system's id. It can be cached, because the open descriptor in `mount` always refers to the
+    /// The first id that was read. It stays right, because the open descriptor in `mount` always refers to the
     /// same file system.
     id: OnceLock<FileSystemId>,
 }
@@ -42,42 +45,17 @@ impl LustreFiles {
         }
     }
 
-    fn read_or_create_id(&self) -> io::Result<Option<Vec<u8>>> {
-        let root = File::from(self.mount.clone_root()?);
-        if let Some(value) = root.get(FileSystemId::XATTR)? {
-            return Ok(Some(value));
-        }
-        // The id belongs on the root of the file system. If only a subdirectory is mounted, the root is not
-        // accessible.
-        if !self.mount.path().join(".lustre/fid").exists() {
-            return Ok(None);
-        }
+    fn root(&self) -> Result<Root<File>> {
+        let root = File::from(self.mount.clone_root().or_cannot("open the root directory")?);
 
-        let [high, low] = [coordinatool_system::random()?, coordinatool_system::random()?];
-        let id = FileSystemId(u128::from(high) << 64 | u128::from(low));
-        match root.create(FileSystemId::XATTR, id.to_string().as_bytes()) {
-            // Sync the new file system id before an archive records it. Otherwise a crash of the MDT could
-            // lose the id.
-            Ok(()) => root.sync_all()?,
-            Err(error) => match error.kind() {
-                io::ErrorKind::AlreadyExists => {}
-                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem => return Ok(None),
-                _ => return Err(error),
-            },
-        }
-        root.get(FileSystemId::XATTR)
+        // A server without birth times reports 0.
+        let created = root.metadata().or_cannot("read the root's attributes")?.created();
+        let birth = created.ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
+        Ok(Root { xattrs: root, birth: birth.map(|birth| birth.as_nanos()).filter(|nanos| *nanos > 0) })
     }
-}
 
-impl FileSystem for LustreFiles {
-    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
-        if let Some(id) = self.id.get() {
-            return Ok(Some(*id));
-        }
-
-        let Some(value) = self.read_or_create_id().or_cannot("read the file system's id")? else {
-            return Ok(None);
-        };
+    fn read_id(&self, root: &Root<File>) -> Result<Option<FileSystemId>> {
+        let Some(value) = root.read().or_cannot("read the file system's id")? else { return Ok(None) };
         let id = String::from_utf8_lossy(&value).parse().map_err(|error| Error::Lustre {
             errno: libc::EPROTO,
             message: format!(
@@ -87,6 +65,62 @@ impl FileSystem for LustreFiles {
             ),
         })?;
         Ok(Some(*self.id.get_or_init(|| id)))
+    }
+
+    /// Only root sees the id. It belongs on the root of the file system, which is not accessible if only a
+    /// subdirectory is mounted.
+    fn can_see_id(&self) -> bool {
+        rustix::process::geteuid().is_root() && self.mount.path().join(".lustre/fid").exists()
+    }
+}
+
+/// Returns whether the xattrs could be written.
+fn write_id(root: &Root<File>, id: FileSystemId) -> Result<bool> {
+    // Sync a new id before an archive records it. Otherwise a crash of the MDT could lose the id.
+    let written =
+        root.store(id).and_then(|has_changed| if has_changed { root.xattrs.sync_all() } else { Ok(()) });
+    match written {
+        Err(error)
+            if matches!(
+                error.kind(),
+                io::ErrorKind::PermissionDenied | io::ErrorKind::ReadOnlyFilesystem
+            ) =>
+        {
+            Ok(false)
+        }
+        result => result.map(|()| true).or_cannot("store the file system's id"),
+    }
+}
+
+impl FileSystem for LustreFiles {
+    /// Also repairs the xattrs, if one of them or this process still has the id.
+    fn id(&self) -> Result<StoredId> {
+        let root = self.root()?;
+        let Some(id) = self.read_id(&root)?.or(self.id.get().copied()) else {
+            if root.has_foreign_id().or_cannot("read the file system's id")? {
+                return Ok(StoredId::Copied);
+            }
+            return Ok(if self.can_see_id() { StoredId::Missing } else { StoredId::Hidden });
+        };
+
+        if let Err(error) = write_id(&root, id) {
+            tracing::warn!("{error}");
+        }
+        Ok(StoredId::Known(id))
+    }
+
+    fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId> {
+        let stored = self.id()?;
+        if matches!(stored, StoredId::Known(_) | StoredId::Hidden) {
+            return Ok(stored);
+        }
+
+        let random = || coordinatool_system::random().map(u128::from).or_cannot("create a random id");
+        let id = match id {
+            Some(id) => id,
+            None => FileSystemId(random()? << 64 | random()?),
+        };
+        if write_id(&self.root()?, id)? { self.id() } else { Ok(StoredId::Hidden) }
     }
 
     /// Returns whether a file is archived, and the properties that its copy must have. Returns `None` if the
@@ -152,7 +186,7 @@ impl FileSystem for LustreFiles {
         let references = References::read(&file, fid)?;
         let Some(version) = version else { return references.remove(&file) };
         match references.replace_or_fail_if_conflicting(&file, fid, version)? {
-            Replacement::Done | Replacement::NotPermitted => Ok(()),
+            Replacement::Done | Replacement::NotPermitted | Replacement::NoRoom => Ok(()),
             Replacement::Overtaken => Err(Error::Changed),
         }
     }

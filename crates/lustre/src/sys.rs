@@ -337,17 +337,6 @@ pub(super) fn state_get(file: BorrowedFd<'_>) -> io::Result<hsm_user_state> {
     Ok(state)
 }
 
-/// Clears HSM flags (`HS_*`) of an open file.
-pub(super) fn clear_flags(file: BorrowedFd<'_>, flags: u32) -> io::Result<()> {
-    let mut change = hsm_state_set {
-        hss_valid: abi::HSS_CLEARMASK,
-        hss_archive_id: 0,
-        hss_setmask: 0,
-        hss_clearmask: flags.into(),
-    };
-    call(file, ioctl::HSM_STATE_SET, std::ptr::from_mut(&mut change)).map(|_| ())
-}
-
 /// Sets HSM flags (`HS_*`) of an open file.
 pub(super) fn set_flags(file: BorrowedFd<'_>, flags: u32) -> io::Result<()> {
     let mut change = hsm_state_set {

@@ -21,8 +21,7 @@ use super::{attributes, released_layout, sys};
 /// `O_LOV_DELAY_CREATE` (lustre_user.h): the new file gets no layout.
 pub const DELAY_LAYOUT: OFlags = OFlags::NOCTTY.union(OFlags::ASYNC);
 
-/// Opens the file of a request. Lustre does not release a file while it is open (`ll_hsm_release` needs a
-/// lease).
+/// Opens the file of a request. Since Lustre 2.15, it can still be released while it is open (LU-13668).
 pub fn open(mount: &Mount, fid: Fid) -> io::Result<File> {
     let flags = OFlags::RDONLY | OFlags::NONBLOCK | OFlags::NOFOLLOW | OFlags::CLOEXEC;
     let open = |flags| openat(mount.root(), by_fid(fid), flags, Mode::empty());

@@ -33,9 +33,11 @@ fn test(url: &str, fsname: &str) -> BucketReport {
         Ok(Reaction::Confirmed) => DamagedUpload::Confirmed,
         Err(error) => return BucketReport::Failed(error.to_string()),
     };
-    match test.keeps_deleted_objects() {
-        Ok(keeps_deleted_objects) => BucketReport::Tested { damaged_upload, keeps_deleted_objects },
-        Err(error) => BucketReport::Failed(error.to_string()),
+    match (test.keeps_deleted_objects(), test.expires_copies()) {
+        (Ok(keeps_deleted_objects), Ok(expires_copies)) => {
+            BucketReport::Tested { damaged_upload, keeps_deleted_objects, expires_copies }
+        }
+        (Err(error), _) | (_, Err(error)) => BucketReport::Failed(error.to_string()),
     }
 }
 

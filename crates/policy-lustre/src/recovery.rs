@@ -9,7 +9,9 @@ use coordinatool_lustre::import::{import_with_layout, import_without_recording_s
 use coordinatool_lustre::{attributes, released_layout, striping};
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_core::catalog::{CatalogEntry, DirectoryLayout, SpecialFile};
-use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType, ROOT_UID};
+use coordinatool_policy_core::file::{
+    ACCESS_ACL, Attributes, DEFAULT_ACL, Entry, FileType, ORIGIN, ROOT_UID,
+};
 use coordinatool_policy_core::ports::{
     Creation, DefaultLayouts, DirectoryInfo, Result, Target, TargetDirectory,
 };
@@ -269,6 +271,18 @@ impl TargetDirectory for OpenDirectory<'_> {
 
     fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool> {
         self.at("complete", name, |dir_entry| rebuild::resume_creation(dir_entry, &file.attributes))
+    }
+
+    fn was_never_restored(&self, fid: Fid) -> Result<bool> {
+        // An import stores the data version 0. Each restore or archive request replaces it.
+        let version = self.lustre.mount.open_file(fid).and_then(attributes::archived_version);
+        Ok(version.or_cannot(|| format!("read the HSM state of {fid}"))?
+            == Some(attributes::ArchivedVersion { version: 0, is_released: true }))
+    }
+
+    fn set_origin(&self, fid: Fid, origin: &[u8]) -> Result<()> {
+        let set = |file| Ok(fs::fsetxattr(file, ORIGIN, origin, XattrFlags::CREATE)?);
+        self.lustre.mount.open_file(fid).and_then(set).or_cannot(|| format!("store the origin of {fid}"))
     }
 
     fn expect_many_files(&self) {

@@ -61,5 +61,6 @@ pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Re
             "another process has changed the xattr that names the file's archived version",
         )),
         Replacement::NotPermitted => Err(io::ErrorKind::PermissionDenied.into()),
+        Replacement::NoRoom => Err(io::ErrorKind::StorageFull.into()),
     }
 }

@@ -4,7 +4,7 @@
 use coordinatool_archive::{Adopt, Checksum, Fid, RebindMode};
 
 use super::calls::Task;
-use super::lustre::{LustreFile, Tool};
+use super::lustre::{Lustre, LustreFile, Tool};
 use super::world::{Site, World};
 
 const MAX_REBIND_ATTEMPTS: usize = 3;
@@ -41,11 +41,11 @@ impl Site {
 
     pub fn adopt(&self) {
         let destinations = self.world().storages.len();
-        let id = self.world().lustre.id;
+        let Lustre { id, has_stored_id, .. } = self.world().lustre;
         self.world().checker.foreign_contents = None;
 
         for index in 0..destinations {
-            self.world().storages[index].owner.take_if(|owner| *owner != id);
+            self.world().storages[index].owner.take_if(|owner| !has_stored_id || *owner != id);
             // Ignore the result, because no faults are injected during an adoption.
             let _ = self.on_mover(Task::Administer, |mover| {
                 mover.archive.adopt_destination(index, Adopt::EvenIfEmpty)
@@ -102,8 +102,16 @@ impl Site {
             Some(source) if world.rng.one_in(2) => source.mtime,
             _ => world.new_mtime(),
         };
-        let fid =
-            world.lustre.create(LustreFile { bytes: vec![0; bytes.len()], mtime, ..LustreFile::default() });
+        let (ctime, data_version) = (world.clock_seconds(), world.unique_number());
+        let zeros = vec![0; bytes.len()];
+        let fid = world.lustre.create(LustreFile {
+            bytes: zeros,
+            mtime,
+            ctime,
+            data_version,
+            ..LustreFile::default()
+        });
+        world.checker.placeholders.insert(fid);
         world.log("create a placeholder", format_args!("{}, mtime {mtime}", fid.oid));
         let is_archived = world.archive_with_other_tool(fid);
         drop(world);
@@ -148,7 +156,7 @@ impl World {
         let mut destinations = Vec::new();
         let mut intact = Vec::new();
         for (index, storage) in self.storages.iter().enumerate() {
-            for (_, copy) in storage.copies_outside_trash(fid) {
+            for (name, copy) in storage.copies_of(fid) {
                 // Avoid a file with a damaged copy. A rebind trusts the copies' records, so it could prefer
                 // the damaged copy to an intact one.
                 let is_intact = copy.bytes == bytes;
@@ -157,7 +165,7 @@ impl World {
                 {
                     return None;
                 }
-                if is_intact {
+                if is_intact && !storage.is_in_trash(name) {
                     destinations.push(index);
                     intact.push(copy);
                 }
@@ -183,6 +191,7 @@ impl World {
 
         if let Some(file) = self.lustre.files.get_mut(&new) {
             file.bytes.clone_from(&source.bytes);
+            file.version_of_copy = None;
             file.archiver = if source.has_record { Tool::Mover } else { Tool::LhsmtoolPosix };
         }
     }

@@ -122,6 +122,10 @@ impl World {
         SystemTime::UNIX_EPOCH + Duration::from_nanos(self.nanos) + lead
     }
 
+    pub fn clock_seconds(&self) -> i64 {
+        self.clock().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs() as i64
+    }
+
     /// Returns how many events run before the current call, which is usually none.
     fn start_freeze(&mut self, name: &str) -> u64 {
         let may_freeze = !self.is_calm && self.steps_left > 0 && self.callers.len() < MAX_CALLERS;

@@ -1,14 +1,14 @@
 //! Compares the true bytes of files and copies. It reads no record, reference or checksum.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 
-use coordinatool_archive::{Error, Fid};
+use coordinatool_archive::{Checksum, Error, Fid};
 use coordinatool_sim_common::violation::Violation;
 
 use super::administrator::Source;
 use super::calls::Condition;
 use super::lustre::{LustreFile, Tool};
-use super::storage::{Contents, Kind};
+use super::storage::{Contents, Kind, Storage};
 use super::world::World;
 use super::{Check, Exemption};
 
@@ -24,6 +24,15 @@ pub struct Checker {
     pub tampered: BTreeSet<Fid>,
     pub without_records: BTreeSet<Fid>,
     pub archived_by_other_tools: BTreeSet<Fid>,
+    /// The files whose xattrs one of root's tools has changed.
+    edited: BTreeSet<Fid>,
+    /// The files that were created for a rebind. Their data version identifies no copy.
+    pub placeholders: BTreeSet<Fid>,
+    /// The files that have returned from a backup of the MDT, each with its ctime in the first such backup.
+    rewound: BTreeMap<Fid, i64>,
+    /// The files for which a restore has chosen wrong bytes with an excuse. It may store their reference before
+    /// it completes.
+    misled: BTreeSet<Fid>,
     /// The contents of each destination, which must stay unchanged from a reformat of Lustre until the new
     /// file system adopts the destinations. `None` at other times.
     pub foreign_contents: Option<Vec<(usize, Contents)>>,
@@ -35,11 +44,21 @@ impl World {
         self.checker.violation.get_or_insert(violation);
     }
 
-    pub fn check_restored_bytes(&mut self, fid: Fid, bytes: Vec<u8>) {
+    /// `released_version` is the data version that the file had before the restore.
+    pub fn check_restored_bytes(&mut self, fid: Fid, bytes: Vec<u8>, released_version: Option<u64>) {
         self.add_to_fingerprint(&bytes);
+        self.report.restores_after_edits += u64::from(self.checker.edited.contains(&fid));
         let file = &self.lustre.files[&fid];
         if self.must_be_restorable(fid, file) {
             Check::RestoreSucceeds.reached();
+        }
+
+        if bytes != file.bytes
+            && let Some(exemption) = self.excuse_for_wrong_bytes(fid, file, released_version)
+        {
+            exemption.count();
+            self.lustre.files.remove(&fid);
+            return;
         }
 
         // Another tool stores no reference in the file. After a fault has changed its copies, the right copy
@@ -65,6 +84,79 @@ impl World {
         }
     }
 
+    pub fn note_chosen_bytes(&mut self, fid: Fid, bytes: &[u8]) {
+        if let Some(file) = self.lustre.files.get(&fid)
+            && file.is_released
+            && file.bytes != bytes
+            && self.excuse_for_wrong_bytes(fid, file, file.archived_version).is_some()
+        {
+            self.checker.misled.insert(fid);
+        }
+    }
+
+    fn excuse_for_wrong_bytes(
+        &self,
+        fid: Fid,
+        file: &LustreFile,
+        released_version: Option<u64>,
+    ) -> Option<Exemption> {
+        if self.has_lost_all_evidence(fid, released_version) {
+            return Some(Exemption::WrongBytesAfterTwoFaults);
+        }
+
+        let has_proof = self.has_proof(fid, file, released_version);
+        let is_misled = !has_proof && !file.has_telling_mtime && self.may_have_copy_from_the_future(fid);
+        if is_misled { Some(Exemption::WrongBytesWithForgedMtime) } else { None }
+    }
+
+    /// Returns whether Lustre's data version identifies the file's copy.
+    fn has_proof(&self, fid: Fid, file: &LustreFile, archived_version: Option<u64>) -> bool {
+        // Without the mtime, the data version cannot overrule a reference that a wrong clock has made seem later.
+        let may_be_overruled =
+            self.scenario.has_wrong_clocks && self.checker.edited.contains(&fid) && !file.has_telling_mtime;
+        archived_version == file.version_of_copy && !self.checker.tampered.contains(&fid) && !may_be_overruled
+    }
+
+    /// Returns whether a tool has changed the file's reference, and the archive cannot make up for that.
+    fn has_lost_all_evidence(&self, fid: Fid, archived_version: Option<u64>) -> bool {
+        let Checker { edited, tampered, archived_by_other_tools, placeholders, .. } = &self.checker;
+        let has_proof = archived_version == self.lustre.files[&fid].version_of_copy;
+        let may_be_out_of_order = self.scenario.has_wrong_clocks && !has_proof;
+        edited.contains(&fid)
+            && (may_be_out_of_order
+                || [tampered, archived_by_other_tools, placeholders].iter().any(|set| set.contains(&fid)))
+    }
+
+    /// Returns whether a copy that Lustre does not know can have a higher generation than the file's own.
+    fn may_have_copy_from_the_future(&self, fid: Fid) -> bool {
+        self.scenario.has_wrong_clocks || self.checker.rewound.contains_key(&fid)
+    }
+
+    /// Returns whether nothing tells the file's version from another one of the same size, which seems later.
+    fn is_ambiguous(&self, fid: Fid, file: &LustreFile) -> bool {
+        if self.has_proof(fid, file, file.archived_version) || !self.may_have_copy_from_the_future(fid) {
+            return false;
+        }
+
+        let has_old_ctime =
+            !self.scenario.has_wrong_clocks && self.checker.rewound.get(&fid) == Some(&file.ctime);
+        let mut copies = self.storages.iter().flat_map(|storage| storage.copies_of(fid));
+        copies.any(|(_, copy)| copy.bytes != file.bytes && (!has_old_ctime || copy.mtime == file.mtime))
+    }
+
+    /// Returns whether a late remove has made it impossible to tell if a placeholder was rebound.
+    fn is_removed_placeholder(&self, fid: Fid, file: &LustreFile) -> bool {
+        let is_zeros = |bytes: &[u8]| bytes.iter().all(|byte| *byte == 0);
+        let mut copies = self.storages.iter().flat_map(|storage| storage.copies_of(fid));
+        let is_removed = |(index, storage): (usize, &Storage)| {
+            self.intact_copies(index, fid, &file.bytes).all(|name| storage.is_in_trash(name))
+        };
+
+        self.checker.placeholders.contains(&fid)
+            && copies.any(|(_, copy)| is_zeros(&copy.bytes) != file.holds_only_zeros())
+            && self.storages.iter().enumerate().all(is_removed)
+    }
+
     pub fn check_failed_restore(&mut self, fid: Fid, error: &Error) {
         if Exemption::RestoreFailsUnderFault.count_if(self.condition() != Condition::Undisturbed) {
             return;
@@ -73,6 +165,11 @@ impl World {
         self.report.refused_restores += 1;
         let file = &self.lustre.files[&fid];
         if self.must_be_restorable(fid, file) {
+            if Exemption::RestoreFailsBesideLaterCopy.count_if(self.is_ambiguous(fid, file))
+                || Exemption::RestoreFailsForPlaceholder.count_if(self.is_removed_placeholder(fid, file))
+            {
+                return;
+            }
             self.fail(
                 Check::RestoreSucceeds
                     .violated(format!("file {} has a good copy, but its restore failed: {error}", fid.oid)),
@@ -87,10 +184,11 @@ impl World {
     /// Checks that no destination has a warm copy that the restore should have used.
     pub fn check_recall_is_needed(&mut self, fid: Fid) {
         self.report.recalls += 1;
-        let Checker { tampered, without_records, archived_by_other_tools, .. } = &self.checker;
+        let Checker { tampered, without_records, archived_by_other_tools, edited, .. } = &self.checker;
         let has_doubts =
-            [tampered, without_records, archived_by_other_tools].iter().any(|set| set.contains(&fid));
-        if has_doubts || self.condition() != Condition::Undisturbed {
+            [tampered, without_records, archived_by_other_tools, edited].iter().any(|set| set.contains(&fid));
+        let is_disturbed = self.condition() != Condition::Undisturbed;
+        if has_doubts || is_disturbed || self.is_ambiguous(fid, &self.lustre.files[&fid]) {
             Exemption::RecallWithDoubts.count();
             return;
         }
@@ -112,6 +210,10 @@ impl World {
 
     fn must_be_restorable(&self, fid: Fid, file: &LustreFile) -> bool {
         let Checker { tampered, without_records, archived_by_other_tools, .. } = &self.checker;
+        if self.checker.edited.contains(&fid) {
+            let has_evidence = file.archived_version == file.version_of_copy || file.has_telling_mtime;
+            return has_evidence && !self.has_lost_all_evidence(fid, file.archived_version);
+        }
         if !archived_by_other_tools.contains(&fid) && !without_records.contains(&fid) {
             return self.responsible_destinations(fid, file).next().is_some();
         }
@@ -145,6 +247,9 @@ impl World {
             let is_placeholder = self.rebinding.contains(fid) && file.holds_only_zeros();
             if !file.is_or_can_be_released()
                 || Exemption::CopyOfOtherTool.count_if(!is_identifiable)
+                || Exemption::CopyAfterTwoFaults
+                    .count_if(self.has_lost_all_evidence(*fid, file.archived_version))
+                || Exemption::CopyAfterWrongRestore.count_if(self.checker.misled.contains(fid))
                 || Exemption::CopyOfPlaceholder.count_if(is_placeholder)
             {
                 continue;
@@ -187,6 +292,10 @@ impl World {
                 )),
             );
         }
+    }
+
+    pub fn note_edited_xattrs(&mut self, fid: Fid) {
+        self.checker.edited.insert(fid);
     }
 
     /// Records a rebind. The faults that the checker has noted for the old file now apply to the new file
@@ -239,8 +348,15 @@ impl World {
     fn has_spare_copy(&self, index: usize, fid: Fid, bytes: &[u8]) -> bool {
         // A restore reads only one of the objects that are outside the trash of a bucket.
         let storage = &self.storages[index];
+        // The trash deletes a cold duplicate of a cold copy, because it can read neither.
+        let has_hidden_damage = storage.copies_of(fid).any(|(name, copy)| {
+            storage.is_cold(name)
+                && copy.bytes != bytes
+                && copy.record.is_some_and(|own| own.checksum == Checksum::of(bytes))
+        });
         self.intact_copies(index, fid, bytes)
             .filter(|name| !storage.contents.copies[*name].has_damaged_record)
+            .filter(|name| !(has_hidden_damage && storage.is_cold(name)))
             .any(|name| storage.kind == Kind::Directory || storage.is_in_trash(name))
     }
 
@@ -259,6 +375,7 @@ impl World {
 
         for (fid, file) in &self.lustre.files {
             self.checker.tampered.insert(*fid);
+            self.checker.rewound.entry(*fid).or_insert(file.ctime);
             for index in 0..self.storages.len() {
                 if file.is_released && !self.has_spare_copy(index, *fid, &file.bytes) {
                     Exemption::CopyDeletedBeforeMdtBackup.count();

@@ -57,7 +57,8 @@ impl Port {
         let record =
             Version { generation: new.generation, size, checksum, mtime: new.metadata.attributes.mtime };
         let is_first_archive = new.metadata.is_first_archive();
-        Ok(StoredCopy { is_first_archive, ..StoredCopy::new(new.fid, bytes, record) })
+        let data_version = new.metadata.data_version_for(checksum).map(|version| version.encode(new.fid));
+        Ok(StoredCopy { is_first_archive, data_version, ..StoredCopy::new(new.fid, bytes, record) })
     }
 
     /// Only a restore uses a real file. An archive request reads the data from the Lustre model, so that
@@ -119,6 +120,14 @@ impl Destination for Port {
         }
     }
 
+    fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
+        self.call("list a file's generations", |storage| {
+            let is_listed = |name: &str| storage.kind == Kind::Bucket || !storage.is_displaced(name);
+            let copies = storage.copies_of(fid).filter(|(name, _)| is_listed(name));
+            copies.filter_map(|(_, copy)| copy.record).map(|record| record.generation).collect()
+        })
+    }
+
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {
         self.call("list the other copies", |storage| {
             let current = storage.visible_copies(fid).last().map(|(name, _)| name);
@@ -150,6 +159,13 @@ impl Destination for Port {
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
+        // An entry in the trash needs space too.
+        let has_no_room =
+            |storage: &mut Storage| storage.is_full && storage.newest_visible_copy(fid).is_some();
+        if self.site.world().scenario.trash_needs_room && self.call("create a trash entry", has_no_room)? {
+            return Err(Error::Full("the destination is full".to_owned()));
+        }
+
         match self.kind {
             Kind::Directory => directory::remove(self, fid),
             Kind::Bucket => bucket::move_to_trash(self, fid, Generation(0)..Generation(u64::MAX)),

@@ -72,10 +72,9 @@ impl World {
         let [(owner, reference)] = references[..] else { return };
 
         // Inject this fault only if the file's reference (the xattr that identifies its copy) cannot change.
-        // A running archive request could replace the reference, and so could the restore of an MDT from a
-        // backup.
+        // A running archive request could replace the reference, and so could a backup.
         let may_lose_reference =
-            !self.is_idle() || self.scenario.restores_mdt || self.scenario.has_other_tools();
+            !self.is_idle() || self.scenario.can_set_references_back() || self.scenario.has_other_tools();
         let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };
         if may_lose_reference || owner != fid || copy.record != Some(reference) {
             return;
@@ -116,6 +115,7 @@ impl World {
 
         for copy in self.storages[index].contents.copies.values_mut() {
             copy.record = None;
+            copy.data_version = None;
             copy.copied_reference = None;
             self.checker.tampered.insert(copy.fid);
             self.checker.without_records.insert(copy.fid);
@@ -164,8 +164,10 @@ impl World {
         // The data on the OSTs is newer than the MDT's backup, so only the files that were released still
         // match their copies.
         for file in backup.files.values_mut().filter(|file| !file.is_released) {
-            file.data_version += 1;
+            file.data_version = self.unique_number();
         }
+        // A real mover stores the id when it starts, and the simulated one only with its first request.
+        backup.has_stored_id = self.lustre.has_stored_id;
         self.report.mdt_backups += 1;
         self.log("restore the MDT from its backup", format_args!(""));
         self.replace_file_system(backup);
@@ -188,6 +190,7 @@ impl World {
     fn replace_file_system(&mut self, mut new: Lustre) {
         self.complete_late_calls();
         self.movers.clear();
+        self.xattr_backups.clear();
 
         let released = self.lustre.files.iter().filter(|(_, file)| file.is_released);
         new.lost_files.extend(released.map(|(fid, file)| (*fid, file.bytes.clone())));

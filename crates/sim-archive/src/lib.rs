@@ -22,6 +22,7 @@ mod scenario;
 mod storage;
 mod users;
 mod world;
+mod xattr_tools;
 
 pub(crate) use checks::Check;
 use coordinatool_sim_common::coverage::Coverage;

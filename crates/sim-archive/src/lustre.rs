@@ -7,7 +7,8 @@ use std::io;
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
-    CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp, Version,
+    CopyState, DataVersion, Error, Expected, Fid, FileSystem, FileSystemId, InodeState, LivingFile,
+    Residence, Result, Stamp, StoredId, Version,
 };
 
 use super::calls::Task;
@@ -35,6 +36,8 @@ pub struct LustreFile {
     /// For a released file, the bytes that a restore must return.
     pub bytes: Vec<u8>,
     pub mtime: i64,
+    /// It never goes back, even if a client's clock is behind (`mdd_fix_attr`).
+    pub ctime: i64,
     pub data_version: u64,
     /// Present if the file has the flag `archived`.
     pub archived_version: Option<u64>,
@@ -49,6 +52,8 @@ pub struct LustreFile {
     /// The tool whose archive request Lustre has accepted last. This field and the following ones exist only
     /// in the model, not in real Lustre.
     pub archiver: Tool,
+    /// The data version at that request. A restore or a rebind makes it useless as evidence.
+    pub version_of_copy: Option<u64>,
     /// The last write has set a new mtime, so no copy with other content has the same mtime.
     pub has_telling_mtime: bool,
     /// The bytes and mtimes that the file has had.
@@ -68,6 +73,19 @@ impl LustreFile {
         self.is_dirty = false;
         self.is_lost = false;
         self.archiver = archiver;
+        self.version_of_copy = Some(data_version);
+    }
+
+    pub fn note_change(&mut self, time: i64) {
+        self.ctime = self.ctime.max(time);
+    }
+
+    pub fn inode(&self) -> InodeState {
+        InodeState {
+            ctime: self.ctime,
+            archived_version: self.archived_version.map(DataVersion),
+            is_released: self.is_released,
+        }
     }
 
     pub fn size(&self) -> u64 {
@@ -90,7 +108,9 @@ impl LustreFile {
 
 #[derive(Debug, Clone)]
 pub struct Lustre {
+    /// The id that the file system has, or would invent.
     pub id: FileSystemId,
+    pub has_stored_id: bool,
     pub files: BTreeMap<Fid, LustreFile>,
     /// The files that were released when they were deleted or lost. An administrator may want them back.
     pub lost_files: Vec<(Fid, Vec<u8>)>,
@@ -100,7 +120,7 @@ pub struct Lustre {
 impl Lustre {
     pub fn format(id: u64) -> Self {
         let id = FileSystemId(id.into());
-        Self { id, files: BTreeMap::new(), lost_files: Vec::new(), last_object_id: 0 }
+        Self { id, has_stored_id: false, files: BTreeMap::new(), lost_files: Vec::new(), last_object_id: 0 }
     }
 
     pub fn next_fid(&self) -> Fid {
@@ -140,8 +160,12 @@ impl OpenFile<'_> {
         name: &'static str,
         effect: impl FnOnce(&mut LustreFile) -> T + Send + 'static,
     ) -> io::Result<T> {
-        let fid = self.fid;
-        let result = self.site.change(name, move |world| world.lustre.files.get_mut(&fid).map(effect));
+        let (fid, time) = (self.fid, self.site.world().clock_seconds());
+        let result = self.site.change(name, move |world| {
+            let file = world.lustre.files.get_mut(&fid)?;
+            file.note_change(time);
+            Some(effect(file))
+        });
         result.ok().flatten().ok_or_else(|| io::Error::from_raw_os_error(libc::EIO))
     }
 }
@@ -174,8 +198,19 @@ impl Xattrs for OpenFile<'_> {
 }
 
 impl FileSystem for Site {
-    fn ensure_id(&self) -> Result<Option<FileSystemId>> {
-        Ok(Some(self.world().lustre.id))
+    fn id(&self) -> Result<StoredId> {
+        let lustre = &self.world().lustre;
+        Ok(if lustre.has_stored_id { StoredId::Known(lustre.id) } else { StoredId::Missing })
+    }
+
+    fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId> {
+        self.call("store the id", |world| {
+            if !world.lustre.has_stored_id {
+                world.lustre.id = id.unwrap_or(world.lustre.id);
+                world.lustre.has_stored_id = true;
+            }
+            StoredId::Known(world.lustre.id)
+        })
     }
 
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
@@ -184,13 +219,20 @@ impl FileSystem for Site {
         let Some(copy_state) = state else { return Ok(None) };
 
         let file = OpenFile { site: self, fid };
-        let (size, mtime, stamp) =
-            file.call("read the attributes", |file| (file.size(), file.mtime, file.stamp))?;
+        let (size, mtime, stamp, inode) =
+            file.call("read the attributes", |file| (file.size(), file.mtime, file.stamp, file.inode()))?;
         let size = if copy_state == CopyState::Current { Some(size) } else { None };
         let reference = References::read(&file, fid)?.current();
         Ok(Some(LivingFile {
             copy_state,
-            expected: Expected { size, mtime: Some(mtime), stamp, reference, origin: None },
+            expected: Expected {
+                size,
+                mtime: Some(mtime),
+                stamp,
+                reference,
+                origin: None,
+                inode: Some(inode),
+            },
         }))
     }
 
@@ -214,7 +256,7 @@ impl FileSystem for Site {
         let references = References::read(&file, fid)?;
         let Some(version) = version else { return references.remove(&file) };
         match references.replace_or_fail_if_conflicting(&file, fid, version)? {
-            Replacement::Done | Replacement::NotPermitted => Ok(()),
+            Replacement::Done | Replacement::NotPermitted | Replacement::NoRoom => Ok(()),
             Replacement::Overtaken => Err(Error::Changed),
         }
     }

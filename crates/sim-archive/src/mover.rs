@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_archive::reference::{References, store_and_refer};
 use coordinatool_archive::{
-    Archive, Attributes, Control, Destination, Error, Expected, Fid, Metadata, Result,
+    Archive, Attributes, Control, DataVersion, Destination, Error, Expected, Fid, Metadata, Result,
 };
 use coordinatool_sim_common::violation::GeneralCheck;
 use rustix::fs::{MemfdFlags, memfd_create};
@@ -201,8 +201,12 @@ impl Worker<'_> {
         let mut attempts = 0;
         store_and_refer(file, file.fid, |reference| {
             attempts += 1;
-            let metadata =
-                Metadata { was_archived, reference, ..file.call("read the attributes", metadata)? };
+            let metadata = Metadata {
+                data_version: Some(DataVersion(data_version)),
+                was_archived,
+                reference,
+                ..file.call("read the attributes", metadata)?
+            };
             mover.archive.store(file.fid, &mover.volatile, &metadata, &unchanged, &mover.control)
         })?;
 
@@ -237,18 +241,23 @@ impl Worker<'_> {
         let reference = references.current();
         let mut metadata =
             Metadata { was_archived: true, reference, ..file.call("read the attributes", metadata)? };
-        let size = file.call("read the size at release", |file| file.is_released.then_some(file.size()))?;
+        let (size, inode) = file.call("read the size at release", |file| {
+            (file.is_released.then_some(file.size()), file.inode())
+        })?;
         let expected = Expected {
             size,
             mtime: Some(metadata.attributes.mtime),
             stamp: metadata.stamp,
             reference,
             origin: None,
+            inode: Some(inode),
         };
 
         mover.volatile.set_len(0).map_err(|error| Error::lustre("create the temporary file", error))?;
         let restored =
             mover.archive.find_restore_sources(fid, &expected)?.restore(&mover.volatile, &mover.control)?;
+        let bytes = read_whole(&mover.volatile)?;
+        file.site.world().note_chosen_bytes(fid, &bytes);
         let is_from_trash =
             file.site.world().storages.iter().any(|one| one.is_in_trash(&restored.copy.location));
 
@@ -264,24 +273,24 @@ impl Worker<'_> {
             file.site.world().report.repairs += 1;
         }
 
-        let bytes = read_whole(&mover.volatile)?;
+        let data_version = file.site.world().unique_number();
         self.complete(|file| {
             file.is_released = false;
-            file.data_version += 1;
+            file.data_version = data_version;
             file.archived_version = Some(file.data_version);
         })?;
         let mut world = file.site.world();
         world.report.restores += 1;
         world.report.restores_from_trash += u64::from(is_from_trash);
-        world.check_restored_bytes(fid, bytes);
+        world.check_restored_bytes(fid, bytes, inode.released_version().map(|version| version.0));
         Ok(())
     }
 
     fn remove(&self) -> Result<()> {
         self.check_active()?;
 
-        // Check that the file is not released, and mark it as lost. The file is open, so it cannot be
-        // released between these two steps.
+        // Check that the file is not released, and mark it as lost. `prevent_release` checks again
+        // afterwards, so the two steps act as one.
         self.file.call("mark the file as lost", |file| {
             file.is_lost |= file.archived_version.is_some() && !file.is_released;
             if file.is_released { Err(Error::Cancelled) } else { Ok(()) }

@@ -48,6 +48,7 @@ impl World {
             mtime: file.mtime,
             has_mover_mtime_mark: false,
             record: None,
+            data_version: None,
             copied_reference: None,
             is_first_archive: false,
             has_damaged_record: false,
@@ -102,6 +103,7 @@ impl World {
         }
         if !earlier.is_empty() || file.stamp.is_some() {
             file.stamp = Some(Stamp { generation, checksum });
+            file.note_change(self.clock_seconds());
         }
         self.report.previous_archives += 1;
     }

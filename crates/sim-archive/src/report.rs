@@ -39,6 +39,8 @@ report! {
     forgotten_requests: "requests that a restarted MDT forgot", true;
     mdt_backups: "MDTs restored from a backup", true;
     reformats: "reformats", true;
+    edited_xattrs: "files whose xattrs a tool has replaced or deleted", true;
+    restores_after_edits: "  and that were then restored", true;
 }
 
 impl Report {

@@ -60,6 +60,9 @@ pub struct Scenario {
     pub restores_destinations: bool,
     pub restores_mdt: bool,
     pub reformats: bool,
+    /// Root's tools back up, copy back and delete the xattrs of files.
+    pub edits_xattrs: bool,
+    pub trash_needs_room: bool,
 }
 
 impl Scenario {
@@ -93,6 +96,8 @@ impl Scenario {
             restores_destinations: rng.one_in(4),
             restores_mdt: rng.one_in(4),
             reformats: rng.one_in(4),
+            edits_xattrs: rng.one_in(3),
+            trash_needs_room: rng.one_in(3),
         };
 
         let mtimes = if loses_xattrs && scenario.has_other_tools() {
@@ -114,6 +119,10 @@ impl Scenario {
 
     pub fn has_other_tools(&self) -> bool {
         self.has_lhsmtool_posix || self.has_previous_mover
+    }
+
+    pub fn can_set_references_back(&self) -> bool {
+        self.restores_mdt || self.edits_xattrs
     }
 
     /// Returns whether two versions of a file can have the same mtime.

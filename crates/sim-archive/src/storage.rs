@@ -4,7 +4,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::time::{Duration, SystemTime};
 
-use coordinatool_archive::{Attributes, CopyInfo, Fid, FileSystemId, Readiness, Version};
+use coordinatool_archive::{Attributes, CopyInfo, DataVersion, Fid, FileSystemId, Readiness, Version};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Kind {
@@ -19,6 +19,8 @@ pub struct StoredCopy {
     pub mtime: i64,
     pub has_mover_mtime_mark: bool,
     pub record: Option<Version>,
+    /// The stored text, which also names the file.
+    pub data_version: Option<String>,
     pub copied_reference: Option<Version>,
     /// Whether the file's first archive request wrote the copy. Only a bucket stores this flag.
     pub is_first_archive: bool,
@@ -33,6 +35,7 @@ impl StoredCopy {
             mtime: record.mtime,
             has_mover_mtime_mark: true,
             record: Some(record),
+            data_version: None,
             copied_reference: None,
             is_first_archive: false,
             has_damaged_record: false,
@@ -132,6 +135,7 @@ impl Storage {
                 ..Attributes::default()
             },
             version: copy.record,
+            data_version: copy.data_version.as_ref().and_then(|text| DataVersion::decode(copy.fid, text)),
             mtime_was_reset: false,
             has_mover_mtime_mark: self.kind == Kind::Directory && copy.has_mover_mtime_mark,
             copied_reference: copy.copied_reference,

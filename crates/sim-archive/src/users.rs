@@ -100,7 +100,8 @@ impl World {
     /// Most versions have the same size, and some have the bytes of an earlier one.
     fn write(&mut self, fid: Fid) {
         let width = if self.rng.one_in(5) { 5 } else { 4 };
-        let new_bytes = format!("v{:0width$}", self.unique_number()).into_bytes();
+        let data_version = self.unique_number();
+        let new_bytes = format!("v{data_version:0width$}").into_bytes();
         let new_mtime = self.new_mtime();
         let Some(file) = self.lustre.files.get_mut(&fid) else { return };
 
@@ -113,7 +114,8 @@ impl World {
         if file.has_telling_mtime {
             file.mtime = new_mtime;
         }
-        file.data_version += 1;
+        file.note_change(new_mtime);
+        file.data_version = data_version;
         file.is_dirty |= file.archived_version.is_some() && !self.rng.one_in(5);
 
         let (bytes, mtime) = (file.bytes.clone(), file.mtime);
@@ -131,6 +133,7 @@ impl World {
             _ => new_mtime,
         };
         file.mtime = mtime;
+        file.note_change(new_mtime);
         file.has_telling_mtime = false;
         self.log("touch", format_args!("{}: mtime {mtime}", fid.oid));
     }

@@ -18,6 +18,7 @@ use super::lustre::Lustre;
 use super::mover::Mover;
 use super::scenario::Scenario;
 use super::storage::{Kind, Storage};
+use super::xattr_tools::XattrBackup;
 
 pub const NANOS_PER_SECOND: u64 = 1_000_000_000;
 const START_SECONDS: u64 = 1_700_000_000;
@@ -37,6 +38,7 @@ pub struct World {
 
     pub lustre: Lustre,
     pub mdt_backup: Option<Lustre>,
+    pub xattr_backups: Vec<XattrBackup>,
     pub storages: Vec<Storage>,
     /// The active mover threads. The last one is running, and the others are frozen.
     pub callers: Vec<Caller>,
@@ -117,6 +119,7 @@ impl Site {
             next_number: 0,
             lustre: Lustre::format(0),
             mdt_backup: None,
+            xattr_backups: Vec::new(),
             storages: storages.collect(),
             callers: Vec::new(),
             movers: Vec::new(),
@@ -159,6 +162,7 @@ impl Site {
 
         match choice {
             0..30 if self.world().awaits_recovery() => self.administer(),
+            0..10 if self.world().scenario.edits_xattrs => self.world().run_xattr_tool(),
             0..52 => self.use_file(),
             52..54 => self.administer(),
             54..68 => self.empty_a_trash(),

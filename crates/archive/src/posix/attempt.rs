@@ -128,6 +128,11 @@ impl<'a> Attempt<'a> {
         let record = Record { version, identity: None }.to_string();
         let has_xattr = self.posix.record_in_xattr
             && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok();
+        if has_xattr && let Some(data_version) = metadata.data_version_for(version.checksum) {
+            let value = data_version.encode(self.fid);
+            let stored = fsetxattr(&data, record::DATA_VERSION_XATTR, value.as_bytes(), XattrFlags::empty());
+            self.warn_on_error("store the data version", stored.map_err(io::Error::from));
+        }
         self.copy_attributes(&data, metadata, record::marked_fraction(version.generation));
 
         let record_file = if has_xattr {
@@ -173,8 +178,8 @@ impl<'a> Attempt<'a> {
 
     fn copy_xattrs(&self, data: &File, metadata: &Metadata) {
         for (name, value) in &metadata.xattrs {
-            let is_ours =
-                name == record::XATTR || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
+            let is_ours = record::is_xattr_of_archive(name)
+                || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
             if is_ours {
                 continue;
             }

@@ -12,8 +12,8 @@ use rustix::io::Errno;
 
 use super::record::{self, Identity, Record, RecordError};
 use super::tree::{self, RECORD, if_exists, with_suffix};
-use crate::reference::References;
-use crate::{CopyInfo, Error, Fid, Result};
+use crate::reference::{References, Xattrs};
+use crate::{CopyInfo, DataVersion, Error, Fid, Result};
 
 /// What to do with a copy whose checksum record cannot be parsed.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -67,7 +67,11 @@ pub(super) fn inspect(fid: Fid, path: &Path, damaged_record: DamagedRecord) -> R
     } else {
         None
     };
-    Ok(Some(CopyInfo { version, mtime_was_reset, copied_reference, ..without_record(fid, path, &stat) }))
+
+    let has_record_in_xattr = record.is_some_and(|record| record.identity.is_none());
+    let data_version = if has_record_in_xattr { read_data_version(fid, path).map_err(failed)? } else { None };
+    let copy = without_record(fid, path, &stat);
+    Ok(Some(CopyInfo { version, data_version, mtime_was_reset, copied_reference, ..copy }))
 }
 
 pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> CopyInfo {
@@ -76,6 +80,7 @@ pub(super) fn without_record(fid: Fid, path: &Path, stat: &fs::Metadata) -> Copy
         location: path.display().to_string(),
         attributes: stat.into(),
         version: None,
+        data_version: None,
         mtime_was_reset: false,
         has_mover_mtime_mark: record::is_marked_fraction(stat.mtime_nsec()),
         copied_reference: None,
@@ -90,6 +95,14 @@ fn read_record(copy: &Path) -> io::Result<Option<Vec<u8>>> {
         Err(Errno::NODATA | Errno::OPNOTSUPP) => read_part(copy, RECORD, record::MAX_BYTES),
         Err(errno) => Err(errno.into()),
     }
+}
+
+fn read_data_version(fid: Fid, copy: &Path) -> io::Result<Option<DataVersion>> {
+    let value = match copy.get(record::DATA_VERSION_XATTR) {
+        Err(error) if error.kind() == io::ErrorKind::Unsupported => None,
+        result => result?,
+    };
+    Ok(value.and_then(|value| DataVersion::decode(fid, str::from_utf8(&value).ok()?)))
 }
 
 /// Reads one of the small files beside a copy.

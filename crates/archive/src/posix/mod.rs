@@ -33,7 +33,7 @@ use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
 use crate::{
     Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
-    Metadata, NewCopy, Purpose, Result, Trashed, Version,
+    Metadata, NewCopy, Purpose, Result, Space, Trashed, Version,
 };
 
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
@@ -351,12 +351,37 @@ impl Posix {
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
         self.check_name()?;
-        let [configured, other] = self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
+        let inspect_both = || self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
+        let mut found = inspect_both();
+        if matches!(found, [Ok(None), Ok(None)]) && self.forget_missing_names(fid) {
+            found = inspect_both();
+        }
+
+        let [configured, other] = found;
         match (configured?, other?) {
             (None, None) => self.probe(Adopt::Never).map(|()| None),
             (Some(configured), Some(other)) if self.is_newer(&other, &configured) => Ok(Some(other)),
             (configured, other) => Ok(configured.or(other)),
         }
+    }
+
+    /// An NFS client can remember for a minute that a name was missing, although another mover has written the
+    /// copy since. Opening a directory makes the client check it for changes (nfs(5), close-to-open
+    /// consistency). Returns `false` if the file system needs no such help.
+    fn forget_missing_names(&self, fid: Fid) -> bool {
+        if *self.shared.syncer.kind.lock() == FileSystemKind::LocalDisk {
+            return false;
+        }
+
+        // The missing name can be that of any directory on the way to the copy.
+        for path in self.paths(fid) {
+            for directory in tree::parents(&self.root, &path).into_iter().rev() {
+                if File::open(directory).is_err() {
+                    break;
+                }
+            }
+        }
+        true
     }
 
     fn is_newer(&self, copy: &CopyInfo, other: &CopyInfo) -> bool {
@@ -517,6 +542,19 @@ impl Destination for Posix {
             file.sync_all()
         };
         write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
+    }
+
+    fn space(&self) -> Result<Option<Space>> {
+        let stat = rustix::fs::statvfs(&self.root).map_err(|cause| self.unavailable(cause))?;
+        let inodes = if stat.f_files > 0 { Some(stat.f_favail) } else { None };
+        Ok(Some(Space { bytes: stat.f_bavail.saturating_mul(stat.f_frsize), inodes }))
+    }
+
+    /// A mover runs as root, so only root squash gives the marker another owner.
+    fn squashed_uid(&self) -> Result<Option<u32>> {
+        let marker =
+            if_exists(fs::metadata(self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
+        Ok(marker.map(|marker| marker.uid()).filter(|uid| *uid != 0))
     }
 
     fn owner(&self) -> Result<Option<FileSystemId>> {

@@ -1,5 +1,6 @@
 //! The record of a copy's length and checksum. Pure: no I/O.
 
+use std::ffi::OsStr;
 use std::fmt;
 use std::os::unix::fs::MetadataExt;
 use std::time::SystemTime;
@@ -9,6 +10,9 @@ use crate::{Generation, Version};
 /// The name of the record's xattr. It is short, so that the record fits into an inode of 256 bytes and needs
 /// no block of its own.
 pub const XATTR: &str = "user.ctool";
+/// The xattr with the file's data version. It is not part of the record, because older movers reject a record
+/// with further fields.
+pub const DATA_VERSION_XATTR: &str = "user.ctool.data";
 pub const MAX_BYTES: usize = 1024;
 
 const NANOS_PER_MILLISECOND: i64 = 1_000_000;
@@ -21,6 +25,11 @@ const MARK_NANOS: i64 = 1000;
 /// the copies of one file.
 pub fn marked_fraction(generation: Generation) -> i64 {
     (generation.0 % 997) as i64 * NANOS_PER_MILLISECOND + MARK_NANOS
+}
+
+/// Returns whether an xattr of a copy describes that copy, and does not come from the Lustre file.
+pub fn is_xattr_of_archive(name: &OsStr) -> bool {
+    name == XATTR || name == DATA_VERSION_XATTR
 }
 
 pub fn is_marked_fraction(nanos: i64) -> bool {

@@ -52,7 +52,7 @@ pub(super) fn xattrs(copy: &Path) -> io::Result<Vec<(OsString, Vec<u8>)>> {
     for name in crate::reference::Xattrs::names(copy)? {
         // Skip security labels too. They come from the file system that stores the archive, not from the
         // Lustre file.
-        if name == record::XATTR || name.as_encoded_bytes().starts_with(b"security.") {
+        if record::is_xattr_of_archive(&name) || name.as_encoded_bytes().starts_with(b"security.") {
             continue;
         }
 

@@ -15,7 +15,8 @@ use crate::archive::check_reachable;
 use crate::error::overall_error;
 use crate::selection::{Candidate, judge_copies};
 use crate::{
-    Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, Origin, Purpose, Result, Version,
+    Archive, Control, CopyInfo, CopyState, Error, Expected, Fid, Generation, LivingFile, Origin, Purpose,
+    Result, Version,
 };
 
 /// What the caller of a rebind knows about the two files.
@@ -266,8 +267,26 @@ impl Archive {
         }
         copies.iter_mut().try_for_each(|found| self.read_checksum_if_unrecorded(found, control))?;
 
-        let files = self.files();
-        Ok(Target { file: files.inspect(new)?, residence: files.residence(new)?, copies })
+        // A tool may have deleted the reference, and a late remove may have moved the file's copy to the trash.
+        let mut file = self.files().inspect(new)?;
+        if let Some(LivingFile { expected, .. }) = &mut file
+            && expected.reference.is_none()
+            && copies.is_empty()
+        {
+            expected.reference = self.newest_version_in_trash(new, expected.size)?;
+        }
+        Ok(Target { file, residence: self.files().residence(new)?, copies })
+    }
+
+    fn newest_version_in_trash(&self, fid: Fid, size: Option<u64>) -> Result<Option<Version>> {
+        let mut versions = Vec::new();
+        for destination in self.destinations() {
+            versions.extend(destination.trashed(fid)?.into_iter().filter_map(|entry| entry.copy.version));
+        }
+        Ok(versions
+            .into_iter()
+            .filter(|version| Some(version.size) == size)
+            .max_by_key(|version| version.generation))
     }
 
     /// Returns whether the trash has a copy of `fid`. If the file was created only to receive a copy, a late

@@ -9,6 +9,8 @@ mod owners;
 pub(crate) mod power_loss;
 mod rebinds;
 mod references;
+mod reset_xattrs;
+mod room;
 mod trash;
 mod two_copies;
 

@@ -226,6 +226,11 @@ fn records_of_format_1_are_read() {
     assert!(matches!(with_xattr(b"1 9"), Err(Error::Damaged(_))));
     assert_eq!(with_xattr(&sample("xattr")), Ok(Some(version)));
     assert_eq!(site.restore(sized(9)).unwrap(), b"123456789");
+
+    rustix::fs::setxattr(&copy, "user.ctool.data", &sample("data-version"), rustix::fs::XattrFlags::empty())
+        .unwrap();
+    let data_version = site.roots[0].stat(FID).unwrap().unwrap().data_version;
+    assert_eq!(data_version, Some(DataVersion(0xa1b2_c3d4_e5f6_0718)));
 }
 
 #[test]

@@ -167,6 +167,21 @@ fn the_reference_verifies_a_copy_whose_record_has_a_wrong_digit() {
 }
 
 #[test]
+fn a_damaged_record_does_not_outdate_the_intact_copy_of_the_other_destination() {
+    let site = Site::new(2);
+    let right = site.archive_file(b"one").reference.unwrap();
+    let earlier = Version { generation: Generation(right.generation.0 - 1), ..right };
+    let damaged = Version { checksum: Checksum(right.checksum.0 ^ 0x10), ..right };
+    for (index, data, version) in [(0, b"one", earlier), (1, b"bad", damaged)] {
+        let record = posix::record::Record { version, identity: None }.to_string();
+        replace(&site.copy(index), data, MTIME);
+        site.copy(index).as_path().create(posix::record::XATTR, record.as_bytes()).unwrap();
+    }
+
+    assert_eq!(site.restore(Expected { reference: Some(right), ..sized(3) }).unwrap(), b"one");
+}
+
+#[test]
 fn an_upgrade_moves_a_copy_whose_record_is_damaged() {
     let site = Site::new(1);
     let expected = site.archive_file(b"one");

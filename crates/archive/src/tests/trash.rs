@@ -191,3 +191,16 @@ fn the_generation_of_a_mover_without_references_is_no_reason_to_delete_its_copy(
     site.archive.remove(FID).unwrap();
     assert_eq!(site.empty_trash(), Emptied::default());
 }
+
+#[test]
+fn an_old_copy_of_another_tool_does_not_hide_the_right_one_in_the_trash() {
+    // A delayed pass over the trash has put the old copy back. A later mtime could be that of a later version.
+    for (mtime, wanted) in [(MTIME - 1, Some("two")), (MTIME + 1, None)] {
+        let site = Site::new(1);
+        let expected = site.archive_file(b"two");
+        site.archive.remove(FID).unwrap();
+        replace(&site.copy(0), b"one", mtime);
+
+        assert_eq!(site.restore(expected).ok().as_deref(), wanted.map(str::as_bytes), "{mtime}");
+    }
+}

@@ -127,7 +127,7 @@ impl Checker {
             let mut findings = archive.verify(file.fid, expected, self.depth, &self.control);
             separate_unreadable_copies(&archive, &mut findings);
             if self.depth == Depth::Checksum
-                && let Err(error) = add_missing_reference(path, file.fid, expected, &findings)
+                && let Err(error) = repair_reference(path, file.fid, expected, &findings)
             {
                 print_error(&format!("warning: {}: {error}", path.display()));
             }
@@ -175,21 +175,22 @@ fn is_available(archive: &Archive, name: &str) -> bool {
     }
 }
 
-/// Stores a reference, the extended attribute that names the archived version, on a file that has none.
+/// Stores a reference, the extended attribute that names the archived version, on a file that has none or a
+/// wrong one.
 /// `findings` must come from a check that has read the data of the copies.
 ///
 /// Does nothing unless all copies are good and have the same recorded checksum, and the file is unchanged. It
 /// is no error if the reference is not permitted, or if a mover has just written one.
-fn add_missing_reference(
+fn repair_reference(
     path: &Path,
     fid: Fid,
     expected: &Expected,
     findings: &[Finding],
 ) -> coordinatool_archive::Result<()> {
-    if expected.reference.is_some() {
+    let Some(version) = version_of_all_copies(findings) else { return Ok(()) };
+    if expected.reference.is_some_and(|reference| reference.checksum == version.checksum) {
         return Ok(());
     }
-    let Some(version) = version_of_all_copies(findings) else { return Ok(()) };
 
     // Two things can have changed since the check: the path can now lead to another file, or the file can
     // have been archived again.
@@ -198,7 +199,7 @@ fn add_missing_reference(
     // `expected.size` is `None` only for an empty file.
     let size = expected.size.unwrap_or(0);
     let is_unchanged = attributes::fid(&file).or_cannot("read the FID")? == fid
-        && references.current().is_none()
+        && references.current() == expected.reference
         && file_properties::expected_copy(&file, fid, size)? == *expected;
     if is_unchanged {
         let _replacement = references.replace(&file, fid, version)?;

@@ -9,8 +9,8 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use coordinatool_archive::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, NewCopy, Purpose, Result,
-    Trashed, Version,
+    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation, NewCopy, Purpose,
+    Result, Space, Trashed, Version,
 };
 use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
@@ -56,6 +56,14 @@ impl Destination for Watched {
         self.call(|inner| inner.test_write())
     }
 
+    fn space(&self) -> Result<Option<Space>> {
+        self.call(|inner| inner.space())
+    }
+
+    fn squashed_uid(&self) -> Result<Option<u32>> {
+        self.call(|inner| inner.squashed_uid())
+    }
+
     fn owner(&self) -> Result<Option<FileSystemId>> {
         self.call(|inner| inner.owner())
     }
@@ -90,6 +98,10 @@ impl Destination for Watched {
 
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
         self.call(|inner| inner.find(fid, reference, purpose))
+    }
+
+    fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
+        self.call(|inner| inner.generations(fid))
     }
 
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {

@@ -19,6 +19,7 @@ use coordinatool_archive::Adopt;
 use coordinatool_destinations::Locations;
 use coordinatool_hsm_protocol::shim::{Shim, ShimConfig};
 use coordinatool_lustre::mount::Mount;
+use coordinatool_mover_link::guards::SearchBudget;
 use coordinatool_mover_link::{Config, Servers};
 use coordinatool_system::file_limit::raise_file_limit;
 use coordinatool_system::logging::NOTICE;
@@ -111,6 +112,7 @@ fn serve(
         trash_period: config.trash_period,
         checksum_failures: 0.into(),
         repaired_copies: 0.into(),
+        search_budget: SearchBudget::default(),
     });
 
     // `Shim` is the state machine of the mover protocol, which this program shares with the preload library.

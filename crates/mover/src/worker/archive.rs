@@ -4,7 +4,7 @@ use std::fs::File;
 
 use coordinatool_archive::reference::store_and_refer;
 use coordinatool_archive::transfer::checksum;
-use coordinatool_archive::{Archive, Error, Metadata, Result, Version};
+use coordinatool_archive::{Archive, DataVersion, Error, Metadata, Result, Version};
 use coordinatool_destinations::file_properties::{self, LustreResult};
 use coordinatool_lustre::{attributes, transfer};
 use lustreapi_sys::abi::HS_ARCHIVED;
@@ -26,11 +26,12 @@ impl Worker<'_> {
         let was_archived = state.states & HS_ARCHIVED != 0;
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
+        let confirmed = self.confirm_cookie(&file);
 
         // Close the file before reporting the success. Users can request a release as soon as the MDT shows
-        // the file as archived, and Lustre cannot release an open file.
+        // the file as archived, and Lustre before 2.15 cannot release an open file.
         drop(file);
-        let reply = transfer::end_archive(self.mount, self.item, data_version);
+        let reply = confirmed.and_then(|()| transfer::end_archive(self.mount, self.item, data_version));
         if was_archived {
             self.empty_trash_if_immediate(archive);
         }
@@ -43,7 +44,12 @@ impl Worker<'_> {
 
         let mut has_data_on_mdt = false;
         let version = store_and_refer(file, fid, |reference| {
-            let metadata = Metadata { was_archived, reference, ..self.metadata(file)? };
+            let metadata = Metadata {
+                data_version: Some(DataVersion(data_version)),
+                was_archived,
+                reference,
+                ..self.metadata(file)?
+            };
             has_data_on_mdt = metadata.layout.as_deref().is_some_and(attributes::has_data_on_mdt);
             self.begin_transfer(&metadata, archive.destinations().len());
             archive.store(

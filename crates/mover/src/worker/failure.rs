@@ -2,7 +2,9 @@
 
 use coordinatool_archive::{ColdCopy, Error};
 use coordinatool_hsm_protocol::action::Action;
-use libc::{EALREADY, EBADMSG, EBUSY, ECANCELED, ENODEV, ENOENT, ENOMEDIUM, ENOSPC, ENOSYS};
+use libc::{
+    EALREADY, EBADMSG, EBUSY, ECANCELED, EDQUOT, EIO, ENODEV, ENOENT, ENOMEDIUM, ENOSPC, ENOSYS, EROFS,
+};
 
 use crate::attempt::StopReason;
 
@@ -49,7 +51,7 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
 
     // If the MDT learns that a restore has failed, the user's read fails. So report the failure only to the
     // coordinator, if the coordinator supports that.
-    let status = coordinator_status(error, context);
+    let status = coordinator_status(action, error, context);
     if action == Action::Restore && coordinator_completes {
         let is_forgotten =
             status != ECANCELED && (stop == Some(StopReason::Forgotten) || mdt_reply == ENOENT);
@@ -77,7 +79,7 @@ pub(super) fn decide(action: Action, error: &Error, context: FailureContext) -> 
 }
 
 /// Returns the errno from which the coordinator decides what follows the failure.
-fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
+fn coordinator_status(action: Action, error: &Error, context: FailureContext) -> i32 {
     if context.mdt_reply == ECANCELED {
         return ECANCELED;
     }
@@ -92,6 +94,8 @@ fn coordinator_status(error: &Error, context: FailureContext) -> i32 {
         Error::Unavailable(_) | Error::OldDestinationUnavailable(_) => ENODEV,
         Error::Full(_) => ENOSPC,
         Error::Changed => EBUSY,
+        // Lustre is full or read-only, and not the archive. The request of another file may well succeed.
+        Error::Lustre { errno: ENOSPC | EDQUOT | EROFS | ENODEV, .. } if action == Action::Archive => EIO,
         Error::Lustre { errno, .. } | Error::Other { errno, .. } => errno,
     }
 }
@@ -142,6 +146,7 @@ mod tests {
             ),
             (Remove, &Error::Missing(String::new()), normal, report(ENOENT, ENOENT)),
             (Archive, full, normal, report(ENOSPC, ENOSPC)),
+            (Archive, &Error::Lustre { errno: ENOSPC, message: String::new() }, normal, report(EIO, EIO)),
             (Archive, full, FailureContext { has_current_copy: true, ..normal }, report(EALREADY, ENOSPC)),
             (Archive, full, stopped(StopReason::Revoked), FailureReport::Return),
             (Archive, cancelled, stopped(StopReason::Returned), FailureReport::Return),

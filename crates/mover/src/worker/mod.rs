@@ -11,6 +11,7 @@ use std::io;
 use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
+use coordinatool_base::time::Mono;
 use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore};
@@ -21,6 +22,7 @@ use coordinatool_lustre::transfer::{self, errno_of};
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
+use coordinatool_mover_link::guards::{self, MIN_COOKIE_REUSE_TIME, SearchBudget};
 use failure::{FailureContext, FailureReport};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
 use retry::{AvailableDestinations, NextStep};
@@ -43,6 +45,7 @@ pub(crate) struct Shared {
     pub trash_period: std::time::Duration,
     pub checksum_failures: AtomicU64,
     pub repaired_copies: AtomicU64,
+    pub search_budget: SearchBudget,
 }
 
 /// What the coordinator must learn about the end of an attempt.
@@ -60,11 +63,13 @@ pub(crate) struct Worker<'a> {
     attempt: &'a Attempt,
     mount: &'a Mount,
     item: &'a ActionItem,
+    started_at: Mono,
 }
 
 impl<'a> Worker<'a> {
     pub(crate) fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
-        Self { shared, attempt, mount: &shared.mount, item: &attempt.item }
+        let started_at = shared.lease.clock.now().mono;
+        Self { shared, attempt, mount: &shared.mount, item: &attempt.item, started_at }
     }
 
     pub(crate) fn run(&self) -> AttemptEnd {
@@ -247,6 +252,20 @@ impl<'a> Worker<'a> {
         *self.attempt.reported_bytes.lock() = None;
         self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
+    }
+
+    fn may_have_lost_cookie(&self) -> bool {
+        self.shared.lease.clock.now().mono.since(self.started_at) >= MIN_COOKIE_REUSE_TIME
+    }
+
+    /// Fails if the success of this ARCHIVE or REMOVE could end the restore of another file.
+    fn confirm_cookie(&self, file: &File) -> MdtReply {
+        // The MDT's log does not show a cancelled request, although the MDT waits for its result.
+        let is_cancelled = self.attempt.stop_reason() == Some(StopReason::Cancelled);
+        if is_cancelled || !self.may_have_lost_cookie() {
+            return Ok(());
+        }
+        guards::confirm_request(file, &self.shared.search_budget, || self.shared.lease.clock.now().mono)
     }
 
     /// Reports a failure to the MDT if that is safe, and returns what the coordinator must learn.

@@ -5,8 +5,8 @@ use std::fs::File;
 
 use coordinatool_archive::{Archive, Error, Origin, Result};
 use coordinatool_destinations::file_properties::LustreResult;
-use coordinatool_lustre::{attributes, transfer};
-use lustreapi_sys::abi::HS_ARCHIVED;
+use coordinatool_lustre::transfer;
+use coordinatool_mover_link::guards;
 
 use super::{MdtReply, Worker};
 use crate::event_fifo::RequestStep;
@@ -19,7 +19,6 @@ impl Worker<'_> {
     /// the success to the MDT. Fails if the file is released, or if no copy exists. Before the copies are
     /// moved, an existing archived file gets the flag `lost`, so that it cannot be released any more.
     pub(super) fn remove(&self) -> Result<MdtReply> {
-        // If the file still exists, keep it open until the end, because Lustre cannot release an open file.
         // For most remove requests, the file is already deleted.
         let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
@@ -28,7 +27,8 @@ impl Worker<'_> {
 
         self.confirm_request_with_mdt()?;
         if let Some(file) = &file {
-            self.prevent_release_or_fail(file)?;
+            guards::prevent_release(file)
+                .map_err(|error| Error::Lustre { errno: error.errno(), message: error.to_string() })?;
         }
 
         // From here on a cancel is too late, and the MDT gets the real result.
@@ -45,7 +45,8 @@ impl Worker<'_> {
         // This waits a short time for an expired lease to be renewed, and fails if the HSM daemon has revoked
         // the request.
         self.check_may_report_success()?;
-        let reply = transfer::end(self.mount, self.item, SUCCESS);
+        let confirmed = file.as_ref().map_or(Ok(()), |file| self.confirm_cookie(file));
+        let reply = confirmed.and_then(|()| transfer::end(self.mount, self.item, SUCCESS));
 
         for served in self.archives_of_request() {
             // With `archive_trash_sec 0`, the request itself deletes the copies.
@@ -70,31 +71,4 @@ impl Worker<'_> {
             tracing::warn!("cannot delete the obsolete copies of {} yet: {error}", self.item.fid);
         }
     }
-
-    /// Fails if the file is released. Otherwise, prevents its release, even if this process dies after it has
-    /// removed a copy.
-    fn prevent_release_or_fail(&self, file: &File) -> Result<()> {
-        let state = attributes::state(file).or_cannot("read the HSM state")?;
-        if state.is_released() {
-            return Err(is_only_data());
-        }
-        if state.states & HS_ARCHIVED == 0 {
-            return Ok(());
-        }
-        attributes::mark_lost(file).or_cannot("protect the file from a release")?;
-
-        // A user may have released the file although it was open, because an eviction of this client closes
-        // the file. In that case, clear the flag `lost` again, because Lustre refuses to restore a file with
-        // that flag.
-        if attributes::state(file).or_cannot("read the HSM state")?.is_released() {
-            attributes::clear_lost(file).or_cannot("clear the flag `lost` of the released file")?;
-            return Err(is_only_data());
-        }
-        Ok(())
-    }
-}
-
-fn is_only_data() -> Error {
-    let message = "the file is released, so its copy is its only data".to_owned();
-    Error::Lustre { errno: libc::EBUSY, message }
 }

@@ -2,7 +2,6 @@
 
 use std::fs::File;
 use std::sync::atomic::Ordering;
-use std::time::Duration;
 
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{
@@ -14,13 +13,8 @@ use coordinatool_lustre::transfer::{self, Volatile};
 
 use super::{MdtReply, Worker};
 
-/// The shortest time in which an MDT can restart. A restore that takes less time need not confirm its request
-/// with the MDT again.
-const MIN_MDT_RESTART_TIME: Duration = Duration::from_secs(2);
-
 impl Worker<'_> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
-        let started_at = self.shared.lease.clock.now().mono;
         let volatile = match self.fill_volatile() {
             Err(Error::Cold(mut copy)) => {
                 self.recall_if_permitted(&mut copy)?;
@@ -35,7 +29,7 @@ impl Worker<'_> {
         // our data. A progress report binds the restore with this cookie to our file's FID. The MDT then
         // rejects the completion if the restore was for another file (`mdt_hsm_update_request_state`). The
         // result of the progress report does not matter.
-        if self.shared.lease.clock.now().mono.since(started_at) >= MIN_MDT_RESTART_TIME {
+        if self.may_have_lost_cookie() {
             let _ = self.query_mdt();
         }
         Ok(transfer::end_restore(self.mount, self.item, &volatile))
@@ -192,5 +186,6 @@ fn expected_copy(released: &File, fid: Fid, metadata: &Metadata) -> Result<Expec
         stamp: metadata.stamp,
         reference: metadata.reference,
         origin: Origin::read(released, fid)?,
+        inode: Some(file_properties::inode_state(released)?),
     })
 }

@@ -29,6 +29,8 @@ pub trait OldCopies {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldCopy {
+    /// The archive's storage has root squash, so the owner in `stored` is not that of the file.
+    pub has_squashed_owner: bool,
     pub stored: StoredCopy,
     /// The value of [`crate::file::ORIGIN`] for a file that uses this copy.
     pub origin: Vec<u8>,
@@ -59,6 +61,12 @@ pub trait TargetDirectory {
 
     /// Completes the file that an interrupted [`Self::create`] has left. Returns whether there was one.
     fn resume_creation(&self, name: &[u8], file: &CatalogEntry) -> Result<bool>;
+
+    /// Returns whether a file is released, and has never had data in this file system.
+    fn was_never_restored(&self, fid: Fid) -> Result<bool>;
+
+    /// Stores the origin xattr of a file that has none.
+    fn set_origin(&self, fid: Fid, origin: &[u8]) -> Result<()>;
 
     /// Announces that many files will be created in this directory. The directory may then be prepared in a
     /// way that makes [`Self::create_released`] faster until the directory is closed.

@@ -2,6 +2,8 @@
 
 use std::collections::BTreeSet;
 
+use lustreapi_sys::abi::HS_RELEASED;
+
 use super::directories::{self, Place, Places};
 use super::version::{self, Age};
 use super::{Finding, Obstacle, Options, Outcome, Ports, Shortcoming, Source, finding};
@@ -199,9 +201,10 @@ impl Creator<'_> {
             unselected.iter().find(|other| is_same_file(&other.attributes, wanted)).map(|other| other.fid);
         let mut has_changed = false;
         for (path, existing) in &taken {
-            let is_resumed = self.resume_creation(path, &plan)?;
+            let is_resumed =
+                self.resume_creation(path, &plan)? || self.restore_origin(path, existing, &mut plan)?;
             has_changed |= is_resumed;
-            if is_resumed || is_same_file(&existing.attributes, wanted) {
+            if is_resumed || is_same_file(&existing.attributes, &plan.entry.attributes) {
                 fid = Some(existing.fid);
             } else {
                 lacks_names = true;
@@ -259,6 +262,25 @@ impl Creator<'_> {
             return Ok(false);
         }
         self.directory_of(path)?.resume_creation(paths::split(path).1, &plan.entry)
+    }
+
+    /// Gives the origin xattr back to a recovered file from which a tool such as `rsync -X` has removed it.
+    fn restore_origin(&mut self, path: &[u8], existing: &Entry, plan: &mut Plan) -> Result<bool> {
+        let Some(copy) = &plan.copy else { return Ok(false) };
+        let (found, wanted) = (&existing.attributes, &plan.entry.attributes);
+        let has_lost_origin = found.hsm.has(HS_RELEASED)
+            && found.origin().is_none()
+            && (found.size, found.mtime, found.uid) == (wanted.size, wanted.mtime, wanted.uid);
+        if !has_lost_origin || !self.directory_of(path)?.was_never_restored(existing.fid)? {
+            return Ok(false);
+        }
+
+        if !self.options.dry_run {
+            self.directory_of(path)?.set_origin(existing.fid, &copy.origin)?;
+        }
+        // A user may have given this name to another file with the same size and mtime.
+        plan.shortcomings.insert(Shortcoming::UnverifiedCopy);
+        Ok(true)
     }
 
     fn create_at(&mut self, path: &[u8], plan: &Plan) -> Result<Creation> {

@@ -47,6 +47,7 @@ fn copy(second: u64) -> OldCopy {
     let CopyReference { generation, size, checksum, mtime } = version(second);
     let record = CopyRecord::Present { generation, checksum };
     OldCopy {
+        has_squashed_owner: false,
         stored: StoredCopy { archive: ArchiveId(1), size, record, mtime, uid: 0, gid: 0 },
         origin: Vec::new(),
     }
@@ -122,7 +123,7 @@ fn the_size_and_the_mtime_do_not_prove_that_a_copy_belongs_to_a_file_that_was_ne
         (0, StoredCopy { uid: 7, ..later }, None),
         (0, later, Some(Age::Same)),
     ] {
-        let copy = Some(OldCopy { stored, origin: Vec::new() });
+        let copy = Some(OldCopy { stored, origin: Vec::new(), has_squashed_owner: false });
         let copies = Copies { latest: copy.clone(), restorable: copy };
         let age = chosen(&copied_in(flags), &copies, Latest).map(|(_, age)| age);
         assert_eq!(age, expected, "{flags} {stored:?}");

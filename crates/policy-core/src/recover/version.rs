@@ -94,7 +94,8 @@ pub(super) fn choose(
 /// order.
 fn judge_first_copy(copy: OldCopy, file: &Attributes) -> Option<(OldCopy, Age)> {
     let stored = copy.stored;
-    if stored.uid != file.uid {
+    let has_unknown_owner = copy.has_squashed_owner && has_size_and_mtime_of(stored, file);
+    if stored.uid != file.uid && !has_unknown_owner {
         return None;
     }
 

@@ -235,7 +235,7 @@ fn referenced_copy(file: &Attributes) -> Option<Expected> {
     // The origin xattr names the copy from which a file was recovered. If the file has changed since, that
     // copy is an older version, so its size need not match.
     let size = if origin.is_some() && file.hsm.has(HS_DIRTY) { None } else { Some(file.size) };
-    Some(Expected { size, mtime: Some(file.mtime.0), stamp: None, reference, origin })
+    Some(Expected { size, mtime: Some(file.mtime.0), stamp: None, reference, origin, inode: None })
 }
 
 pub fn stored_copy(archive: ArchiveId, copy: &CopyInfo) -> StoredCopy {

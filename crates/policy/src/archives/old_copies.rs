@@ -195,7 +195,12 @@ impl OldArchives {
         for (id, archive) in archives {
             if let Some((owner, copy)) = search(archive).map_err(archive_error)? {
                 let origin = Origin::of_copy(owner, &copy).to_string().into_bytes();
-                return Ok(Some(OldCopy { stored: stored_copy(id, &copy), origin }));
+
+                // Storage that refuses every chown leaves the copies to root, or to the user that root is mapped to.
+                let uid = copy.attributes.uid;
+                let has_squashed_owner =
+                    uid == 0 || archive.all().any(|destination| destination.squashed_uid() == Ok(Some(uid)));
+                return Ok(Some(OldCopy { stored: stored_copy(id, &copy), origin, has_squashed_owner }));
             }
         }
         Ok(None)
@@ -218,6 +223,7 @@ impl OldCopies for OldArchives {
             stamp: None,
             reference: file.reference.map(version_of),
             origin: file.origin().and_then(Origin::parse),
+            inode: None,
         };
         self.find(file.hsm.archive, |archive| archive.restorable_copy(self.owner, fid, &expected))
     }

@@ -9,8 +9,15 @@ pub(super) fn findings(bucket: &Bucket) -> Vec<Finding> {
     let check = Check::S3Destinations;
     let mut findings = Vec::new();
     match &bucket.report {
-        BucketReport::Tested { damaged_upload, keeps_deleted_objects } => {
+        BucketReport::Tested { damaged_upload, keeps_deleted_objects, expires_copies } => {
             findings.push(upload_finding(*damaged_upload));
+            if *expires_copies {
+                findings.push(check.failed(
+                    "a lifecycle rule of the bucket expires current objects, so released files will lose their \
+                     data",
+                    "remove `Days` or `Date` from the rule's `Expiration`, or limit the rule to another prefix",
+                ));
+            }
             if *keeps_deleted_objects {
                 findings.push(check.warning(
                     "the bucket has versioning enabled, so deleting a copy frees no space",
@@ -56,10 +63,24 @@ mod tests {
             (DamagedUpload::Stored, Status::Warning),
             (DamagedUpload::Confirmed, Status::Failed),
         ] {
-            let report = BucketReport::Tested { damaged_upload, keeps_deleted_objects: true };
+            let report =
+                BucketReport::Tested { damaged_upload, keeps_deleted_objects: true, expires_copies: false };
             let found = findings(&Bucket { name: "s3://b".to_owned(), report });
             let expected = [(status, "s3://b"), (Status::Warning, "old_versions=delete")];
             assert_findings(&found, Check::S3Destinations, &expected);
         }
+    }
+
+    #[test]
+    fn a_rule_that_expires_copies_is_a_failure() {
+        let damaged_upload = DamagedUpload::Rejected;
+        let report =
+            BucketReport::Tested { damaged_upload, keeps_deleted_objects: false, expires_copies: true };
+        let found = findings(&Bucket { name: "s3://b".to_owned(), report });
+        assert_findings(
+            &found,
+            Check::S3Destinations,
+            &[(Status::Ok, "s3://b"), (Status::Failed, "Expiration")],
+        );
     }
 }

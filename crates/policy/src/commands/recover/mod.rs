@@ -9,10 +9,10 @@ use std::ffi::OsStr;
 use std::os::unix::ffi::OsStrExt;
 use std::path::{Component, Path};
 
-use coordinatool_archive::reference::Xattrs;
-use coordinatool_archive::{Adopt, Destination, FileSystemId};
+use coordinatool_archive::{Adopt, Destination, FileSystem as _, FileSystemId, StoredId};
 use coordinatool_cli_common::policy::RecoverOptions;
 use coordinatool_cli_common::text::shown;
+use coordinatool_destinations::LustreFiles;
 use coordinatool_policy_core::catalog::{CatalogEntry, CatalogError, Tree};
 use coordinatool_policy_core::paths;
 use coordinatool_policy_core::ports::{self, FileSystem, Target};
@@ -91,8 +91,11 @@ impl<'a> Site<'a> {
             return Err(unusable(&"its mount hides the `user.*` xattrs; mount it with `-o user_xattr`"));
         }
 
-        let id = mount.get(FileSystemId::XATTR).map_err(|error| unusable(&error))?;
-        let id = id.and_then(|id| String::from_utf8(id).ok()?.parse().ok());
+        let files = LustreFiles::open(lustre.mount_point()).map_err(|error| unusable(&error))?;
+        let id = match files.id().map_err(|error| unusable(&error))? {
+            StoredId::Known(id) => Some(id),
+            StoredId::Missing | StoredId::Copied | StoredId::Hidden => None,
+        };
         let destinations = KnownDestinations::load(lustre.fsname())?;
         Ok(Self { options, lustre, id, target, destinations })
     }

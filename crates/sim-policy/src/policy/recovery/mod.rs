@@ -38,7 +38,11 @@ fn origin_of(fid: Fid, content: u32) -> Vec<u8> {
 
 impl OldCopies for OldArchive {
     fn latest(&self, fid: Fid, _: &Attributes) -> Result<Option<OldCopy>> {
-        Ok(self.0.get(&fid).map(|copy| OldCopy { stored: copy.stored, origin: origin_of(fid, copy.content) }))
+        Ok(self.0.get(&fid).map(|copy| OldCopy {
+            stored: copy.stored,
+            origin: origin_of(fid, copy.content),
+            has_squashed_owner: false,
+        }))
     }
 
     /// Returns the file's only copy if it matches the file. The simulated archive has no trash to search.

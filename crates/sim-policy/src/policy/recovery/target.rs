@@ -192,6 +192,15 @@ impl OpenDirectory<'_> {
 }
 
 impl TargetDirectory for OpenDirectory<'_> {
+    /// No simulated tool removes an origin, so a file without one has not been recovered.
+    fn was_never_restored(&self, _fid: Fid) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn set_origin(&self, fid: Fid, _origin: &[u8]) -> Result<()> {
+        unreachable!("{fid} has not lost its origin")
+    }
+
     fn info(&self) -> DirectoryInfo {
         info_of(&self.file_system.0.borrow(), self.node)
     }
