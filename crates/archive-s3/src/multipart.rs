@@ -23,7 +23,7 @@ use parking_lot::Mutex;
 use crate::client::{BackOff, Client, Retry};
 use crate::download::Download;
 use crate::evidence::{Digests, Receipt};
-use crate::failure::{Failure, if_found};
+use crate::failure::{AttemptResult, Failure, if_found};
 use crate::keys::{Key, UPLOADS};
 use crate::request::{S3Request, receipt_of};
 use crate::xml;
@@ -59,6 +59,28 @@ enum State {
     /// The completion was requested, and the server may still be working on it.
     Completing,
     Completed,
+}
+
+/// How the server has answered the request to assemble the parts.
+#[derive(Debug, PartialEq, Eq)]
+enum Completion {
+    WithReceipt(Receipt),
+    /// Ceph 16.2 leaves the ETag in this response empty.
+    WithoutReceipt,
+    Unconfirmed,
+}
+
+impl Completion {
+    /// The server sends the status 200 before it does the work, so the document can also be an error.
+    fn parse(document: &[u8]) -> AttemptResult<Self> {
+        if let Some(receipt) = Receipt::from_document(document) {
+            return Ok(Self::WithReceipt(receipt));
+        }
+        if xml::root_name(document).as_deref() == Some("CompleteMultipartUploadResult") {
+            return Ok(Self::WithoutReceipt);
+        }
+        Err(Failure::unexpected_document(document))
+    }
 }
 
 /// Dropping an open upload aborts it.
@@ -202,12 +224,12 @@ impl<'a> Upload<'a> {
         let deadline = Instant::now() + client.settings.timeout * COMPLETION_TIMEOUTS + copy_time;
         let mut back_off = BackOff::default();
         loop {
-            let send = async |session: &_| request.fetch_receipt(session, body.clone()).await;
+            let send = async |session: &_| Completion::parse(&request.fetch(session, body.clone()).await?);
             let failure = match client.call_once(Some(control), send) {
-                Ok(receipt) => {
+                Ok(completion) => {
                     // From now on, dropping the upload no longer aborts it.
                     self.state = State::Completed;
-                    if self.verify_stored_object(intended, Some(&receipt))? {
+                    if self.verify_stored_object(intended, completion)? {
                         return Ok(());
                     }
                     let cause = "the server has stored bytes that differ from those that the mover sent";
@@ -225,7 +247,7 @@ impl<'a> Upload<'a> {
             self.state = State::Completing;
 
             // The request can have succeeded although its response was lost.
-            if self.verify_stored_object(intended, None)? {
+            if self.verify_stored_object(intended, Completion::Unconfirmed)? {
                 return Ok(());
             }
             if Instant::now() > deadline {
@@ -252,10 +274,9 @@ impl<'a> Upload<'a> {
         (document + "</CompleteMultipartUpload>").into()
     }
 
-    /// Returns whether the key holds the intended object. Downloads the object unless `receipt` proves its
-    /// content. The ETag from a HEAD request is no proof: it may belong to an older, damaged object that this
-    /// upload should replace.
-    fn verify_stored_object(&self, intended: &Intended, receipt: Option<&Receipt>) -> Result<bool> {
+    /// Returns whether the key holds the intended object. Downloads the object unless a receipt proves its
+    /// content.
+    fn verify_stored_object(&self, intended: &Intended, completion: Completion) -> Result<bool> {
         let name = self.key.to_string();
         let found = self.client.call_with_retries(
             Retry::Transfer(self.control),
@@ -263,10 +284,16 @@ impl<'a> Upload<'a> {
             &name,
             async |session| if_found(session.head(&self.client.settings.path(&name)).await),
         )?;
-        if found.is_none_or(|object| object.meta.size != intended.length) {
+        let Some(object) = found.filter(|object| object.meta.size == intended.length) else {
             return Ok(false);
-        }
+        };
 
+        let receipt = match completion {
+            Completion::WithReceipt(receipt) => Some(receipt),
+            Completion::WithoutReceipt => object.meta.e_tag.map(|etag| Receipt { etag, sha256: None }),
+            // The ETag may belong to an older, damaged object that this upload should replace.
+            Completion::Unconfirmed => None,
+        };
         if let (Some(receipt), Some(expected)) = (receipt, &intended.receipt)
             && receipt.confirms(expected)
         {
@@ -324,4 +351,27 @@ fn abort(client: &Client, key: Key, id: &str) -> Result<()> {
 
 fn record(key: Key) -> String {
     format!("{UPLOADS}{key}")
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn only_a_complete_result_confirms_a_completion() {
+        let result = |etag| {
+            format!("<CompleteMultipartUploadResult><ETag>{etag}</ETag></CompleteMultipartUploadResult>")
+        };
+        let receipt = Receipt { etag: "a-1".to_owned(), sha256: None };
+
+        for (document, expected) in [
+            (result("a-1"), Some(Completion::WithReceipt(receipt))),
+            (result(""), Some(Completion::WithoutReceipt)),
+            ("<CompleteMultipartUploadResult><ETag>".to_owned(), None),
+            ("<Error><Code>InternalError</Code></Error>".to_owned(), None),
+            ("<html></html>".to_owned(), None),
+        ] {
+            assert_eq!(Completion::parse(document.as_bytes()).ok(), expected, "{document}");
+        }
+    }
 }

@@ -72,7 +72,12 @@ pub const AREAS: &[Area] = &[
         name: "mover",
         tests: TestPrograms::Named(&["mover", "preload", "s3"]),
         programs: &[LUSTRE, DAEMON, MOVER],
-        packages: &[CURL],
+        packages: &[
+            CURL,
+            Program("ceph-mon", "ceph-mon"),
+            Program("ceph-osd", "ceph-osd"),
+            Program("radosgw", "radosgw"),
+        ],
         tools: &[Tool::Minio, Tool::SeaweedFs],
     },
     Area {

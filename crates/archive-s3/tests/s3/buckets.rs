@@ -2,8 +2,10 @@
 //!
 //! `servers` runs these tests.
 
+use base64::prelude::{BASE64_STANDARD, Engine};
 use coordinatool_archive_s3::{BucketTest, DamagedUpload};
 use harness::s3::{DOMAIN, Fault};
+use md5::{Digest, Md5};
 
 use super::*;
 
@@ -47,6 +49,19 @@ pub fn an_encrypted_bucket_is_reached_by_its_host_name_through_a_proxy(site: &mu
     assert!(site.count_requests(&format!("PUT http://archive.{DOMAIN}/fs/0x")) > 0);
     for key in site.copies() {
         assert_eq!(site.server.header(&key, "x-amz-server-side-encryption").as_deref(), Some("AES256"));
+    }
+}
+
+pub fn a_rule_that_expires_copies_is_found(site: &Site) {
+    assert_eq!(bucket_test(site, "").expires_copies(), Ok(false));
+    for (prefix, expires_copies) in [("fs/", true), ("logs/", false)] {
+        let document = format!(
+            "<LifecycleConfiguration><Rule><ID>tidy</ID><Status>Enabled</Status>\
+             <Filter><Prefix>{prefix}</Prefix></Filter><Expiration><Days>35</Days></Expiration>\
+             </Rule></LifecycleConfiguration>"
+        );
+        site.server.set_lifecycle(&document, &BASE64_STANDARD.encode(Md5::digest(&document)));
+        assert_eq!(bucket_test(site, "").expires_copies(), Ok(expires_copies), "{prefix}");
     }
 }
 

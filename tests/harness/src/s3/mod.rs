@@ -1,5 +1,6 @@
 //! A real S3 server on loopback, and a proxy that injects faults.
 
+mod ceph;
 mod cold;
 mod product;
 mod proxy;

@@ -4,6 +4,7 @@ use std::net::{Ipv4Addr, SocketAddr, TcpListener, UdpSocket};
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::ceph;
 use super::server::{ACCESS_KEY, DOMAIN, KMS_KEY, SECRET_KEY};
 use crate::process::{Process, TEST_VARIABLE};
 use crate::programs::Programs;
@@ -19,6 +20,8 @@ pub enum Product {
     Minio,
     /// Unlike MinIO, it ignores `x-amz-content-sha256`, and creates a missing bucket at the first upload.
     SeaweedFs,
+    /// Ceph's gateway. It encrypts objects only with a separate key server.
+    Ceph,
 }
 
 impl Product {
@@ -26,6 +29,7 @@ impl Product {
         match self {
             Self::Minio => "minio",
             Self::SeaweedFs => "weed",
+            Self::Ceph => "radosgw",
         }
     }
 
@@ -40,7 +44,7 @@ impl Product {
     /// Returns an address that no other test uses while the socket is open.
     pub(super) fn reserve_address(self) -> (SocketAddr, UdpSocket) {
         match self {
-            Self::Minio => reserve_address(),
+            Self::Minio | Self::Ceph => reserve_address(),
             Self::SeaweedFs => reserve_seaweed_ports(),
         }
     }
@@ -51,6 +55,7 @@ impl Product {
         match self {
             Self::Minio => configure_minio(&mut command, directory, address),
             Self::SeaweedFs => configure_seaweed(&mut command, directory, address),
+            Self::Ceph => ceph::configure_gateway(&mut command, directory),
         }
 
         let name = self.program_name();

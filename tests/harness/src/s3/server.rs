@@ -7,6 +7,7 @@ use std::os::unix::fs::PermissionsExt;
 use std::path::{Path, PathBuf};
 use std::process::Command;
 
+use super::ceph::CephCluster;
 use super::product::Product;
 use crate::process::Process;
 use crate::wait::{poll, wait_limit};
@@ -28,6 +29,7 @@ pub struct S3Server {
     directory: PathBuf,
     address: SocketAddr,
     process: Process,
+    cluster: Option<CephCluster>,
     _reservation: UdpSocket,
 }
 
@@ -46,6 +48,8 @@ impl S3Server {
         };
         let bucket = BUCKET;
         let (address, _reservation) = product.reserve_address();
+        let cluster =
+            if product == Product::Ceph { Some(CephCluster::start(directory, address)) } else { None };
         let process = product.spawn(&program, directory, address);
         let server = Self {
             product,
@@ -54,6 +58,7 @@ impl S3Server {
             directory: directory.to_owned(),
             address,
             process,
+            cluster,
             _reservation,
         };
 
@@ -176,6 +181,27 @@ impl S3Server {
              </ApplyServerSideEncryptionByDefault></Rule></ServerSideEncryptionConfiguration>"
         );
         self.configure("encryption", &document);
+    }
+
+    /// Limits the number of objects in Ceph's bucket.
+    pub fn set_quota(&self, objects: usize) {
+        self.cluster.as_ref().expect("only Ceph has a quota of objects").set_quota(self.bucket, objects);
+    }
+
+    /// Replaces the bucket's lifecycle rules. S3 requires the MD5 of this document, in base 64.
+    pub fn set_lifecycle(&self, document: &str, md5: &str) {
+        let digest = format!("content-md5: {md5}");
+        let arguments = [
+            "--request",
+            "PUT",
+            "--header",
+            "content-type: text/xml",
+            "--header",
+            &digest,
+            "--data-binary",
+            document,
+        ];
+        self.curl("?lifecycle=", &arguments).expect("cannot set the lifecycle rules");
     }
 
     fn configure(&self, name: &str, document: &str) {
