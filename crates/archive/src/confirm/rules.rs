@@ -229,7 +229,7 @@ fn is_recorded_as(copy: &CopyInfo, version: Version) -> bool {
 /// Returns a copy that a placeholder has got through a rebind, if the reference still names the zeros.
 fn rebound_copy(known: &[KnownCopy], reference: Version) -> Option<&CopyInfo> {
     let (zeros, others): (Vec<_>, Vec<_>) =
-        known.iter().partition(|one| placeholder_version(&one.copy).is_some());
+        known.iter().partition(|one| one.copy.version.is_some_and(|version| version.is_only_zeros()));
     let is_replaced = !zeros.is_empty() && zeros.iter().all(|one| one.place == Place::Trash);
     if !reference.is_only_zeros() || !is_replaced {
         return None;

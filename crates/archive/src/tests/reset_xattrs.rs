@@ -134,3 +134,16 @@ fn a_reference_from_a_wrong_clock_neither_hides_nor_destroys_an_older_right_copy
         assert_eq!(site.restore(expected).ok().as_deref(), wanted.map(str::as_bytes), "{expected:?}");
     }
 }
+
+#[test]
+fn zeros_that_replace_the_zeros_of_another_tool_are_no_sign_of_a_rebind() {
+    let site = Site::new(1);
+    store(&site, &[0; 3], 1, 0);
+    let first = site.roots[0].stat(FID).unwrap().unwrap();
+    rustix::fs::removexattr(&first.location, posix::record::DATA_VERSION_XATTR).unwrap();
+    site.archive.remove(FID).unwrap();
+
+    replace(&site.copy(0), &[0; 3], MTIME);
+    let reference = store(&site, &[0; 3], 2, 0);
+    assert_eq!(site.restore(released(Some(reference), 9, 0, CHANGED_JUST_NOW)).unwrap(), [0; 3]);
+}
