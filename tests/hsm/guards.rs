@@ -1,5 +1,4 @@
-//! Races and crashes inside a copytool, which only the preload library can see. Each test ends by reading the
-//! file.
+//! Races and crashes inside a copytool, which only the preload library can see.
 
 use std::fs;
 use std::time::{Duration, Instant};
@@ -9,7 +8,7 @@ use harness::{
     ARCHIVED, Daemon, FileSet, Gate, Mover, MoverSettings, Request, Settings, Signal, Step, Testbed,
     TestbedSettings,
 };
-use lustreapi_sys::abi::HS_LOST;
+use lustreapi_sys::abi::{HS_LOST, HS_RELEASED};
 use rustix::process::{Pid, kill_process};
 
 fn steps(mover: &Mover<'_>, step: &str, action: &str) -> Vec<Step> {
@@ -123,10 +122,12 @@ fn an_archive_does_not_complete_the_restore_that_has_got_its_cookie() {
     std::thread::sleep(MIN_COOKIE_REUSE_TIME.saturating_sub(begun_at.elapsed()) + Duration::from_millis(1));
     gate.open();
     wait_step(&bed, &mover, "ended", "ARCHIVE", archives);
-    daemon.signal(Signal::CONT);
 
-    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+    // Look before the daemon resumes. It acknowledges the purge of the archive, which can fail the restore.
+    assert!(bed.lustre().active_requests(0).contains(&restore), "the archive has completed the restore");
+    assert_ne!(released.states()[0] & HS_RELEASED, 0);
     assert_eq!(fs::read_to_string(files.path(1)).unwrap(), "foo.1\n");
+    daemon.signal(Signal::CONT);
 }
 
 #[test]
