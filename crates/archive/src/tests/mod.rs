@@ -1,5 +1,14 @@
 //! Tests of archives in temporary directories.
 
+/// Implements methods of `Destination` by calling those of the field `inner`.
+macro_rules! forward {
+    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)+) => {$(
+        fn $name(&self, $($argument: $type),*) -> $result {
+            self.inner.$name($($argument),*)
+        }
+    )+};
+}
+
 mod catalog_files;
 mod limits;
 pub(crate) mod offline;

@@ -18,14 +18,6 @@ impl Limited {
     }
 }
 
-macro_rules! forward {
-    ($($name:ident($($argument:ident: $type:ty),*) -> $result:ty;)+) => {$(
-        fn $name(&self, $($argument: $type),*) -> $result {
-            self.inner.$name($($argument),*)
-        }
-    )+};
-}
-
 impl Destination for Limited {
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         self.take(new.metadata.attributes.size)?;

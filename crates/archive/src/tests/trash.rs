@@ -204,3 +204,52 @@ fn an_old_copy_of_another_tool_does_not_hide_the_right_one_in_the_trash() {
         assert_eq!(site.restore(expected).ok().as_deref(), wanted.map(str::as_bytes), "{mtime}");
     }
 }
+
+/// A directory in which a late remove request moves a file's copy to the trash just before each search.
+struct RemovedBeforeSearch {
+    inner: Posix,
+}
+
+impl Destination for RemovedBeforeSearch {
+    fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
+        self.inner.remove(fid)?;
+        self.inner.find(fid, reference, purpose)
+    }
+
+    forward! {
+        name() -> &str;
+        probe(adopt: Adopt) -> Result<()>;
+        owner() -> Result<Option<FileSystemId>>;
+        set_owner(owner: FileSystemId) -> Result<()>;
+        owner_location() -> String;
+        is_handed_over() -> Result<bool>;
+        mark_handed_over() -> Result<()>;
+        store(new: &NewCopy<'_>, control: &Control) -> Result<()>;
+        remove(fid: Fid) -> Result<bool>;
+        delete(trashed: &Trashed) -> Result<()>;
+        stat(fid: Fid) -> Result<Option<CopyInfo>>;
+        other_copies(fid: Fid) -> Result<Vec<CopyInfo>>;
+        layout(copy: &CopyInfo) -> Result<Option<Vec<u8>>>;
+        read(copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
+        list(after: Option<Fid>, limit: usize) -> Result<Vec<Fid>>;
+        duplicate(copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
+        visit_trash(visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
+        trashed(fid: Fid) -> Result<Vec<Trashed>>;
+        reinstate(trashed: &Trashed) -> Result<()>;
+        clean(min_age: Duration) -> Result<u64>;
+    }
+}
+
+#[test]
+fn a_copy_that_reaches_the_trash_during_a_pass_keeps_an_older_one_from_returning() {
+    let site = Site::new(1);
+    replace(&site.copy(0), b"one", MTIME);
+    site.archive.remove(FID).unwrap();
+    replace(&site.copy(0), b"two", MTIME);
+    site.files.put(FID, CopyState::Current, sized(3));
+
+    let racing = RemovedBeforeSearch { inner: site.roots[0].clone() };
+    let archive = Archive::new(Box::new(racing), None, site.files.clone());
+    assert_eq!(archive.empty_trash(0, Duration::ZERO), (Emptied::default(), Ok(())));
+    assert_eq!(site.trash(), ["one", "two"]);
+}
