@@ -223,6 +223,12 @@ impl Coordinator {
         // The list of failed movers must include the current mover, so build it while the request is still on
         // that mover.
         let tried = if status == SUCCESS { Vec::new() } else { self.tried_movers(handle) };
+        let may_be_rejected = match self.acknowledgement(mover, at_mdt) {
+            Acknowledgement::Rejected => true,
+            Acknowledgement::NotRejected => false,
+            // A copytool reports a restore to the MDT of its temporary file, which may not have the request.
+            Acknowledgement::Unknown => kind == Kind::Restore && status == ENOENT,
+        };
         self.take_from_mover(handle);
 
         if cancel == CancelState::Sent && status != SUCCESS {
@@ -239,11 +245,8 @@ impl Coordinator {
                 let search = CopySearch { handle, tried: &tried, status };
                 self.mdt.continue_search_if_copy_missing(&mut self.cx, search, effects);
             }
-            // The request was being cancelled, and the MDT rejected the mover's completion. The MDT may
-            // therefore still be waiting for a completion.
-            (CancelState::Unsent | CancelState::Sent, CompletionAtMdt::Rejected)
-                if self.cx.config.ask_lustre =>
-            {
+            // The request was being cancelled, and its MDT may still be waiting for a completion.
+            (CancelState::Unsent | CancelState::Sent, _) if may_be_rejected && self.cx.config.ask_lustre => {
                 self.mdt.fail_without_cancel_record(&self.cx, handle, effects);
             }
             _ => {}

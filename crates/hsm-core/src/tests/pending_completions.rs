@@ -169,11 +169,12 @@ fn an_archive_waits_for_the_pending_completion_of_another() {
 /// wrong MDT.
 #[test]
 fn the_coordinator_repeats_the_rejected_completion_of_a_cancelled_request() {
-    for (unheard, told) in [(true, vec![(1, 38)]), (false, vec![])] {
+    // The C version's library reports the MDT's ENOENT as the copytool's own error.
+    for (unheard, status, told) in [(true, 2, vec![(1, 38)]), (false, 2, vec![(1, 38)]), (false, 5, vec![])] {
         let mut s = Session::with_mover(with_lustre());
         s.runs(restore(1, ""));
         s.cancel(Select::default(), false);
-        let done = Done { cookie: 1, dfid: fid(1), status: 2 };
+        let done = Done { cookie: 1, dfid: fid(1), status };
         s.message(1, if unheard { Message::Unheard(done) } else { Message::Done(done) });
         assert_eq!(completions(&s.visible), told);
         assert_eq!(pending_records(&s).len(), told.len());
