@@ -234,6 +234,31 @@ fn a_used_file_whose_name_is_taken_can_be_undeleted_if_lustre_refuses_a_new_batc
 }
 
 #[test]
+fn a_used_file_can_be_undeleted_although_an_open_one_in_its_batch_has_failed() {
+    let world = World::scripted(QUIET_SITE, &[RULE]);
+    let used = world.site().add_file();
+    let open = world.site().add(ROOT, "open", FileType::File, 1);
+    world.wait_until(Site::has_quarantined_batch);
+    world.site().read_file(used);
+    world.site().open_or_close(open);
+
+    // The open file gets a new name just when Lustre refuses its old one.
+    let mut refusals = 0;
+    world.before_calls(move |site, watch, call| {
+        if call != "put_back" {
+            return Ok(());
+        }
+        refusals += 1;
+        if refusals == 2 {
+            site.add_hard_link(open, Link { parent: ROOT, name: "new".into() });
+        }
+        Err(site.refuse_for_lack_of_space(watch, &[used]))
+    });
+    world.wait_until(|site| site.report.refused_calls >= 2);
+    assert!(world.site().namespace.is_stranded(used));
+}
+
+#[test]
 fn no_file_is_deleted_while_the_log_cannot_be_written() {
     let (world, fid) = World::with_quarantined_file();
     world.before_calls(|_, _, call| {

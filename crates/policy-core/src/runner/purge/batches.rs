@@ -119,7 +119,8 @@ pub(super) fn delete(
         match refusals.remove(&file.fid) {
             Some(Removal::Failed(error)) => *outcome = FileOutcome::Failed(error),
             Some(Removal::Open) => {
-                *outcome = survivors::give_back(&expired, file, run)?;
+                // One file's error must not leave the others in a batch that undelete refuses.
+                *outcome = survivors::outcome_of(survivors::give_back(&expired, file, run))?;
                 if *outcome == FileOutcome::Stranded {
                     stranded_open_files.push(file);
                 }

@@ -98,12 +98,17 @@ pub(super) fn take_out(
             Ok(Some(reading)) => take_out_if_needed(batch, file, reading, removal, run),
             Err(error) => Err(error),
         };
-        outcomes.push(match outcome {
-            Err(error @ (Error::Index(_) | Error::Superseded)) => return Err(error),
-            outcome => outcome.unwrap_or_else(FileOutcome::Failed),
-        });
+        outcomes.push(outcome_of(outcome)?);
     }
     Ok(outcomes)
+}
+
+/// Makes an error the outcome of one file, unless it ends the whole run.
+pub(super) fn outcome_of(result: Result<FileOutcome>) -> Result<FileOutcome> {
+    match result {
+        Err(error @ (Error::Index(_) | Error::Superseded)) => Err(error),
+        result => Ok(result.unwrap_or_else(FileOutcome::Failed)),
+    }
 }
 
 /// Reads each file, or returns `None` for it if it is not in the batch.
