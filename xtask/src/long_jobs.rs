@@ -81,7 +81,11 @@ pub fn record() -> Result {
     for job in LONG_JOBS {
         let path = results_directory().join(job.name);
         if path.exists() {
-            results += &workspace::read(path)?;
+            let row = workspace::read(&path)?;
+            if !is_result_of(job.name, &row) {
+                return Err(format!("{} is damaged; delete it, or run the job again", path.display()).into());
+            }
+            results += &row;
         }
     }
 
@@ -95,7 +99,16 @@ pub fn record() -> Result {
     Ok(())
 }
 
-/// Returns the page with one row for each job. A job without a new row in `results` keeps its old one.
+/// Returns whether `text` is one whole row of the table, and that of `job`.
+fn is_result_of(job: &str, text: &str) -> bool {
+    text.starts_with(&row_start(job)) && text.ends_with(" |\n") && text.matches('|').count() == 6
+}
+
+fn date_of(row: &str) -> Option<&str> {
+    row.split('|').nth(3).map(str::trim)
+}
+
+/// Returns the page with one row for each job. A job keeps its old row if `results` has none, or an earlier one.
 fn with_results(page: &str, results: &str) -> Result<String> {
     let (before, rest) = page.split_once(TABLE_HEADER).ok_or(format!("{PAGE} has no table of long jobs"))?;
     let table_length =
@@ -105,7 +118,12 @@ fn with_results(page: &str, results: &str) -> Result<String> {
     let mut page = format!("{before}{TABLE_HEADER}");
     for job in LONG_JOBS {
         let start = row_start(job.name);
-        match results.lines().chain(old_rows.lines()).find(|row| row.starts_with(&start)) {
+        match old_rows
+            .lines()
+            .chain(results.lines())
+            .filter(|row| row.starts_with(&start))
+            .max_by_key(|row| date_of(row))
+        {
             Some(row) => page += row,
             None => page += &format!("{start}no record | | | |"),
         }
@@ -140,6 +158,17 @@ mod tests {
         }
         assert!(!new.contains("| `site` | old |") && !new.contains("gone"), "{new}");
         assert!(with_results("no table", "").is_err());
+    }
+
+    #[test]
+    fn an_earlier_or_damaged_result_replaces_no_row() {
+        let row = |date| format!("| `site` | 11111111 | {date} | 3 | 2 |\n");
+        let page = with_results(&format!("{TABLE_HEADER}{}", row("2026-02-01")), &row("2026-01-31")).unwrap();
+        assert!(page.contains(&row("2026-02-01")), "{page}");
+
+        let whole = row("2026-02-01");
+        assert!(is_result_of("site", &whole) && !is_result_of("seeds", &whole));
+        assert!(!is_result_of("site", &whole[..20]) && !is_result_of("site", &whole.repeat(2)));
     }
 
     #[test]
