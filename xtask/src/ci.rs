@@ -119,6 +119,9 @@ fn select(mut steps: Vec<Step>, only: &[String], skip: &[String]) -> Result<Vec<
         steps.retain(|step| step.is_in(only) || (needs_build && step.name == BUILD_STEP));
     }
     steps.retain(|step| !step.is_in(skip));
+    if steps.is_empty() {
+        return Err("`--skip` leaves no step to run".into());
+    }
     Ok(steps)
 }
 
@@ -258,6 +261,11 @@ mod tests {
         assert_eq!(selected(&["fmt"], &[]).unwrap(), ["fmt"]);
         assert_eq!(selected(&["readme"], &[]).unwrap(), ["build", "readme:a", "readme:b"]);
         assert_eq!(selected(&["readme:b"], &["build"]).unwrap(), ["readme:b"]);
+    }
+
+    #[test]
+    fn a_run_without_steps_is_rejected() {
+        assert!(selected(&["fmt"], &["fmt"]).is_err());
     }
 
     #[test]

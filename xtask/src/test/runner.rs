@@ -44,7 +44,7 @@ pub struct Runner {
 impl Runner {
     pub fn new(time_limit: Duration) -> Result<Self> {
         let seed = std::env::var(SEED_VARIABLE).unwrap_or_else(|_| std::process::id().to_string());
-        let temporary_directory = temporary::directory();
+        let temporary_directory = temporary::directory()?;
         println!("{SEED_VARIABLE}={seed} TMPDIR={}", temporary_directory.display());
 
         Ok(Self { logs: workspace::empty_directory("test-logs")?, seed, temporary_directory, time_limit })
