@@ -30,6 +30,9 @@ fn latest_catalog(bed: &Testbed) -> BTreeMap<String, CatalogEntry> {
 
 #[test]
 fn the_catalog_follows_renames_and_hard_links_across_a_crash() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, for the xattrs `trusted.*`");
+    }
     let bed = Testbed::start("policy-catalog");
     let (_daemon, _mover) = start_hsm(&bed);
     let files = archived_files(&bed, 1);
@@ -56,6 +59,9 @@ fn the_catalog_follows_renames_and_hard_links_across_a_crash() {
 
 #[test]
 fn a_destination_that_takes_no_catalog_holds_up_no_rule() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, for the xattrs `trusted.*`");
+    }
     let bed = Testbed::start("policy-catalog-rejected");
     let (_daemon, _mover) = start_hsm(&bed);
     let _first = archived_files(&bed, 1);

@@ -175,6 +175,9 @@ fn a_truncated_copy_is_not_passed_off_as_the_file() {
 
 #[test]
 fn an_outdated_or_damaged_copy_is_not_passed_off_as_the_file() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, for the xattrs `trusted.*`");
+    }
     let bed = Testbed::start("policy-bad-copies");
     let site = Site::start(&bed, "");
     let names = ["outdated", "damaged", "intact", "misrecorded", "rebound"];
