@@ -183,8 +183,7 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
     let placeholders =
         known.iter().filter(|one| one.place == Place::Trash).filter_map(|one| placeholder_version(&one.copy));
     let newest_known = placeholders.map(|zeros| zeros.generation).fold(reference.generation, Ord::max);
-    let is_rebound =
-        |one: &KnownCopy| one.copy.data_version.is_none() && is_recorded_as(&one.copy, reference);
+    let is_rebound = |one: &KnownCopy| may_be_rebound_as(&one.copy, reference);
     let may_outrank_trash =
         known.iter().any(|one| (one.place == Place::Current && is_rebound(one)) || is_adopted(one));
     copies.retain(|own| {
@@ -214,12 +213,18 @@ fn is_former_version(one: &KnownCopy, known: &[KnownCopy], reference: Option<Ver
         |other: &KnownCopy| reference.is_some_and(|reference| is_recorded_as(&other.copy, reference));
 
     // A file that had other data before has stored a data version with its zeros, and can still be a placeholder.
-    let is_rebound = known.iter().any(|other| other.copy.data_version.is_none() && is_referenced(other));
+    let is_rebound = reference
+        .is_some_and(|reference| known.iter().any(|other| may_be_rebound_as(&other.copy, reference)));
     let is_zeros = one.copy.version.is_some_and(|version| version.is_only_zeros());
 
     (placeholder_version(&one.copy).is_some() || (is_zeros && is_rebound))
         && (one.place != Place::Current
             || known.iter().any(|other| other.place != Place::Trash && is_referenced(other)))
+}
+
+/// A rebound copy has the data version of another FID, which does not count.
+fn may_be_rebound_as(copy: &CopyInfo, reference: Version) -> bool {
+    copy.data_version.is_none() && is_recorded_as(copy, reference)
 }
 
 fn is_recorded_as(copy: &CopyInfo, version: Version) -> bool {

@@ -36,25 +36,7 @@ impl Destination for Limited {
         self.inner.delete(trashed)
     }
 
-    forward! {
-        name() -> &str;
-        probe(adopt: Adopt) -> Result<()>;
-        owner() -> Result<Option<FileSystemId>>;
-        set_owner(owner: FileSystemId) -> Result<()>;
-        owner_location() -> String;
-        is_handed_over() -> Result<bool>;
-        mark_handed_over() -> Result<()>;
-        stat(fid: Fid) -> Result<Option<CopyInfo>>;
-        other_copies(fid: Fid) -> Result<Vec<CopyInfo>>;
-        layout(copy: &CopyInfo) -> Result<Option<Vec<u8>>>;
-        read(copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
-        list(after: Option<Fid>, limit: usize) -> Result<Vec<Fid>>;
-        duplicate(copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
-        visit_trash(visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
-        trashed(fid: Fid) -> Result<Vec<Trashed>>;
-        reinstate(trashed: &Trashed) -> Result<()>;
-        clean(min_age: Duration) -> Result<u64>;
-    }
+    forward_common_methods!();
 }
 
 fn full_archive(site: &Site) -> Archive {
