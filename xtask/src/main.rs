@@ -23,6 +23,7 @@ mod sysroot;
 mod test;
 mod workspace;
 
+use std::os::unix::process::CommandExt as _;
 use std::process::ExitCode;
 
 use args::Args;
@@ -30,6 +31,9 @@ use process::{CommandExt, cargo};
 
 /// Errors are only ever printed, so they need no type of their own.
 type Result<T = ()> = std::result::Result<T, Box<dyn std::error::Error + Send + Sync>>;
+
+/// One of the variables that `xtask/settings.sh` sets.
+const SETTINGS_VARIABLE: &str = "CARGO_PROFILE_DEV_STRIP";
 
 const USAGE: &str = "\
 Usage: cargo xtask COMMAND
@@ -95,6 +99,12 @@ fn run() -> Result {
         return Ok(());
     }
     std::env::set_current_dir(workspace::root())?;
+    if std::env::var_os(SETTINGS_VARIABLE).is_none() {
+        // Without the shared settings, `cargo xtask test` would repeat the whole build of `tests/run.sh`.
+        let error = process::command("xtask/run").args(std::env::args_os().skip(1)).exec();
+        return Err(format!("cannot run xtask/run: {error}").into());
+    }
+
     match command.as_str() {
         "actionlint" => args.finish().and_then(|()| actionlint::run()),
         "architecture" => args.finish().and_then(|()| architecture::run()),

@@ -18,7 +18,7 @@ pub struct Simulator {
     /// The subcommand of `coordinatool-sim`.
     pub name: &'static str,
     /// Its crate is `coordinatool-sim-` followed by this.
-    crate_suffix: &'static str,
+    pub crate_suffix: &'static str,
     /// It has the option `--lustre`.
     models_hsm: bool,
     /// At least the simulator's `long_run_seeds`, from which on it demands full coverage.

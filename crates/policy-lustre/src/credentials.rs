@@ -111,10 +111,8 @@ mod tests {
 
     /// Linux tests the modes and the sticky bit as an MDT does.
     #[test]
+    #[ignore = "needs root"]
     fn only_full_credentials_remove_a_name_from_a_batch() {
-        if !geteuid().is_root() {
-            return;
-        }
         let batch = tempfile::tempdir().unwrap();
         crate::quarantine::close_to_removals(&fs::File::open(batch.path()).unwrap().into()).unwrap();
         let file = batch.path().join("file");

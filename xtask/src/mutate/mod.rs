@@ -1,6 +1,7 @@
 //! `cargo xtask mutate`: puts deliberate bugs into a copy of the sources. Each must be detected by the check or the
 //! test that it names. A control run shows that the same build passes without the bug.
 
+mod detectors;
 mod mutation;
 mod seeds;
 mod switches;
@@ -10,6 +11,7 @@ mod unit_tests;
 use std::collections::BTreeMap;
 use std::path::{Path, PathBuf};
 
+use self::detectors::DetectorSources;
 use self::mutation::{Detector, Mutation};
 use self::switches::Switches;
 use self::tree::Tree;
@@ -61,11 +63,17 @@ fn load(patterns: &[String]) -> Result<(Vec<Mutation>, Switches)> {
 
     // The build has the switches of all mutations, so that another selection compiles nothing again.
     let mut switches = Switches::default();
+    let mut detectors = DetectorSources::default();
     let mut selected = Vec::new();
     let mut errors = Vec::new();
     for path in paths {
         let is_selected = patterns.is_empty() || patterns.iter().any(|pattern| matches(pattern, &path));
-        match Mutation::load(&path).and_then(|mutation| switches.add(&mutation).map(|()| mutation)) {
+        let loaded = Mutation::load(&path).and_then(|mutation| {
+            detectors.check_exists(&mutation.detector)?;
+            switches.add(&mutation)?;
+            Ok(mutation)
+        });
+        match loaded {
             Ok(mutation) if is_selected => selected.push(mutation),
             Ok(_) => {}
             Err(error) => errors.push(format!("{}: {error}", path.display())),

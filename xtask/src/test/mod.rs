@@ -35,26 +35,25 @@ pub fn run(mut args: Args) -> Result {
     args.flag("--no-retry");
     let selection = Selection::new(args.positional()?, &programs)?;
 
-    let mut tests = if list_only { catalog::build(&selection)? } else { install_and_build(&selection)? };
-    if build_only {
-        return Ok(());
+    // Only the built programs know their tests, so a mistyped area can be shown now, but not yet rejected.
+    for filter in selection.filters.iter().filter(|filter| !filter.contains("::")) {
+        eprintln!("`{filter}` is not an area. It selects the tests whose name contains it.");
     }
 
-    for filter in &selection.filters {
-        if !tests.iter().any(|test| test.full_name.contains(filter)) {
-            let hint = "name its area too, or find it with `tests/run.sh all --list`";
-            return Err(format!("no selected test matches `{filter}`; {hint}").into());
-        }
+    if build_only {
+        return install_and_build(&selection).map(drop);
     }
-    tests.retain(|test| selection.includes(&test.full_name));
     if list_only {
-        for test in &tests {
+        for test in selected(catalog::build(&selection)?, &selection)? {
             println!("{}", test.full_name);
         }
         return Ok(());
     }
 
+    // The runner checks its variables, which should not have to wait for the build.
     let runner = Runner::new(time_limit)?;
+    let tests = selected(install_and_build(&selection)?, &selection)?;
+    runner.print_settings();
     let outcomes = schedule::run_all(&runner, &tests)?;
     let mut doc_tests = Ok(());
     if selection.has_quick_tests() && selection.filters.is_empty() {
@@ -63,6 +62,19 @@ pub fn run(mut args: Args) -> Result {
 
     report::print_times(&outcomes, &runner.logs.join("times.tsv"))?;
     report::conclude(&outcomes, skips(&selection)).and(doc_tests)
+}
+
+/// Applies the filters. Each must match a test.
+fn selected(mut tests: Vec<Test>, selection: &Selection) -> Result<Vec<Test>> {
+    for filter in &selection.filters {
+        if !tests.iter().any(|test| test.full_name.contains(filter)) {
+            let hint = "name its area too, or find it with `tests/run.sh all --list`";
+            return Err(format!("no selected test matches `{filter}`; {hint}").into());
+        }
+    }
+
+    tests.retain(|test| selection.includes(&test.full_name));
+    Ok(tests)
 }
 
 /// The quick tests need nothing that a machine can lack, and CI provides everything that the others need.

@@ -57,6 +57,7 @@ pub fn conclude(outcomes: &[Outcome], skips: Skips) -> Result {
         match &outcome.verdict {
             Verdict::Passed => {}
             Verdict::Skipped { reason } => println!("test {name} ... skipped: {reason}"),
+            Verdict::NeedsRoot => println!("test {name} ... not run: needs root"),
             Verdict::Failed => println!("test {name} ... FAILED"),
             Verdict::EndedEarly => println!("test {name} ... FAILED: its process ended before the test did"),
             Verdict::TimedOut => println!("test {name} ... FAILED: timed out"),
@@ -64,8 +65,9 @@ pub fn conclude(outcomes: &[Outcome], skips: Skips) -> Result {
         totals.add(&outcome.verdict);
     }
 
-    let Totals { passed, failed, skipped } = totals;
-    println!("{passed} passed, {failed} failed, {skipped} skipped");
+    let Totals { passed, failed, skipped, need_root } = totals;
+    let for_root = if need_root > 0 { format!(", {need_root} left for root") } else { String::new() };
+    println!("{passed} passed, {failed} failed, {skipped} skipped{for_root}");
     totals.result(skips)
 }
 
@@ -74,6 +76,7 @@ struct Totals {
     passed: usize,
     failed: usize,
     skipped: usize,
+    need_root: usize,
 }
 
 impl Totals {
@@ -81,6 +84,7 @@ impl Totals {
         match verdict {
             Verdict::Passed => self.passed += 1,
             Verdict::Skipped { .. } => self.skipped += 1,
+            Verdict::NeedsRoot => self.need_root += 1,
             Verdict::Failed | Verdict::EndedEarly | Verdict::TimedOut => self.failed += 1,
         }
     }
@@ -107,6 +111,7 @@ mod tests {
             (&Verdict::Passed, Skips::Forbidden, true),
             (&Verdict::Failed, Skips::Allowed, false),
             (&Verdict::TimedOut, Skips::Allowed, false),
+            (&Verdict::NeedsRoot, Skips::Forbidden, true),
             (&skipped, Skips::Allowed, true),
             (&skipped, Skips::Forbidden, false),
         ];

@@ -12,6 +12,8 @@ use crate::{Result, workspace};
 const SEED_VARIABLE: &str = "COORDINATOOL_TEST_SEED";
 /// Names the file to which `harness::skip` appends its reason.
 const SKIP_LOG_VARIABLE: &str = "COORDINATOOL_SKIP_LOG";
+/// The output of a test that is marked `#[ignore = "needs root"]`.
+const NEEDS_ROOT: &str = "... ignored, needs root\n";
 const SUMMARY_START: &str = "test result: ";
 
 #[derive(Debug, Clone, PartialEq)]
@@ -21,6 +23,8 @@ pub enum Verdict {
     Skipped {
         reason: String,
     },
+    /// A unit test of owners or privileges. It runs whenever root runs the tests, as in CI.
+    NeedsRoot,
     Failed,
     /// The process succeeded, but the test did not run to its end.
     EndedEarly,
@@ -36,18 +40,25 @@ pub struct Outcome<'a> {
 pub struct Runner {
     pub logs: PathBuf,
     /// The default seed of all randomized tests in this run.
-    seed: String,
+    seed: u64,
     temporary_directory: PathBuf,
     time_limit: Duration,
 }
 
 impl Runner {
     pub fn new(time_limit: Duration) -> Result<Self> {
-        let seed = std::env::var(SEED_VARIABLE).unwrap_or_else(|_| std::process::id().to_string());
+        let seed = match std::env::var(SEED_VARIABLE) {
+            Ok(text) => text.parse().map_err(|_| format!("{SEED_VARIABLE}={text} is not a whole number"))?,
+            Err(_) => std::process::id().into(),
+        };
         let temporary_directory = temporary::directory()?;
-        println!("{SEED_VARIABLE}={seed} TMPDIR={}", temporary_directory.display());
 
         Ok(Self { logs: workspace::empty_directory("test-logs")?, seed, temporary_directory, time_limit })
+    }
+
+    /// Prints the variables with which the run can be repeated.
+    pub fn print_settings(&self) {
+        println!("{SEED_VARIABLE}={} TMPDIR={}", self.seed, self.temporary_directory.display());
     }
 
     /// Runs a test once, and prints its result.
@@ -61,10 +72,11 @@ impl Runner {
             .args(command_prefix(test))
             .arg(&test.executable)
             .args(["--exact", &test.name, "--nocapture"])
+            .args(is_root().then_some("--include-ignored"))
             .current_dir(&test.directory)
             .env("TMPDIR", &self.temporary_directory)
             .env(BUILT_VARIABLE, "1")
-            .env(SEED_VARIABLE, &self.seed)
+            .env(SEED_VARIABLE, self.seed.to_string())
             .env(SKIP_LOG_VARIABLE, &skip_log)
             .log_to(&log)?;
         let (exit, times) = supervisor::run(&mut command)?;
@@ -100,6 +112,9 @@ fn verdict(exit: Exit, output: &str, skip_reason: Option<&str>) -> Verdict {
         output.matches("running 1 test\n").count() == output.matches(SUMMARY_START).count();
     let summary = output.rsplit_once(SUMMARY_START).map_or("", |(_, summary)| summary);
     if summary.starts_with("ok. 0 passed; 0 failed; 1 ignored;") {
+        if output.contains(NEEDS_ROOT) {
+            return Verdict::NeedsRoot;
+        }
         return Verdict::Skipped { reason: "marked with #[ignore]".to_owned() };
     }
     if !has_all_summaries || !summary.starts_with("ok. 1 passed;") {
@@ -117,6 +132,7 @@ fn print_outcome(outcome: &Outcome, output: &str) {
     match &outcome.verdict {
         Verdict::Passed => println!("test {name} ... ok ({:.1} s)", outcome.times.wall.as_secs_f64()),
         Verdict::Skipped { reason } => println!("test {name} ... skipped: {reason}"),
+        Verdict::NeedsRoot => println!("test {name} ... not run: needs root"),
         Verdict::Failed | Verdict::EndedEarly | Verdict::TimedOut => {
             // Indent the output, so that tools that count failed tests match only the final report.
             let output: String = output.lines().flat_map(|line| ["  | ", line, "\n"]).collect();
@@ -139,10 +155,12 @@ mod tests {
     fn a_test_passes_only_if_all_of_it_ran() {
         let skipped = |reason: &str| Verdict::Skipped { reason: reason.to_owned() };
         let only_inner_process_ended = format!("running 1 test\n{PASSED}");
+        let needs_root = format!("test a ... ignored, needs root\n{IGNORED}");
         let cases = [
             (Exit::Success, PASSED, None, Verdict::Passed),
             (Exit::Success, PASSED, Some("needs root\n"), skipped("needs root")),
             (Exit::Success, IGNORED, None, skipped("marked with #[ignore]")),
+            (Exit::Success, &needs_root, None, Verdict::NeedsRoot),
             (Exit::Success, NONE_RAN, None, Verdict::EndedEarly),
             (Exit::Success, "running 1 test\n", None, Verdict::EndedEarly),
             (Exit::Success, "running 1 test\n", Some("needs root\n"), Verdict::EndedEarly),

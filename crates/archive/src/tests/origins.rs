@@ -67,13 +67,22 @@ fn a_later_copy_of_another_copytool_supersedes_the_origin() {
         assert!(matches!(new.restore(with_mtime(mtime)), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
     }
     assert_eq!(new.restore(Expected { origin: None, ..with_mtime(MTIME + 1) }).unwrap(), b"new");
-    if rustix::process::geteuid().is_root() {
-        let origin = recovered.origin.unwrap().to_string();
-        let flags = rustix::fs::XattrFlags::empty();
-        rustix::fs::setxattr(new.copy(0), Origin::XATTR, origin.as_bytes(), flags).unwrap();
-        assert_eq!(new.restore(with_mtime(MTIME + 2)).unwrap(), b"new");
-        assert_eq!(new.restore(recovered).unwrap(), b"new");
-    }
+}
+
+#[test]
+#[ignore = "needs root"]
+fn a_later_copy_that_carries_the_origin_is_restored_with_any_mtime() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let new = successor_of(&old);
+    let recovered = recovered_from(&old, OLD_ID);
+    replace(&new.copy(0), b"new", MTIME + 1);
+
+    let origin = recovered.origin.unwrap().to_string();
+    let flags = rustix::fs::XattrFlags::empty();
+    rustix::fs::setxattr(new.copy(0), Origin::XATTR, origin.as_bytes(), flags).unwrap();
+    assert_eq!(new.restore(Expected { mtime: Some(MTIME + 2), ..recovered }).unwrap(), b"new");
+    assert_eq!(new.restore(recovered).unwrap(), b"new");
 }
 
 #[test]

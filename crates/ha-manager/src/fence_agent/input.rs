@@ -275,9 +275,16 @@ mod tests {
         let pipe = directory.path().join("pipe");
         rustix::fs::mknodat(rustix::fs::CWD, &pipe, rustix::fs::FileType::Fifo, 0o600.into(), 0).unwrap();
         assert!(matches!(read_secret(&pipe), Err(SecretFileError::NotRegular)));
-        if rustix::process::geteuid().is_root() {
-            std::os::unix::fs::chown(&path, Some(1234), None).unwrap();
-            assert!(matches!(read_secret(&path), Err(SecretFileError::WrongOwner { uid: 1234 })));
-        }
+    }
+
+    #[test]
+    #[ignore = "needs root"]
+    fn the_secret_file_of_another_user_is_rejected() {
+        let mut file = tempfile::NamedTempFile::new().unwrap();
+        std::io::Write::write_all(&mut file, b"hunter").unwrap();
+        assert!(read_secret(file.path()).is_ok());
+
+        std::os::unix::fs::chown(file.path(), Some(1234), None).unwrap();
+        assert!(matches!(read_secret(file.path()), Err(SecretFileError::WrongOwner { uid: 1234 })));
     }
 }
