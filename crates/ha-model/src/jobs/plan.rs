@@ -624,6 +624,15 @@ impl<'a> Planner<'a> {
 
         let mut planned = Planned::new(EventKind::SiteShutdown, "cluster", jobs);
         planned.notes.extend(except.iter().map(|host| format!("{host} stays on")));
+
+        // The manager neither imports nor exports such a pool. Without an export, only the same host can import
+        // it again without force.
+        let pool_notes = new_pools(self.config, self.state).into_iter().map(|pool| {
+            format!(
+                "{pool} is not in service and is not exported; if it is imported, run `zpool export {pool}`"
+            )
+        });
+        planned.notes.extend(pool_notes);
         Ok(Planned { what: "site shutdown".to_owned(), ..planned })
     }
 

@@ -95,6 +95,21 @@ fn orders_become_jobs() {
 }
 
 #[test]
+fn a_shutdown_names_the_pools_that_it_leaves_to_the_administrator() {
+    let site = SITE.replace("/dev/s3, serial: s3", "tank/ost").replace("OST000a, hosts: [b, a],", "OST000a,");
+    let site = site.replace("  mgs: home\n", "  mgs: home\n  zpools: [{name: tank, hosts: [b, a]}]\n");
+    let config = load(&site, "site").unwrap_or_else(|problems| panic!("{problems:?}")).config;
+
+    let planned = plan(&JobOrder::ShutDownSite { except: vec![] }, &config, &State::default()).unwrap();
+    assert!(planned.jobs.iter().all(|job| job.object != "tank"));
+    assert!(
+        matches!(&planned.notes[..], [note] if note.contains("zpool export tank")),
+        "{:?}",
+        planned.notes
+    );
+}
+
+#[test]
 fn a_second_mgs_is_not_formatted_for_the_hosts_of_another() {
     let site = SITE.replace("serial: o0}", "serial: o0, format: true}");
     let config = load(&site, "site").unwrap_or_else(|problems| panic!("{problems:?}")).config;

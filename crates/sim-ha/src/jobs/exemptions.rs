@@ -12,6 +12,8 @@ coordinatool_sim_common::exemptions! {
     StepDuringActivation: Unchecked,
     /// Targets may be mounted when a host is shut down, in a run with faults or other commands.
     ShutdownInDisturbedRun: Unchecked,
+    /// A host is shut down with a pool that the administrator has imported, and that holds no target yet.
+    ShutdownWithUnusedPool: Excused,
     /// The result of stopping a file system or starting the site is not checked, in a run with other
     /// commands, lying scripts or a replaced state.
     ResultInDisturbedRun: Unchecked,

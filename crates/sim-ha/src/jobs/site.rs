@@ -49,10 +49,21 @@ impl World {
             && !self.was_state_replaced()
     }
 
+    /// Returns whether `volume` is a pool that the administrator has imported, and that holds no target yet.
+    fn is_unused_pool(&self, volume: &str, cause: Cause) -> bool {
+        let Some(pool) = self.pool_named(volume) else { return false };
+        let mut datasets = self.jobs.disks.iter().filter(|disk| disk.dataset_of() == Some(pool));
+        cause == Cause::Manual && datasets.all(|dataset| !dataset.in_service)
+    }
+
     /// Simulates `systemctl poweroff`, and checks that all targets were stopped first.
     pub(super) fn power_off(&mut self, host: usize) {
-        let serves =
-            |other: &usize| self.hosts[*other].is_responsive() && !self.hosts[*other].active.is_empty();
+        let serves = |other: &usize| {
+            let is_managed = |(volume, (cause, _)): (&String, &(Cause, u64))| {
+                !Exemption::ShutdownWithUnusedPool.count_if(self.is_unused_pool(volume, *cause))
+            };
+            self.hosts[*other].is_responsive() && self.hosts[*other].active.iter().any(is_managed)
+        };
         if !Exemption::ShutdownInDisturbedRun
             .count_if(!self.is_undisturbed() || self.jobs.plan.fault_odds > 0)
         {
