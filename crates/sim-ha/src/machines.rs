@@ -50,6 +50,8 @@ pub(super) struct Machine {
     pub(super) kernel: Kernel,
     /// The number of the current boot.
     pub(super) boot: u64,
+    /// When the last boot during the run has ended.
+    pub(super) booted_at: Option<u64>,
     /// The active volumes, each with its cause and activation time.
     pub(super) active: BTreeMap<Volume, (Cause, u64)>,
     /// Volumes that are still active although their stop reported success.
@@ -105,6 +107,7 @@ impl Machine {
                 fires_at: None,
                 watched: false,
                 last_fault_at: 0,
+                booted_at: None,
             })
             .collect()
     }
@@ -217,6 +220,7 @@ impl World {
             return;
         }
         machine.kernel = Kernel::Up;
+        machine.booted_at = Some(self.now);
         self.log_trace(format_args!("h{host} is up"));
         let delay = self.rng.hosts.below(10 * SECOND);
         self.on_host(host, delay, HostTask::StartAgent);

@@ -308,12 +308,14 @@ impl World {
         let max_silence =
             (settings.detection_time + 2 * settings.heartbeat_interval).as_nanos() as u64 + 2 * SECOND;
 
-        // The silence of a host that is off or has announced its shutdown is no sign of a partition.
+        // The silence of a host that is off or has announced its shutdown is no sign of a partition. Neither is
+        // that of a host which has just booted, because its first heartbeat is not due yet.
         let facts = &self.checker.managers[manager];
         let mut visible = 0;
         for (number, machine) in self.hosts.iter().enumerate() {
             if facts.last_received.get(&number).is_some_and(|at| self.now - at < max_silence)
                 || matches!(machine.kernel, Kernel::Off | Kernel::Booting)
+                || machine.booted_at.is_some_and(|at| self.now - at < max_silence)
                 || facts.left.contains(&number)
                 || Exemption::ExemptHostCountsAsVisible.count_if(self.checker.exempt_hosts.contains(&number))
             {
