@@ -15,6 +15,7 @@ use coordinatool_ha_model::file_system::names::is_same_nid;
 use coordinatool_ha_model::file_system::parameters::was_removed_already;
 use coordinatool_ha_model::jobs::job::{JobGoal, Place};
 use coordinatool_ha_model::jobs::task::Change;
+use coordinatool_ha_model::protocol::Action;
 use coordinatool_ha_model::state::record::GroupFlags;
 use coordinatool_ha_model::state::{JobRecord, Record};
 
@@ -24,7 +25,7 @@ use crate::engine::parts::answers::Freshness;
 use crate::engine::parts::fencing::{PowerKind, PowerReason, PowerRequest};
 use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::parts::jobs::JobHalt;
-use crate::engine::parts::resources::StateOnHost;
+use crate::engine::parts::resources::{MAX_FAILED_STOPS, StateOnHost};
 
 /// How long a host may take, after a shutdown request, until its agent announces the shutdown.
 const POWER_OFF_TIME: Duration = Duration::from_secs(300);
@@ -163,12 +164,29 @@ impl Engine {
         // The group's reconciliation sends the stop.
         self.await_managed(&group)?;
         if self.hosts.is_up(&host) {
+            self.stop_dead_leaf(context, resource, &host);
             return Err(JobHalt::Waits(JobWait::Group { activity: self.view().group_activity(&group) }));
         }
 
         // A job never fences, but the host may turn out to be off already.
         self.query_power_for_job(context.now, &host);
         Err(JobHalt::Waits(JobWait::MayRunOnDisconnectedHost { resource: resource.clone(), host }))
+    }
+
+    /// Stops a resource that was once started on a host and has died there. A group that runs on another host
+    /// needs that stop only before it starts the resource again, so its reconciliation would never send it.
+    fn stop_dead_leaf(&mut self, context: &JobContext, resource: &ResourceId, host: &HostId) {
+        let is_leaf = self.config.resources.get(resource).is_some_and(|entry| entry.children.is_empty());
+        let Some((current, _)) = self.resources.definition_of(resource) else { return };
+        let dead = self.resources.same_resource(current).find(|(_, entry)| {
+            entry.candidates.get(host).is_some_and(|observed| {
+                observed.has_died() && !observed.has_operation() && observed.failed_stops < MAX_FAILED_STOPS
+            })
+        });
+
+        if is_leaf && let Some((&definition, _)) = dead {
+            self.send_operation(context.now, definition, host, Action::Stop);
+        }
     }
 
     fn is_stopped_for_job(&self, host: &HostId, observed: &StateOnHost) -> bool {

@@ -6,7 +6,7 @@ use coordinatool_ha_api::command::Progress;
 use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::Command;
-use coordinatool_ha_model::config::Host;
+use coordinatool_ha_model::config::{Host, load};
 use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::order::JobOrder;
 use coordinatool_ha_model::protocol::FromAgent;
@@ -172,4 +172,34 @@ fn a_site_shutdown_accepts_an_operators_confirmation_last() {
     harness.until("the site is shut down", |it| {
         matches!(it.engine.command_status(id).unwrap().progress, Progress::Done { .. })
     });
+}
+
+#[test]
+fn a_file_system_stops_although_another_host_has_a_record_of_starting_a_target() {
+    let text = "
+cluster: {check_service_nodes: false}
+hosts: [{hostname: h0, fencing: [{agent: fence_x}]}, {hostname: h1, fencing: [{agent: fence_x}]}]
+resources:
+- {name: pool, kind: x/y, dependents: [ost]}
+- {name: ost, kind: lustre/Lustre, parameters: {target: /dev/mapper/o, mountpoint: /mnt/o}}
+resource_groups: [{root: pool, home_host: h1, failover_hosts: [h0]}]
+file_systems:
+- name: fs
+  targets:
+  - {name: MDT0000, mgs: true, device: /dev/mapper/m, hosts: [h0, h1]}
+  - {name: OST0000, resource: ost}
+";
+    let mut harness = Harness::new(load(text, "test").unwrap().config);
+    harness.until("the OST runs", |it| it.is_on("pool", "h1"));
+
+    // The agent was killed before it had stored the end of an earlier stop.
+    harness.host("h0").started.insert("ost".into());
+    harness.restart_agent("h0");
+    harness.run(Duration::from_secs(60));
+
+    let order = Box::new(JobOrder::Stop("fs".into()));
+    let id = harness.submit(Command::Jobs { order, config: None }).unwrap().command.unwrap();
+    let progress = |it: &Harness| it.engine.command_status(id).unwrap().progress;
+    harness.until("the file system has stopped", |it| matches!(progress(it), Progress::Done { .. }));
+    assert!(harness.host("h0").started.is_empty());
 }
