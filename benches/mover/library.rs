@@ -25,7 +25,7 @@ type Operation = fn(&dyn Destination, Fid, &Path, &Control);
 
 pub fn open(location: &str, is_s3: bool) -> Box<dyn Destination> {
     let destination: Box<dyn Destination> = if is_s3 {
-        Box::new(S3::open(location, "bench").unwrap())
+        Box::new(coordinatool_archive_s3::open(location, "bench").unwrap())
     } else {
         Box::new(Posix::new(Path::new(location), posix::Options::default()))
     };

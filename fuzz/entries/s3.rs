@@ -1,7 +1,7 @@
 //! The URL of an S3 destination, credentials files, the keys in a bucket, the documents of a server, and the
 //! header of a sparse file.
 
-use coordinatool_archive_s3::keys::Key;
+use coordinatool_archive::bucket::Key;
 use coordinatool_archive_s3::settings::Settings;
 use coordinatool_archive_s3::sparse::Packing;
 use coordinatool_archive_s3::{credentials, xml};

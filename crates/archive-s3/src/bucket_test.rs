@@ -9,11 +9,11 @@ use crate::OpenError;
 use crate::client::{Client, Retry};
 use crate::evidence::{Digests, Receipt};
 use crate::failure::if_found;
-use crate::keys::{self, MARKER};
 use crate::lifecycle::Lifecycle;
 use crate::request::{S3Request, receipt_of};
 use crate::settings::{OldVersions, Settings};
 use crate::xml;
+use coordinatool_archive::bucket::keys::MARKER;
 
 /// The reaction of a server to an upload whose data does not match its digests.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -48,7 +48,7 @@ impl BucketTest {
         // missing.
         client.content(MARKER)?;
 
-        let key = format!("upload-test-{:08x}", keys::random());
+        let key = format!("upload-test-{:08x}", crate::client::random());
         let digests = Digests::of([INTENDED]);
         let request = S3Request::to_object(&client.settings, Method::PUT, &key, "")
             .creating(&Headers::new())

@@ -1,5 +1,6 @@
 //! Blocking requests with retries. All keys are relative to the destination's prefix.
 
+use std::hash::{BuildHasher, RandomState};
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
@@ -16,13 +17,13 @@ use crate::cold::StorageState;
 use crate::credentials::CredentialsError;
 use crate::evidence::{Digester, Digests, Receipt};
 use crate::failure::{AttemptResult, Failure, if_found};
-use crate::keys::Key;
 use crate::request::{S3Request, receipt_of};
 use crate::session::Session;
 use crate::settings::{OldVersions, Settings, SettingsError};
 use crate::tls::TlsError;
 use crate::versions::{self, Versions};
-use crate::{credentials, keys, metadata, tls};
+use crate::{credentials, metadata, tls};
+use coordinatool_archive::bucket::{Key, Listed};
 
 /// The delay before the second retry. The first retry has no delay, because the first failure is usually
 /// caused by an idle connection that the server has closed.
@@ -61,17 +62,14 @@ pub(crate) struct BackOff(Duration);
 
 impl BackOff {
     pub(crate) fn next_delay(&mut self) -> Duration {
-        let with_jitter = self.0 * (50 + keys::random() % 50) / 100;
+        let with_jitter = self.0 * (50 + random() % 50) / 100;
         self.0 = (self.0 * 2).clamp(SECOND_RETRY_DELAY, MAX_RETRY_DELAY);
         with_jitter
     }
 }
 
-pub(crate) struct Listed {
-    pub key: String,
-    pub size: u64,
-    /// In seconds since 1970.
-    pub modified: i64,
+pub(crate) fn random() -> u32 {
+    RandomState::new().hash_one(()) as u32
 }
 
 pub(crate) struct Object {
@@ -204,15 +202,15 @@ impl Client {
     }
 
     /// Lists the objects that start with `start` and sort after `after`. Pages are requested as needed.
-    pub(crate) fn list<'a>(
-        &'a self,
-        start: &'a str,
+    pub(crate) fn list(
+        &self,
+        start: impl AsRef<str>,
         after: Option<String>,
-    ) -> impl Iterator<Item = Result<Listed>> + 'a {
+    ) -> impl Iterator<Item = Result<Listed>> {
         let offset = after.map(|key| format!("{}{key}", self.settings.prefix));
         let mut next = Some(PaginatedListOptions { offset, ..Default::default() });
         let pages = std::iter::from_fn(move || {
-            Some(match self.list_page(start, &next.take()?) {
+            Some(match self.list_page(start.as_ref(), &next.take()?) {
                 Ok((objects, page_token)) => {
                     if page_token.is_some() {
                         next = Some(PaginatedListOptions { page_token, ..Default::default() });

@@ -12,11 +12,11 @@ use hyper::{HeaderMap, Method};
 use crate::client::{Client, Object, Retry};
 use crate::evidence::Digests;
 use crate::failure::AttemptResult;
-use crate::keys::Key;
 use crate::metadata::{self, LAYOUT};
 use crate::request::S3Request;
 use crate::session::Session;
 use crate::settings::RecallTier;
+use coordinatool_archive::bucket::Key;
 
 /// How long a recalled object stays readable. S3 bills the object twice during that time. Three days are
 /// longer than an outage over a weekend.

@@ -11,11 +11,11 @@ use object_store::{Attributes as Headers, GetOptions, GetResult, ObjectStore};
 
 use crate::client::{Client, Retry};
 use crate::failure::{AttemptResult, Failure};
-use crate::keys::Key;
 use crate::metadata::{self, Form};
 use crate::parts::{self, CHUNK_BYTES, MIN_PART_BYTES};
 use crate::session::Session;
 use crate::sparse::{Packing, SUMMARY_BYTES, Summary};
+use coordinatool_archive::bucket::Key;
 
 /// Downloads an object and computes the checksum of the file's data. Also writes the data to `target`, if
 /// there is one.

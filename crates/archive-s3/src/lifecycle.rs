@@ -4,8 +4,8 @@
 
 use roxmltree::Node;
 
-use crate::keys::COPIES;
 use crate::xml;
+use coordinatool_archive::bucket::keys::COPIES;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub(crate) struct Lifecycle {

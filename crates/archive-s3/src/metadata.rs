@@ -8,8 +8,8 @@ use coordinatool_archive::{Attributes, Checksum, CopyInfo, DataVersion, Fid, Met
 use object_store::{Attribute, Attributes as Headers};
 use percent_encoding::{AsciiSet, NON_ALPHANUMERIC, percent_decode_str, percent_encode};
 
-use crate::keys::Key;
 use crate::sparse::Packing;
+use coordinatool_archive::bucket::Key;
 
 pub(crate) const LAYOUT: &str = "layout";
 pub(crate) const PATH: &str = "path";

@@ -24,9 +24,9 @@ use crate::client::{BackOff, Client, Retry};
 use crate::download::Download;
 use crate::evidence::{Digests, Receipt};
 use crate::failure::{AttemptResult, Failure, if_found};
-use crate::keys::{Key, UPLOADS};
 use crate::request::{S3Request, receipt_of};
 use crate::xml;
+use coordinatool_archive::bucket::keys::{Key, UPLOADS};
 
 /// The record of an active upload is written again at this interval, so that it does not appear abandoned.
 const RECORD_INTERVAL: Duration = Duration::from_secs(600);

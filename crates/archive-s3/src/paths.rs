@@ -9,8 +9,8 @@ use coordinatool_archive::{Error, Fid, Result};
 use coordinatool_system::parallel;
 
 use crate::client::Client;
-use crate::keys::{COPIES, Key};
 use crate::metadata::{self, PATH};
+use coordinatool_archive::bucket::keys::{COPIES, Key};
 
 const PARALLEL_REQUESTS: usize = 16;
 /// The number of objects that are read between two checks for errors. If the server fails, the search ends

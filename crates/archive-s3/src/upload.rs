@@ -15,11 +15,11 @@ use object_store::{Attribute, ObjectStoreExt, PutPayload};
 use crate::client::{Client, Retry};
 use crate::download::{self, Download};
 use crate::evidence::{Digester, Digests, Receipt};
-use crate::keys::Key;
 use crate::metadata::{self, Encoded};
 use crate::multipart::{Intended, Parts, Upload};
 use crate::parts::{self, CHUNK_BYTES};
 use crate::sparse::{MIN_SAVED_BYTES, Packing};
+use coordinatool_archive::bucket::Key;
 
 /// Objects up to this length are read once, into memory, and need a single request.
 const MAX_BUFFERED_BYTES: usize = 8 << 20;

@@ -209,6 +209,14 @@ pub struct CopyInfo {
     pub readiness: Readiness,
 }
 
+impl CopyInfo {
+    /// Returns whether our mover has written the copy, although it has no record. Where records are separate files,
+    /// every interrupted move of a copy can leave it without one.
+    pub(crate) fn has_lost_record(&self) -> bool {
+        self.version.is_none() && self.has_mover_mtime_mark
+    }
+}
+
 /// The properties of the Lustre file that its copy must match. Use the default value for a deleted or dirty
 /// file.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]

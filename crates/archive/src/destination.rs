@@ -117,14 +117,16 @@ pub trait Destination: Send + Sync {
         self.stat(fid)
     }
 
-    /// Returns the generations of a file's copies, including those in the trash.
+    /// Returns the generations of a file's copies, including those in the trash. A copy of our mover that has lost
+    /// its record has the generation 0.
     fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
         let current = match self.stat(fid) {
             Err(Error::Damaged(_)) => None,
             result => result?,
         };
         let copies = current.into_iter().chain(self.trashed(fid)?.into_iter().map(|entry| entry.copy));
-        Ok(copies.filter_map(|copy| copy.version).map(|record| record.generation).collect())
+        let own = copies.filter(|copy| copy.version.is_some() || copy.has_lost_record());
+        Ok(own.map(|copy| copy.version.map_or(Generation(0), |record| record.generation)).collect())
     }
 
     /// Returns the copies outside the trash that are not current, such as the displaced ones.
@@ -169,11 +171,23 @@ pub trait Destination: Send + Sync {
     /// Returns the copies of a file that are in the trash.
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>>;
 
+    /// Returns whether a copy has been in the trash for `period` by the storage's own clock too. A bucket need not
+    /// check that, because it rejects the requests of a mover whose clock is more than 15 minutes off.
+    fn confirms_age(&self, _trashed: &Trashed, _period: Duration) -> Result<bool> {
+        Ok(true)
+    }
+
     /// Takes a copy out of the trash. It never replaces another copy.
     fn reinstate(&self, trashed: &Trashed) -> Result<()>;
 
-    /// Deletes a copy for good. It is in the trash, unless its file is deleted and the trash has no room.
+    /// Deletes a copy for good. It is in the trash, unless it is being removed and the trash has no room.
     fn delete(&self, trashed: &Trashed) -> Result<()>;
+
+    /// Returns whether a file's next copy gets the location of its current one. A late [`Self::delete`] of the
+    /// current copy could then destroy the next one.
+    fn reuses_locations(&self) -> bool {
+        true
+    }
 
     /// Deletes the leftovers of crashes that are older than `min_age`, and returns their number.
     fn clean(&self, min_age: Duration) -> Result<u64>;

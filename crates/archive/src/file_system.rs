@@ -91,6 +91,13 @@ pub trait FileSystem: Send + Sync {
     /// whole request log.
     fn has_request(&self, fid: Fid) -> Result<bool>;
 
+    /// Returns whether a remove request for the file has begun, so that only a new copy can make it releasable
+    /// again. An implementation must read the file's request before its flags: an archive request that ends in
+    /// between then shows in the flags.
+    fn has_given_up_copy(&self, _fid: Fid) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Stores `version` as the file's reference, or removes the reference for `None`. Also removes the stamp,
     /// which is the xattr of older movers. A rebind calls this for the file that gets another file's copy.
     fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()>;

@@ -8,6 +8,7 @@
 #![warn(unreachable_pub)]
 
 mod archive;
+pub mod bucket;
 mod catalog_files;
 mod checksum;
 mod cold;

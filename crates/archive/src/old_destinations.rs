@@ -301,6 +301,14 @@ impl Destination for ReadOnly {
         self.inner.trashed(fid)
     }
 
+    fn confirms_age(&self, _: &Trashed, _: Duration) -> Result<bool> {
+        Ok(false)
+    }
+
+    fn reuses_locations(&self) -> bool {
+        true
+    }
+
     fn reinstate(&self, _trashed: &Trashed) -> Result<()> {
         self.reject()
     }

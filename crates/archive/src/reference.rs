@@ -244,6 +244,24 @@ pub fn decode(value: &[u8]) -> std::result::Result<(Fid, Version), RecordError> 
     Ok((fid, Record::parse(record.as_bytes())?.version))
 }
 
+impl<T: Xattrs + ?Sized> Xattrs for &T {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        T::names(self)
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        T::get(self, name)
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        T::create(self, name, value)
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        T::remove(self, name)
+    }
+}
+
 impl Xattrs for File {
     fn names(&self) -> io::Result<Vec<OsString>> {
         list_with(|buffer| rustix::fs::flistxattr(self, buffer))

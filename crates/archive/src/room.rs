@@ -76,8 +76,8 @@ impl Archive {
 
     /// Moves the copies in one destination to its trash, and returns whether there was one.
     ///
-    /// An entry in the trash needs a little space. If the destination has none and the file is deleted, its copy
-    /// is deleted at once. Otherwise a full destination could never be emptied.
+    /// An entry in the trash can need a little space. If the destination has none, a copy that will never be
+    /// needed again is deleted at once. Otherwise a full destination could never be emptied.
     pub(crate) fn remove_making_room(&self, index: usize, fid: Fid) -> Result<bool> {
         let destination = &*self.destinations()[index];
         let full = match self.retry_making_room(index, || 0, || destination.remove(fid)) {
@@ -88,7 +88,8 @@ impl Archive {
         // As in the trash, find the copy first, then ask Lustre, and look for a hand-over last.
         let Some(copy) = destination.stat(fid)? else { return Err(full) };
         self.probe_destination(index, Adopt::IfItHoldsCopies)?;
-        if self.files().inspect(fid)?.is_some() {
+        let is_deleted = self.files().inspect(fid)?.is_none();
+        if !is_deleted && (destination.reuses_locations() || !self.files().has_given_up_copy(fid)?) {
             return Err(full);
         }
         check_not_handed_over(destination)?;

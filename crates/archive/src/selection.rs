@@ -94,10 +94,10 @@ pub(crate) struct TrashCandidates<'a> {
 ///
 /// The times at which the copies entered the trash are not used. They come from different clocks, and a
 /// delayed request can record a time long before it moves the copy.
-pub(crate) fn candidates_in_trash<'a>(trashed: &'a [Trashed], expected: &Expected) -> TrashCandidates<'a> {
+pub(crate) fn candidates_in_trash<'a>(trashed: &[&'a CopyInfo], expected: &Expected) -> TrashCandidates<'a> {
     // The file's reference names its version, unless a copy shows that another tool has archived the file
     // since.
-    let copies = trashed.iter().map(|entry| &entry.copy);
+    let copies = trashed.iter().copied();
     let is_reference_outdated = copies.clone().any(|copy| is_newer_than_reference(copy, expected));
     let reference = if is_reference_outdated { None } else { expected.reference_unless_outdated() };
     let rules = Rules { expected, reference };
@@ -307,7 +307,11 @@ impl Rules<'_> {
     /// outdated, or if nothing can show which of the two is current.
     fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Usable> {
         // Our movers wrote both copies, so the restore only needs to verify the reference's checksum.
-        if self.reference.is_some() && copy.has_mover_mtime_mark && other.has_mover_mtime_mark {
+        let is_ours = |copy: &CopyInfo| {
+            let is_recorded = copy.version.is_some_and(|own| own.generation.is_from_mover_with_references());
+            copy.has_mover_mtime_mark || (is_recorded && !copy.mtime_was_reset)
+        };
+        if self.reference.is_some() && is_ours(copy) && is_ours(other) {
             return Ok(Usable::Yes);
         }
 

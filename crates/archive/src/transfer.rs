@@ -75,7 +75,8 @@ pub fn write_sparse(file: &File, offset: u64, data: &[u8]) -> io::Result<()> {
     file.write_all_at(&data[start..], offset + start as u64)
 }
 
-type ErrorMapper<'a> = &'a (dyn Fn(io::Error) -> Error + Sync);
+/// Classifies an I/O error, and adds the operation and the file to it.
+pub type ErrorMapper<'a> = &'a (dyn Fn(io::Error) -> Error + Sync);
 /// Receives an offset and the data there.
 type Consumer<'a> = &'a (dyn Fn(u64, &[u8]) -> Result<()> + Sync);
 

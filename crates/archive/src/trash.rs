@@ -9,7 +9,7 @@ use std::time::{Duration, SystemTime};
 
 use crate::confirm::{self, Verdict};
 use crate::hand_over::check_not_handed_over;
-use crate::selection::{self, TrashCandidates, judge_copies};
+use crate::selection::{self, Candidate, TrashCandidates, judge_copies};
 use crate::{
     Control, CopyInfo, CopyState, Destination, Error, Expected, Fid, FileSystem, LivingFile, Purpose,
     Readiness, Result, Trashed, Version,
@@ -41,7 +41,15 @@ pub(crate) fn search<'a>(
     trashed: &'a [Trashed],
     expected: &Expected,
 ) -> Result<InTrash<'a>> {
-    let TrashCandidates { copies, is_identified } = selection::candidates_in_trash(trashed, expected);
+    // Our own copies of other versions must not block the search, even if they have lost their records.
+    let mut usable = Vec::new();
+    for copy in trashed.iter().map(|entry| &entry.copy) {
+        if !is_other_version_without_record(destination, copy, expected)? {
+            usable.push(copy);
+        }
+    }
+
+    let TrashCandidates { copies, is_identified } = selection::candidates_in_trash(&usable, expected);
     if let Some(best) = copies.first()
         && is_identified
         && (copies.len() == 1 || have_same_content(destination, &copies, expected)?)
@@ -54,6 +62,25 @@ pub(crate) fn search<'a>(
     // lacks.
     let has_unrecorded = copies.iter().any(|copy| copy.version.is_none());
     Ok(if has_unrecorded { InTrash::Undecided } else { InTrash::NothingBetter })
+}
+
+/// Returns whether a copy of our mover has lost its record, and differs from the file's reference. Reads the copy.
+fn is_other_version_without_record(
+    destination: &dyn Destination,
+    copy: &CopyInfo,
+    expected: &Expected,
+) -> Result<bool> {
+    let Some(reference) = expected.reference_unless_outdated() else { return Ok(false) };
+    if !copy.has_lost_record() || copy.attributes.size != reference.size {
+        return Ok(false);
+    }
+
+    let candidate = Candidate { copy: copy.clone(), version: Some(reference), other_copy_checksum: None };
+    match candidate.read(destination, None, &Control::default()) {
+        Ok(_checksum) => Ok(false),
+        Err(Error::Damaged(_)) => Ok(true),
+        Err(error) => Err(error),
+    }
 }
 
 /// Returns whether all copies have the same checksum. Reads each copy that has no checksum record.
@@ -110,7 +137,7 @@ pub(crate) fn visit_each_file(
 
 /// The copy of a file that a restore would use.
 struct NeededCopy {
-    needed: selection::Candidate,
+    needed: Candidate,
     was_found_in_trash: bool,
     /// Whether the needed copy may be moved out of the trash. This is true only if no other copy is current.
     ///
@@ -135,7 +162,12 @@ impl Trash<'_> {
         // List the trash before querying Lustre. The file's state must not be used to judge a copy that
         // reaches the trash after the query.
         let trashed = self.destination.trashed(fid)?;
-        let mut expired: Vec<&Trashed> = trashed.iter().filter(|entry| self.is_expired(entry)).collect();
+        let mut expired = Vec::new();
+        for entry in &trashed {
+            if self.is_expired(entry)? {
+                expired.push(entry);
+            }
+        }
         if expired.is_empty() {
             return Ok(());
         }
@@ -262,9 +294,14 @@ impl Trash<'_> {
         }))
     }
 
-    fn is_expired(&self, trashed: &Trashed) -> bool {
+    fn is_expired(&self, trashed: &Trashed) -> Result<bool> {
         let age = (self.clock)().duration_since(trashed.since).unwrap_or_default();
-        age >= self.trash_period && self.latest_entry.is_none_or(|latest| trashed.since <= latest)
+        if age < self.trash_period || self.latest_entry.is_some_and(|latest| trashed.since > latest) {
+            return Ok(false);
+        }
+
+        // This host's clock may be ahead, or that of the host which has removed the copy may be behind.
+        Ok(self.trash_period.is_zero() || self.destination.confirms_age(trashed, self.trash_period)?)
     }
 
     fn delete_all(&mut self, copies: &[&Trashed]) -> Result<()> {
@@ -285,7 +322,7 @@ impl Trash<'_> {
 }
 
 /// Returns whether `copy` may have the same content as `needed`.
-fn is_duplicate(copy: &CopyInfo, needed: &selection::Candidate) -> bool {
+fn is_duplicate(copy: &CopyInfo, needed: &Candidate) -> bool {
     match needed.version {
         Some(version) => selection::may_hold(copy, version),
         None => copy.attributes.size == needed.copy.attributes.size,

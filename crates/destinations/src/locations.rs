@@ -127,7 +127,7 @@ impl Locations {
         match self.open_directory(location) {
             Some(directory) => Ok(Box::new(directory.for_file_system(fsname))),
             #[cfg(feature = "s3")]
-            None => Ok(Box::new(coordinatool_archive_s3::S3::open(location, fsname)?)),
+            None => Ok(Box::new(coordinatool_archive_s3::open(location, fsname)?)),
             #[cfg(not(feature = "s3"))]
             None => Err(OpenError::NoS3Support),
         }

@@ -11,9 +11,10 @@ use coordinatool_archive::{
     CopyState, Error, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, Stamp,
     StoredId, Version,
 };
+use coordinatool_hsm_protocol::action::Action;
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::{Mount, MountError};
-use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST};
 
 use crate::file_properties::{self, LustreResult};
 use crate::file_system_id::Root;
@@ -175,6 +176,17 @@ impl FileSystem for LustreFiles {
             Err(error) if error.kind() == io::ErrorKind::NotFound => Ok(false),
             result => Ok(result.or_cannot(&format!("read the requests of {fid}"))?.is_some()),
         }
+    }
+
+    fn has_given_up_copy(&self, fid: Fid) -> Result<bool> {
+        let request = self.mount.action_of(fid).or_cannot(&format!("read the requests of {fid}"))?;
+        if !matches!(request, Some((Action::Remove, _))) {
+            return Ok(false);
+        }
+
+        let Some(file) = self.open_file(fid)? else { return Ok(false) };
+        let state = attributes::state(&file).or_cannot("read the HSM state")?;
+        Ok(state.states & (HS_ARCHIVED | HS_LOST) != HS_ARCHIVED && !state.is_released())
     }
 
     fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()> {

@@ -32,20 +32,20 @@ pub(crate) struct Transfer {
 }
 
 #[derive(Debug)]
-pub(crate) struct Attempt {
+pub struct Attempt {
     pub item: ActionItem,
     pub control: Control,
     /// The thread of the worker.
-    pub thread: OnceLock<ThreadId>,
-    pub transfer: OnceLock<Transfer>,
+    pub(crate) thread: OnceLock<ThreadId>,
+    pub(crate) transfer: OnceLock<Transfer>,
     /// The number of bytes that were last reported to the MDT, or `None` once the attempt is completing. The
     /// lock is held during a progress report, so that no report can follow the completion.
-    pub reported_bytes: Mutex<Option<u64>>,
+    pub(crate) reported_bytes: Mutex<Option<u64>>,
     stop: Mutex<Option<StopReason>>,
 }
 
 impl Attempt {
-    pub(crate) fn new(item: ActionItem, control: Control) -> Self {
+    pub fn new(item: ActionItem, control: Control) -> Self {
         Self {
             item,
             control,

@@ -13,7 +13,7 @@ use serde_json::{Value, json};
 use crate::attempt::Attempt;
 
 #[derive(Debug, Clone, Copy)]
-pub(crate) enum RequestStep {
+pub enum RequestStep {
     Start,
     Running,
     /// Holds 0 or a positive errno.

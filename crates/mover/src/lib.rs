@@ -19,7 +19,7 @@ mod lease;
 pub mod maintenance;
 pub mod options;
 mod service;
-mod worker;
+pub mod worker;
 
 use std::fmt::Display;
 use std::path::Path;

@@ -17,7 +17,7 @@ pub struct Source {
     mtime: i64,
     /// The destinations that have its copy.
     pub destinations: Vec<usize>,
-    has_record: bool,
+    pub has_record: bool,
     has_later_file: bool,
 }
 
@@ -45,7 +45,13 @@ impl Site {
         self.world().checker.foreign_contents = None;
 
         for index in 0..destinations {
-            self.world().storages[index].owner.take_if(|owner| !has_stored_id || *owner != id);
+            let mut world = self.world();
+            let storage = &mut world.storages[index];
+            if storage.owner().is_some_and(|owner| !has_stored_id || owner != id) {
+                storage.delete(storage.owner_name());
+            }
+            drop(world);
+
             // Ignore the result, because no faults are injected during an adoption.
             let _ = self.on_mover(Task::Administer, |mover| {
                 mover.archive.adopt_destination(index, Adopt::EvenIfEmpty)
@@ -53,10 +59,11 @@ impl Site {
         }
     }
 
-    fn calmly(&self, work: impl FnOnce()) {
+    pub fn calmly<T>(&self, work: impl FnOnce() -> T) -> T {
         self.world().is_calm = true;
-        work();
+        let result = work();
         self.world().is_calm = false;
+        result
     }
 
     fn rebind_by_mistake(&self, old: Fid, new: Fid) {
@@ -161,13 +168,13 @@ impl World {
                 // the damaged copy to an intact one.
                 let is_intact = copy.bytes == bytes;
                 if copy.has_damaged_record
-                    || (!is_intact && copy.record.is_some_and(|own| own.checksum == checksum))
+                    || (!is_intact && storage.record(name).is_some_and(|own| own.checksum == checksum))
                 {
                     return None;
                 }
                 if is_intact && !storage.is_in_trash(name) {
                     destinations.push(index);
-                    intact.push(copy);
+                    intact.push((copy.mtime, storage.record(name)));
                 }
             }
         }
@@ -176,10 +183,10 @@ impl World {
         Some(Source {
             fid,
             bytes: bytes.to_vec(),
-            mtime: intact.first()?.mtime,
+            mtime: intact.first()?.0,
             destinations,
-            has_record: intact.iter().all(|copy| copy.record.is_some()),
-            has_later_file: copies.any(|(_, copy)| copy.is_first_archive && copy.bytes != bytes),
+            has_record: intact.iter().all(|(_, record)| record.is_some()),
+            has_later_file: copies.any(|(_, copy)| copy.is_first_archive() && copy.bytes != bytes),
         })
     }
 

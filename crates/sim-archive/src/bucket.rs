@@ -1,88 +1,157 @@
-//! A model of the requests to a bucket. The model follows `destination.rs` and `displaced.rs` in
-//! `crates/archive-s3/src`.
+//! The object store behind the shipped bucket destination.
 
-use std::ops::Range;
+use std::collections::BTreeMap;
+use std::fs::File;
+use std::path::PathBuf;
+use std::time::Duration;
 
-use coordinatool_archive::{CopyInfo, Error, Fid, Generation, NewCopy, Result, Version};
+use coordinatool_archive::bucket::{ExpectedSize, Key, Listed, Objects, keys};
+use coordinatool_archive::{
+    Attributes, Checksum, Control, CopyInfo, DataVersion, Error, Fid, NewCopy, Purpose, Readiness, Result,
+    Version,
+};
 
-use super::destination::Port;
-use super::storage::StoredCopy;
+use super::data::Port;
+use super::storage::{Headers, Object, Storage};
 
-/// The keys of a file sort by generation.
-pub fn key(fid: Fid, version: Version) -> String {
-    format!("{}/{}-{:x}", fid.oid, version.generation, version.checksum.0)
-}
+pub const URL: &str = "s3://bucket/";
 
-pub fn store(port: &Port, new: &NewCopy<'_>) -> Result<()> {
-    put(port, port.prepare_copy(new)?, "")?;
-    if new.metadata.is_first_archive() {
-        return Ok(());
+impl Objects for Port {
+    fn location(&self, key: &str) -> String {
+        [URL, key].concat()
     }
 
-    let oldest = new.metadata.reference.map_or(Generation(0), |reference| reference.generation);
-    move_to_trash(port, new.fid, oldest..new.generation).map(drop)
-}
-
-pub fn find(port: &Port, fid: Fid, reference: Option<Version>) -> Result<Option<CopyInfo>> {
-    if let Some(reference) = reference
-        && let Some(copy) = port.call("fetch an object", |storage| storage.describe(&key(fid, reference)))?
-    {
-        return Ok(Some(copy));
+    fn uptime(&self) -> Duration {
+        Duration::from_nanos(self.site.world().nanos)
     }
 
-    let checksum = reference.map(|reference| reference.checksum);
-    let is_referenced = |copy: &StoredCopy| copy.record.map(|own| own.checksum) == checksum;
-    port.call("list a file's objects", |storage| {
-        let (key, _) = storage
-            .copies_outside_trash(fid)
-            .filter(|(key, copy)| is_referenced(copy) || !storage.is_displaced(key))
-            .max_by_key(|(key, copy)| (is_referenced(copy), !storage.is_displaced(key)))?;
-        storage.describe(key)
+    fn random(&self) -> u32 {
+        self.site.world().rng.next_u64() as u32
+    }
+
+    fn list(&self, start: String, after: Option<String>) -> impl Iterator<Item = Result<Listed>> {
+        let page = self.call("list objects", |storage| {
+            let objects =
+                storage.contents.starting_with(&start).filter(|(key, _)| Some(*key) > after.as_ref());
+            let listed = objects.map(|(key, object)| {
+                Ok(Listed { key: key.clone(), size: object.bytes.len() as u64, modified: object.mtime })
+            });
+            listed.collect()
+        });
+        page.unwrap_or_else(|error| vec![Err(error)]).into_iter()
+    }
+
+    fn get(&self, key: &str) -> Result<Option<Vec<u8>>> {
+        self.minor_call("get an object", |storage| Some(storage.contents.objects.get(key)?.bytes.clone()))
+    }
+
+    fn put(&self, key: &str, content: &[u8]) -> Result<()> {
+        let is_trash_mark = key.starts_with(keys::TRASH);
+        let needs_room = is_trash_mark && self.site.world().scenario.trash_needs_room;
+        let object =
+            Object { bytes: content.to_vec(), mtime: self.site.world().clock_seconds(), ..Object::default() };
+
+        let key = key.to_owned();
+        self.change(if is_trash_mark { "put a copy into the trash" } else { "put a mark" }, move |storage| {
+            if needs_room && storage.is_full {
+                return Err(Error::Full("the destination is full".to_owned()));
+            }
+            storage.insert(key, object);
+            Ok(())
+        })?
+    }
+
+    fn put_if_missing(&self, key: &str, content: &[u8]) -> Result<()> {
+        self.call("record the owner", |storage| {
+            if !storage.contents.objects.contains_key(key) {
+                storage.insert(key.to_owned(), Object { bytes: content.to_vec(), ..Object::default() });
+            }
+        })
+    }
+
+    fn delete(&self, key: &str) -> Result<()> {
+        let name = if Key::parse(key).is_some() { "delete a copy" } else { "delete a mark" };
+        let key = key.to_owned();
+        self.change(name, move |storage| storage.delete(&key)).map(drop)
+    }
+
+    fn upload(&self, new: &NewCopy<'_>, _control: &Control) -> Result<()> {
+        let bytes = self.data_for(new)?;
+        let checksum = Checksum::of(&bytes);
+        (new.approve)(checksum)?;
+
+        let Attributes { size, mtime, .. } = new.metadata.attributes;
+        let data_version = new.metadata.data_version_for(checksum).map(|version| version.encode(new.fid));
+        let headers =
+            Headers { size, mtime, data_version, is_first_archive: new.metadata.is_first_archive() };
+        let copy = Object { bytes, mtime, headers: Some(headers), ..Object::default() };
+        self.put_copy(Key::new(new.fid, new.generation, checksum), copy)
+    }
+
+    fn duplicate(&self, source: Key, key: Key, _control: &Control) -> Result<()> {
+        let name = source.to_string();
+        let copy = self.call("read an object", |storage| storage.contents.objects.get(&name).cloned())?;
+        self.put_copy(key, copy.ok_or_else(|| Error::Unavailable(format!("{name} has vanished")))?)
+    }
+
+    fn describe(
+        &self,
+        key: Key,
+        _expected_size: ExpectedSize,
+        _purpose: Purpose,
+    ) -> Result<Option<CopyInfo>> {
+        self.call("look up an object", |storage| describe(storage, key))
+    }
+
+    fn is_first_archive(&self, key: Key) -> Result<Option<bool>> {
+        self.call("look up an object", |storage| {
+            storage.contents.objects.get(&key.to_string()).map(Object::is_first_archive)
+        })
+    }
+
+    fn layout(&self, _key: Key) -> Result<Option<Vec<u8>>> {
+        Ok(None)
+    }
+
+    fn read(&self, key: Key, size: u64, target: Option<&File>, _control: &Control) -> Result<Checksum> {
+        self.check_readable(key)?;
+        self.read_copy(&key.to_string(), size, target)
+    }
+
+    fn check_readable(&self, key: Key) -> Result<()> {
+        self.refuse_if_cold(&key.to_string())
+    }
+
+    fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
+        Ok(BTreeMap::new())
+    }
+
+    fn abort_abandoned_uploads(&self, _min_age: Duration) -> Result<u64> {
+        Ok(0)
+    }
+}
+
+impl Port {
+    fn put_copy(&self, key: Key, copy: Object) -> Result<()> {
+        self.change("publish the copy", move |storage| storage.insert(key.to_string(), copy))
+    }
+}
+
+fn describe(storage: &Storage, key: Key) -> Option<CopyInfo> {
+    let name = key.to_string();
+    let copy = storage.contents.objects.get(&name)?;
+    let Headers { size, mtime, data_version, .. } = copy.headers.as_ref()?;
+
+    let Key { fid, generation, checksum, .. } = key;
+    Some(CopyInfo {
+        fid,
+        location: [URL, &name].concat(),
+        attributes: Attributes { size: copy.bytes.len() as u64, mtime: *mtime, ..Attributes::default() },
+        version: Some(Version { generation, size: *size, checksum, mtime: *mtime }),
+        data_version: data_version.as_ref().and_then(|text| DataVersion::decode(fid, text)),
+        mtime_was_reset: false,
+        has_mover_mtime_mark: false,
+        copied_reference: None,
+        readiness: if storage.is_cold(&name) { Readiness::Cold } else { Readiness::Online },
     })
-}
-
-pub fn move_to_trash(port: &Port, fid: Fid, generations: Range<Generation>) -> Result<bool> {
-    let mut objects: Vec<(String, Version, bool)> = port.call("list a file's objects", |storage| {
-        let copies = storage.visible_copies(fid);
-        copies.filter_map(|(key, copy)| Some((key.clone(), copy.record?, copy.is_first_archive))).collect()
-    })?;
-    objects.retain(|(_, own, _)| own.generation < generations.end);
-    let first_archive = objects.iter().rfind(|(.., is_first)| *is_first).map(|(_, own, _)| *own);
-
-    let mut found = false;
-    for (key, own, _) in objects {
-        if first_archive
-            .is_some_and(|first| own.generation < first.generation && own.checksum != first.checksum)
-        {
-            port.change("mark an object as displaced", move |storage| {
-                storage.contents.displaced.insert(key)
-            })?;
-        } else if generations.contains(&own.generation) {
-            let time = port.site.world().clock();
-            port.change("mark an object as removed", move |storage| storage.add_to_trash(key, fid, time))?;
-            found = true;
-        }
-    }
-    Ok(found)
-}
-
-pub fn take_from_trash(port: &Port, key: String) -> Result<()> {
-    port.change("delete the mark of an object", move |storage| {
-        storage.contents.trash.remove(&key);
-    })
-}
-
-pub fn duplicate(port: &Port, copy: &CopyInfo, new: Fid) -> Result<()> {
-    let source =
-        port.call("read an object", |storage| storage.contents.copies.get(&copy.location).cloned())?;
-    let source = source.ok_or_else(|| Error::Unavailable(format!("{} has vanished", copy.location)))?;
-
-    let nonce = port.site.world().unique_number();
-    put(port, StoredCopy { fid: new, ..source }, &format!("-{nonce}"))
-}
-
-/// Stores an object. `nonce` is the last part of its key.
-fn put(port: &Port, copy: StoredCopy, nonce: &str) -> Result<()> {
-    let key = key(copy.fid, copy.record.ok_or(Error::Changed)?) + nonce;
-    port.change("put an object", move |storage| drop(storage.contents.copies.insert(key, copy)))
 }

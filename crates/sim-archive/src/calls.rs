@@ -11,6 +11,8 @@ use super::world::{NANOS_PER_SECOND, Site, World};
 
 const MAX_CALLERS: usize = 4;
 const MAX_STEPS_WHILE_FROZEN: u64 = 10;
+/// How much less likely a fault is in a minor call.
+const MINOR_CALL_DIVISOR: u64 = 8;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Task {
@@ -36,6 +38,8 @@ pub struct Caller {
     pub task: Task,
     pub condition: Condition,
     pub clock_lead: Duration,
+    /// Whether the copy that it has read last was in the trash.
+    pub has_read_from_trash: bool,
 }
 
 /// A call that has returned an error to its caller, but can still take effect later.
@@ -61,6 +65,18 @@ impl Site {
             Delivery::RequestLost | Delivery::Late => {}
         }
         Err(timeout(name))
+    }
+
+    /// Like [`Self::call`], for the lookups of which a request makes dozens. At the usual rate, they would get
+    /// most of the faults, and few requests would reach their later steps.
+    pub fn minor_call<T>(&self, name: &'static str, effect: impl FnOnce(&mut World) -> T) -> Result<T> {
+        let mut world = self.world();
+        if world.condition() != Condition::Crashed && !world.rng.one_in(MINOR_CALL_DIVISOR) {
+            return Ok(effect(&mut world));
+        }
+
+        drop(world);
+        self.call(name, effect)
     }
 
     /// Makes a call that can also take effect after it has failed.
@@ -108,6 +124,10 @@ impl Site {
 impl World {
     pub fn condition(&self) -> Condition {
         self.callers.last().map_or(Condition::Undisturbed, |caller| caller.condition)
+    }
+
+    pub fn task(&self) -> Option<Task> {
+        self.callers.last().map(|caller| caller.task)
     }
 
     pub fn worsen_condition(&mut self, condition: Condition) {

@@ -282,6 +282,20 @@ impl World {
         None
     }
 
+    pub fn check_failed_remove(&mut self, fid: Fid, error: &Error) {
+        if self.condition() != Condition::Undisturbed {
+            return;
+        }
+
+        Check::FullArchiveCanBeEmptied.reached();
+        if matches!(error, Error::Full(_)) {
+            self.fail(
+                Check::FullArchiveCanBeEmptied
+                    .violated(format!("the copy of file {} cannot be removed: {error}", fid.oid)),
+            );
+        }
+    }
+
     pub fn check_rebind_to_file_with_data(&mut self, fid: Fid, is_accepted: bool) {
         Check::RebindNeedsPlaceholder.reached();
         if is_accepted {
@@ -302,10 +316,14 @@ impl World {
     /// too.
     pub fn note_rebind(&mut self, source: &Source, new: Fid) {
         let Checker { destroyed, tampered, without_records, archived_by_other_tools, .. } = &mut self.checker;
-        for files in [tampered, without_records, archived_by_other_tools] {
+        for files in [tampered, &mut *without_records, archived_by_other_tools] {
             if files.contains(&source.fid) {
                 files.insert(new);
             }
+        }
+
+        if !source.has_record {
+            without_records.insert(new);
         }
 
         for index in (0..self.storages.len()).filter(|index| !source.destinations.contains(index)) {
@@ -316,8 +334,8 @@ impl World {
     pub fn check_trash_is_emptied(&mut self) {
         Check::TrashIsEmptied.reached();
         let leftover = self.storages.iter().find_map(|storage| {
-            let mut trashed = storage.contents.copies.iter().filter(|(name, _)| storage.is_in_trash(name));
-            trashed.find(|(_, copy)| !self.lustre.files.contains_key(&copy.fid)).map(|(name, _)| name.clone())
+            let mut trashed = storage.contents.copies().filter(|(name, ..)| storage.is_in_trash(name));
+            trashed.find(|(_, fid, _)| !self.lustre.files.contains_key(fid)).map(|(name, ..)| name.clone())
         });
         if let Some(name) = leftover {
             self.fail(
@@ -352,10 +370,10 @@ impl World {
         let has_hidden_damage = storage.copies_of(fid).any(|(name, copy)| {
             storage.is_cold(name)
                 && copy.bytes != bytes
-                && copy.record.is_some_and(|own| own.checksum == Checksum::of(bytes))
+                && storage.record(name).is_some_and(|own| own.checksum == Checksum::of(bytes))
         });
         self.intact_copies(index, fid, bytes)
-            .filter(|name| !storage.contents.copies[*name].has_damaged_record)
+            .filter(|name| !storage.contents.objects[*name].has_damaged_record)
             .filter(|name| !(has_hidden_damage && storage.is_cold(name)))
             .any(|name| storage.kind == Kind::Directory || storage.is_in_trash(name))
     }
@@ -390,8 +408,8 @@ impl World {
         for (index, storage) in self.storages.iter().enumerate() {
             // A destination without a recorded owner counts as in use only if it has copies outside the
             // trash.
-            let is_in_use = storage.contents.copies.keys().any(|name| storage.is_visible(name));
-            if storage.owner.is_some() || is_in_use {
+            let is_in_use = storage.contents.copies().any(|(name, ..)| storage.is_visible(name));
+            if storage.owner().is_some() || is_in_use {
                 foreign.push((index, storage.contents.clone()));
             } else {
                 Exemption::UnownedDestination.count();

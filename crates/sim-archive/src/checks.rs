@@ -19,6 +19,8 @@ coordinatool_sim_common::checks! {
     RebindNeedsPlaceholder: Common,
     /// The movers of a new file system do not change the copies of the old one.
     ForeignArchiveIsUnchanged: Common,
+    /// A remove without other faults does not fail because a destination is full.
+    FullArchiveCanBeEmptied: Common,
     /// After the faults have stopped, no copy of a deleted file stays in the trash.
     TrashIsEmptied: Common,
 }

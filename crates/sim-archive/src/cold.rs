@@ -3,16 +3,11 @@
 
 use std::sync::Arc;
 
-use coordinatool_archive::{ColdCopy, ColdStorage, CopyInfo, Error, Result};
+use coordinatool_archive::{ColdCopy, ColdStorage, Error, Result};
 
-use super::destination::Port;
+use super::bucket::URL;
+use super::data::Port;
 use super::storage::Storage;
-
-/// Returns whether the buckets of a seed have cold objects. The seeds of the short run in `tests/seeds` have
-/// none, so that the fingerprint of that run does not depend on this module.
-pub fn has_cold_objects(seed: u64) -> bool {
-    seed > 300 && seed % 10 == 8
-}
 
 impl Storage {
     /// Two in three objects are cold until they are recalled. The choice needs no random number, and differs
@@ -25,16 +20,16 @@ impl Storage {
 }
 
 impl Port {
-    pub fn refuse_if_cold(&self, copy: &CopyInfo) -> Result<()> {
-        if !self.site.world().storages[self.index].is_cold(&copy.location) {
+    pub fn refuse_if_cold(&self, key: &str) -> Result<()> {
+        if !self.site.world().storages[self.index].is_cold(key) {
             return Ok(());
         }
         Err(Error::Cold(Box::new(ColdCopy {
-            location: copy.location.clone(),
-            bytes: copy.attributes.size,
+            location: [URL, key].concat(),
+            bytes: 0,
             is_recalling: false,
             recall_result: None,
-            storage: Arc::new(Port { site: self.site.clone(), ..*self }),
+            storage: Arc::new(self.clone()),
         })))
     }
 }
@@ -49,6 +44,7 @@ impl ColdStorage for Port {
     }
 
     fn recall(&self, location: &str) -> Result<()> {
-        self.call("recall an object", |storage| storage.recalled.insert(location.to_owned())).map(drop)
+        let key = location.trim_start_matches(URL);
+        self.call("recall an object", |storage| storage.recalled.insert(key.to_owned())).map(drop)
     }
 }

@@ -1,11 +1,12 @@
 //! The faults of the destinations and of Lustre that happen between calls.
 
+use coordinatool_archive::posix::record::{self, Record};
 use coordinatool_archive::{Checksum, Version, reference};
 
 use super::directory;
 use super::lustre::Lustre;
 use super::mover::MAX_CLOCK_LEAD;
-use super::storage::{Contents, Kind};
+use super::storage::{Kind, Storage};
 use super::world::{NANOS_PER_SECOND, World};
 
 impl World {
@@ -26,7 +27,7 @@ impl World {
             12 => self.storages[index].is_full ^= true,
             13 => self.lose_power(index),
             14 => self.restart_mdt(),
-            15 if self.scenario.damages_copies => self.damage_record(index),
+            15 if self.scenario.damages_copies && !self.scenario.lacks_xattrs => self.damage_record(index),
             _ => self.storages[index].is_full = false,
         }
     }
@@ -43,10 +44,10 @@ impl World {
     }
 
     fn damage_copy(&mut self, index: usize) {
-        let copies = &mut self.storages[index].contents.copies;
-        let names: Vec<&String> = copies.keys().collect();
-        let Some(name) = self.rng.pick(&names).map(|name| (*name).clone()) else { return };
-        let Some(original) = copies.remove(&name) else { return };
+        let contents = &mut self.storages[index].contents;
+        let names: Vec<_> = contents.copies().map(|(name, fid, _)| (name.clone(), fid)).collect();
+        let Some((name, fid)) = self.rng.pick(&names).cloned() else { return };
+        let Some(original) = contents.objects.remove(&name) else { return };
 
         let mut damaged = original.clone();
         match self.rng.below(4) {
@@ -55,13 +56,13 @@ impl World {
             _ => damaged.bytes.fill(b'!'),
         }
         if !damaged.bytes.is_empty() {
-            copies.insert(name, damaged);
+            contents.objects.insert(name, damaged);
         }
 
         self.report.damaged_copies += 1;
         self.log("damage a copy", format_args!(""));
         self.log_storage(index);
-        self.note_destroyed_copy(index, original.fid, original.bytes);
+        self.note_destroyed_copy(index, fid, original.bytes);
     }
 
     /// Changes a digit of the checksum in the record of a referenced copy. The data stays restorable.
@@ -75,12 +76,14 @@ impl World {
         // A running archive request could replace the reference, and so could a backup.
         let may_lose_reference =
             !self.is_idle() || self.scenario.can_set_references_back() || self.scenario.has_other_tools();
-        let Some(copy) = self.storages[index].contents.copies.get_mut(&directory::path(fid)) else { return };
-        if may_lose_reference || owner != fid || copy.record != Some(reference) {
+        let (storage, path) = (&mut self.storages[index], directory::path(fid));
+        if may_lose_reference || owner != fid || storage.record(&path) != Some(reference) {
             return;
         }
+        let Some(copy) = storage.contents.objects.get_mut(&path) else { return };
 
-        copy.record = Some(Version { checksum: Checksum(reference.checksum.0 ^ 1), ..reference });
+        let version = Version { checksum: Checksum(reference.checksum.0 ^ 1), ..reference };
+        copy.xattrs.insert(record::XATTR.to_owned(), Record { version, identity: None }.to_string().into());
         copy.has_damaged_record = true;
         self.report.damaged_records += 1;
         self.log("damage the record", format_args!("of {} in {index}", fid.oid));
@@ -93,16 +96,23 @@ impl World {
             return;
         };
 
+        // The administrator keeps the present owner, because the backup may be from an earlier file system.
         let replaced = std::mem::replace(&mut storage.contents, backup);
-        storage.staged.clear();
-        storage.last_deleted = Contents::default();
+        let owner = storage.owner_name();
+        storage.delete(owner);
+        storage
+            .contents
+            .objects
+            .extend(replaced.objects.get(owner).map(|file| (owner.to_owned(), file.clone())));
+        storage.lose_staged_copies();
+        storage.last_deleted = None;
         self.report.destination_backups += 1;
         self.log("restore a destination from its backup", format_args!(""));
         self.log_storage(index);
 
-        self.checker.tampered.extend(self.storages[index].contents.copies.values().map(|copy| copy.fid));
-        for copy in replaced.copies.into_values() {
-            self.note_destroyed_copy(index, copy.fid, copy.bytes);
+        self.checker.tampered.extend(self.storages[index].contents.copies().map(|(_, fid, _)| fid));
+        for (_, fid, copy) in replaced.copies() {
+            self.note_destroyed_copy(index, fid, copy.bytes.clone());
         }
     }
 
@@ -113,12 +123,11 @@ impl World {
             return;
         }
 
-        for copy in self.storages[index].contents.copies.values_mut() {
-            copy.record = None;
-            copy.data_version = None;
-            copy.copied_reference = None;
-            self.checker.tampered.insert(copy.fid);
-            self.checker.without_records.insert(copy.fid);
+        for copy in self.storages[index].contents.objects.values_mut() {
+            let Some(fid) = copy.copy_of else { continue };
+            copy.xattrs.clear();
+            self.checker.tampered.insert(fid);
+            self.checker.without_records.insert(fid);
         }
         self.report.lost_xattrs += 1;
         self.log("lose the xattrs", format_args!(""));
@@ -129,15 +138,15 @@ impl World {
     /// synced before their calls return, and `calls.rs` interrupts the calls themselves.
     fn lose_power(&mut self, index: usize) {
         let storage = &mut self.storages[index];
-        storage.staged.clear();
+        storage.lose_staged_copies();
         if storage.kind == Kind::Bucket {
             return;
         }
 
-        let Contents { copies, trash, .. } = std::mem::take(&mut storage.last_deleted);
-        self.report.power_losses += copies.len() as u64;
-        storage.contents.copies.extend(copies);
-        storage.contents.trash.extend(trash);
+        if let Some((name, copy)) = storage.last_deleted.take() {
+            self.report.power_losses += 1;
+            storage.insert(name, copy);
+        }
         self.log("lose power", format_args!(""));
         self.log_storage(index);
     }
@@ -183,7 +192,11 @@ impl World {
         self.log("reformat", format_args!(""));
         let id = self.unique_number();
         self.mdt_backup = None;
-        self.replace_file_system(Lustre::format(id));
+        let mut new = Lustre::format(id);
+        if self.scenario.edits_xattrs && self.rng.one_in(2) {
+            self.copy_tree_to(&mut new);
+        }
+        self.replace_file_system(new);
         self.note_reformat();
     }
 
@@ -196,5 +209,11 @@ impl World {
         new.lost_files.extend(released.map(|(fid, file)| (*fid, file.bytes.clone())));
         self.lustre = new;
         self.restart_mdt();
+    }
+}
+
+impl Storage {
+    fn lose_staged_copies(&mut self) {
+        self.contents.objects.retain(|path, _| !directory::is_staged(path));
     }
 }

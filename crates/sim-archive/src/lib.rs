@@ -1,16 +1,17 @@
 //! The archive simulator: movers, users and administrators on one Lustre file system with one or two
 //! destinations.
 //!
-//! It runs the shipped archive, references, trash and rebind. Lustre, the destinations and the mover's
-//! workers are models, and each model names the files that it follows.
+//! It runs the shipped workers, archive, trash, rebind and destinations. Only what lies behind their calls is
+//! simulated: Lustre, the file system of a directory, and the object store of a bucket.
 
 mod administrator;
 mod bucket;
 mod calls;
 mod checker;
 mod checks;
+mod client;
 mod cold;
-mod destination;
+mod data;
 mod directory;
 mod exemptions;
 mod faults;

@@ -1,9 +1,11 @@
 //! A model of Lustre's files, and of the interfaces through which the archive accesses them. The model
-//! follows `crates/mover/src/lustre_files.rs`.
+//! follows `crates/destinations/src/lustre_files.rs`.
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
+use std::fs::File;
 use std::io;
+use std::sync::Arc;
 
 use coordinatool_archive::reference::{References, Replacement, Xattrs};
 use coordinatool_archive::{
@@ -111,6 +113,8 @@ pub struct Lustre {
     /// The id that the file system has, or would invent.
     pub id: FileSystemId,
     pub has_stored_id: bool,
+    /// A tool has copied the id of another file system to the root.
+    pub has_copied_id: bool,
     pub files: BTreeMap<Fid, LustreFile>,
     /// The files that were released when they were deleted or lost. An administrator may want them back.
     pub lost_files: Vec<(Fid, Vec<u8>)>,
@@ -120,7 +124,14 @@ pub struct Lustre {
 impl Lustre {
     pub fn format(id: u64) -> Self {
         let id = FileSystemId(id.into());
-        Self { id, has_stored_id: false, files: BTreeMap::new(), lost_files: Vec::new(), last_object_id: 0 }
+        Self {
+            id,
+            has_stored_id: false,
+            has_copied_id: false,
+            files: BTreeMap::new(),
+            lost_files: Vec::new(),
+            last_object_id: 0,
+        }
     }
 
     pub fn next_fid(&self) -> Fid {
@@ -144,15 +155,31 @@ impl Lustre {
 }
 
 /// A mover's descriptor of a file.
-pub struct OpenFile<'a> {
-    pub site: &'a Site,
-    pub fid: Fid,
+pub struct FileHandle {
+    site: Site,
+    fid: Fid,
+    /// The volatile file of the mover's thread. The destinations read a file's data from the model instead.
+    pub data: Arc<File>,
 }
 
-impl OpenFile<'_> {
+impl Site {
+    pub fn file(&self, fid: Fid) -> FileHandle {
+        FileHandle { site: self.clone(), fid, data: self.world().volatile_of_caller() }
+    }
+}
+
+impl FileHandle {
     pub fn call<T>(&self, name: &'static str, effect: impl FnOnce(&mut LustreFile) -> T) -> Result<T> {
+        self.system_call(name, effect).map_err(|error| Error::lustre(name, error))
+    }
+
+    pub fn system_call<T>(
+        &self,
+        name: &'static str,
+        effect: impl FnOnce(&mut LustreFile) -> T,
+    ) -> io::Result<T> {
         let result = self.site.call(name, |world| world.lustre.files.get_mut(&self.fid).map(effect));
-        result.ok().flatten().ok_or_else(|| Error::lustre(name, io::Error::from_raw_os_error(libc::EIO)))
+        result.ok().flatten().ok_or_else(|| io::Error::from_raw_os_error(libc::EIO))
     }
 
     fn change<T>(
@@ -170,25 +197,34 @@ impl OpenFile<'_> {
     }
 }
 
-impl Xattrs for OpenFile<'_> {
+impl Xattrs for FileHandle {
     fn names(&self) -> io::Result<Vec<OsString>> {
-        self.call("list the xattrs", |file| file.xattrs.keys().map(OsString::from).collect())
-            .map_err(io::Error::other)
+        self.system_call("list the xattrs", |file| file.xattrs.keys().map(OsString::from).collect())
     }
 
     fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
-        self.call("read an xattr", |file| file.xattrs.get(name).cloned()).map_err(io::Error::other)
+        self.system_call("read an xattr", |file| file.xattrs.get(name).cloned())
     }
 
     fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        let task = self.site.world().task();
+        if task == Some(Task::Restore) {
+            self.site.note_chosen_bytes(self.fid);
+        }
+
         let (name, value) = (name.to_owned(), value.to_vec());
-        self.change("create an xattr", move |file| {
+        let result: io::Result<()> = self.change("create an xattr", move |file| {
             if file.xattrs.contains_key(&name) {
                 return Err(io::ErrorKind::AlreadyExists.into());
             }
             file.xattrs.insert(name, value);
             Ok(())
-        })?
+        })?;
+
+        let report = &mut self.site.world().report;
+        report.new_references += u64::from(task == Some(Task::Restore) && result.is_ok());
+        report.repeated_archives += u64::from(task == Some(Task::Archive) && result.is_err());
+        result
     }
 
     fn remove(&self, name: &str) -> io::Result<()> {
@@ -200,7 +236,10 @@ impl Xattrs for OpenFile<'_> {
 impl FileSystem for Site {
     fn id(&self) -> Result<StoredId> {
         let lustre = &self.world().lustre;
-        Ok(if lustre.has_stored_id { StoredId::Known(lustre.id) } else { StoredId::Missing })
+        if lustre.has_stored_id {
+            return Ok(StoredId::Known(lustre.id));
+        }
+        Ok(if lustre.has_copied_id { StoredId::Copied } else { StoredId::Missing })
     }
 
     fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId> {
@@ -218,7 +257,7 @@ impl FileSystem for Site {
             self.call("read the flags", |world| world.lustre.files.get(&fid).map(LustreFile::copy_state))?;
         let Some(copy_state) = state else { return Ok(None) };
 
-        let file = OpenFile { site: self, fid };
+        let file = self.file(fid);
         let (size, mtime, stamp, inode) =
             file.call("read the attributes", |file| (file.size(), file.mtime, file.stamp, file.inode()))?;
         let size = if copy_state == CopyState::Current { Some(size) } else { None };
@@ -249,8 +288,19 @@ impl FileSystem for Site {
         })
     }
 
+    fn has_given_up_copy(&self, fid: Fid) -> Result<bool> {
+        let file = self.file(fid);
+        let request = file.call("look for a request", |file| file.request)?;
+        if request.is_none_or(|request| request.task != Task::Remove) {
+            return Ok(false);
+        }
+        file.call("read the flags", |file| {
+            (file.is_lost || file.archived_version.is_none()) && !file.is_released
+        })
+    }
+
     fn set_reference(&self, fid: Fid, version: Option<Version>) -> Result<()> {
-        let file = OpenFile { site: self, fid };
+        let file = self.file(fid);
         file.call("remove the stamp", |file| file.stamp = None)?;
 
         let references = References::read(&file, fid)?;

@@ -1,14 +1,15 @@
 //! Archive requests that are run by `lhsmtool_posix` or by an earlier version of the mover (commit
 //! 6455f6e7). Each is one step, without faults.
 
-use coordinatool_archive::reference;
+use coordinatool_archive::bucket::Key;
+use coordinatool_archive::posix::record::{self, Record};
 use coordinatool_archive::{Checksum, Fid, Generation, Stamp, Version};
 
 use super::calls::Task;
+use super::directory;
 use super::lustre::{LustreFile, Tool};
-use super::storage::{Kind, StoredCopy};
+use super::storage::{Headers, Kind, Object};
 use super::world::World;
-use super::{bucket, directory};
 
 impl World {
     /// Returns `false` if our mover should archive the file instead.
@@ -40,27 +41,23 @@ impl World {
         true
     }
 
-    /// Follows `ct_archive`, which renames a new file over the copy.
-    fn archive_with_lhsmtool_posix(&mut self, fid: Fid, file: &LustreFile) {
-        let mut copy = StoredCopy {
-            fid,
+    fn new_copy_of(&mut self, file: &LustreFile) -> Object {
+        Object {
             bytes: file.bytes.clone(),
             mtime: file.mtime,
-            has_mover_mtime_mark: false,
-            record: None,
-            data_version: None,
-            copied_reference: None,
-            is_first_archive: false,
-            has_damaged_record: false,
-        };
+            inode: self.unique_number(),
+            ..Object::default()
+        }
+    }
+
+    /// Follows `ct_archive`, which renames a new file over the copy.
+    fn archive_with_lhsmtool_posix(&mut self, fid: Fid, file: &LustreFile) {
+        let mut copy = self.new_copy_of(file);
         if self.scenario.has_trusted_xattrs {
-            let mut xattrs: Vec<_> = file.xattrs.iter().collect();
-            xattrs.sort_by_key(|(name, _)| (name.len(), *name));
-            let mut references = xattrs.iter().filter_map(|(_, value)| reference::decode(value).ok());
-            copy.copied_reference = references.rfind(|(owner, _)| *owner == fid).map(|(_, version)| version);
+            copy.xattrs.clone_from(&file.xattrs);
         }
 
-        self.storages[0].contents.copies.insert(directory::path(fid), copy);
+        self.storages[0].insert(directory::path(fid), copy);
         self.report.posix_archives += 1;
 
         // While the first destination is unavailable, only the mtime shows that the copy in the second
@@ -77,7 +74,10 @@ impl World {
         for storage in &self.storages {
             let is_seen = |name: &str| storage.kind == Kind::Bucket || storage.is_visible(name);
             earlier.extend(
-                storage.copies_of(fid).filter(|(name, _)| is_seen(name)).map(|(_, copy)| copy.record),
+                storage
+                    .copies_of(fid)
+                    .filter(|(name, _)| is_seen(name))
+                    .map(|(name, _)| storage.record(name)),
             );
         }
 
@@ -85,21 +85,26 @@ impl World {
         let known = known.chain(file.stamp.map(|stamp| stamp.generation));
         let generation = Generation(known.map(|known| known.0 + 1).fold(self.nanos, u64::max));
         let checksum = Checksum::of(&file.bytes);
-        let record = Version { generation, size: file.size(), checksum, mtime: file.mtime };
+        let version = Version { generation, size: file.size(), checksum, mtime: file.mtime };
 
+        let mut copy = self.new_copy_of(file);
+        copy.xattrs.insert(record::XATTR.to_owned(), Record { version, identity: None }.to_string().into());
+        copy.headers = Some(Headers {
+            size: version.size,
+            mtime: version.mtime,
+            data_version: None,
+            is_first_archive: false,
+        });
+        let key = Key::new(fid, generation, checksum).for_duplicate(fid, self.rng.next_u64() as u32);
         for storage in &mut self.storages {
             let name = match storage.kind {
                 Kind::Directory => directory::path(fid),
                 Kind::Bucket => {
-                    storage.contents.copies.retain(|_, copy| copy.fid != fid);
-                    bucket::key(fid, record)
+                    storage.contents.objects.retain(|_, copy| copy.copy_of != Some(fid));
+                    key.to_string()
                 }
             };
-            let copy = StoredCopy {
-                has_mover_mtime_mark: false,
-                ..StoredCopy::new(fid, file.bytes.clone(), record)
-            };
-            storage.contents.copies.insert(name, copy);
+            storage.insert(name, copy.clone());
         }
         if !earlier.is_empty() || file.stamp.is_some() {
             file.stamp = Some(Stamp { generation, checksum });

@@ -11,6 +11,7 @@ report! {
     crashes: "  ended by a crash", true;
     late_calls: "  took effect after they had failed", true;
     wrong_reads: "  returned wrong data", true;
+    retries: "requests that a worker has tried again", true;
     archives: "archives", true;
     repeated_archives: "  repeated, because another reference came first", true;
     rejected_completions: "completions of requests that had ended", true;
@@ -39,6 +40,7 @@ report! {
     forgotten_requests: "requests that a restarted MDT forgot", true;
     mdt_backups: "MDTs restored from a backup", true;
     reformats: "reformats", true;
+    migrations: "  with a copy of the old tree and its xattrs", true;
     edited_xattrs: "files whose xattrs a tool has replaced or deleted", true;
     restores_after_edits: "  and that were then restored", true;
 }

@@ -12,12 +12,12 @@ const SLOW_CALLS: [&str; 6] = [
     "read the flags",
     "create an xattr",
     "publish the copy",
-    "put an object",
+    "put a copy into the trash",
     "delete a copy",
 ];
 /// The calls that are most dangerous if they take effect after they have failed.
-const LATE_CALLS: [&str; 4] =
-    ["delete a copy", "delete a copy", "create an xattr", "put a copy into the trash"];
+const LATE_CALLS: [&str; 5] =
+    ["delete a copy", "delete a copy", "create an xattr", "put a copy into the trash", "publish the copy"];
 
 /// What users do to mtimes.
 ///
@@ -63,6 +63,11 @@ pub struct Scenario {
     /// Root's tools back up, copy back and delete the xattrs of files.
     pub edits_xattrs: bool,
     pub trash_needs_room: bool,
+    /// A directory is on a local disk, where the mover publishes a copy with other calls than on NFS.
+    pub has_local_disk: bool,
+    pub has_cold_objects: bool,
+    /// A directory stores no xattrs, as on NFSv3. Its records are separate files, and it has no data versions.
+    pub lacks_xattrs: bool,
 }
 
 impl Scenario {
@@ -76,7 +81,10 @@ impl Scenario {
         let has_lhsmtool_posix = destinations[0] == Kind::Directory && rng.one_in(4);
         let loses_xattrs = destinations.contains(&Kind::Directory) && rng.one_in(5);
 
+        let lacks_xattrs = destinations.contains(&Kind::Directory) && !loses_xattrs && rng.one_in(4);
+
         let scenario = Self {
+            lacks_xattrs,
             lustre,
             destinations,
             max_files: rng.between(1, 2) as usize,
@@ -89,8 +97,8 @@ impl Scenario {
             late_call: rng.pick(&LATE_CALLS).copied().unwrap_or_default(),
             has_wrong_clocks: rng.one_in(3),
             has_lhsmtool_posix,
-            has_previous_mover: rng.one_in(5),
-            has_trusted_xattrs: rng.one_in(2),
+            has_previous_mover: rng.one_in(5) && !lacks_xattrs,
+            has_trusted_xattrs: rng.one_in(2) && !lacks_xattrs,
             damages_copies: rng.one_in(2),
             loses_xattrs,
             restores_destinations: rng.one_in(4),
@@ -98,6 +106,8 @@ impl Scenario {
             reformats: rng.one_in(4),
             edits_xattrs: rng.one_in(3),
             trash_needs_room: rng.one_in(3),
+            has_local_disk: rng.one_in(2),
+            has_cold_objects: rng.one_in(10),
         };
 
         let mtimes = if loses_xattrs && scenario.has_other_tools() {

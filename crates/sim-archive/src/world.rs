@@ -13,7 +13,6 @@ use parking_lot::{Mutex, MutexGuard};
 use super::Report;
 use super::calls::{Caller, LateCall};
 use super::checker::Checker;
-use super::cold::has_cold_objects;
 use super::lustre::Lustre;
 use super::mover::Mover;
 use super::scenario::Scenario;
@@ -28,7 +27,7 @@ pub struct World {
     pub rng: Rng,
     pub report: Report,
     pub checker: Checker,
-    is_traced: bool,
+    pub is_traced: bool,
     /// The true time since 1970.
     pub nanos: u64,
     pub steps_left: u64,
@@ -55,9 +54,13 @@ impl World {
     pub fn log(&mut self, event: &'static str, details: fmt::Arguments<'_>) {
         self.add_to_fingerprint(event.as_bytes());
         if self.is_traced {
-            let seconds = (self.nanos - START_SECONDS * NANOS_PER_SECOND) as f64 / NANOS_PER_SECOND as f64;
-            println!("{seconds:8.3} {:indent$}{event} {details}", "", indent = 4 * self.callers.len());
+            self.print(event, details);
         }
+    }
+
+    pub fn print(&self, event: &'static str, details: fmt::Arguments<'_>) {
+        let seconds = (self.nanos - START_SECONDS * NANOS_PER_SECOND) as f64 / NANOS_PER_SECOND as f64;
+        println!("{seconds:8.3} {:indent$}{event} {details}", "", indent = 4 * self.callers.len());
     }
 
     pub fn add_to_fingerprint(&mut self, bytes: &[u8]) {
@@ -104,7 +107,7 @@ impl Site {
     pub fn new(seed: u64, lustre: LustreVersion, is_traced: bool) -> Self {
         let scenario = Scenario::new(seed, lustre);
         let storages = scenario.destinations.iter().enumerate().map(|(index, &kind)| {
-            let is_cold = kind == Kind::Bucket && has_cold_objects(seed);
+            let is_cold = kind == Kind::Bucket && scenario.has_cold_objects;
             Storage::new(kind, if is_cold { Some(index) } else { None })
         });
 
@@ -138,6 +141,7 @@ impl Site {
         let scenario = self.world().scenario.clone();
         self.world().log("scenario", format_args!("{scenario:?}"));
 
+        self.mark_destinations();
         while self.step() {}
         if self.world().checker.violation.is_none() {
             self.finish();

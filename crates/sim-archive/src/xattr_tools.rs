@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 
 use coordinatool_archive::{Fid, Stamp};
 
+use super::lustre::{Lustre, LustreFile};
 use super::world::World;
 
 #[derive(Debug, Clone)]
@@ -29,6 +30,26 @@ impl World {
             }
             _ => self.xattr_backups.push(present),
         }
+    }
+
+    /// Migrates to a new file system with `rsync -aX`, which copies the id and the references, but no HSM flags.
+    /// The files get the FIDs of the old file system again, not always in the same order.
+    pub fn copy_tree_to(&mut self, new: &mut Lustre) {
+        let mut originals: Vec<LustreFile> = self.lustre.files.values().cloned().collect();
+        if self.rng.one_in(2) {
+            originals.reverse();
+        }
+
+        new.has_copied_id = self.lustre.has_stored_id;
+        for LustreFile { bytes, mtime, xattrs, history, .. } in originals {
+            let (ctime, data_version) = (self.clock_seconds(), self.unique_number());
+            let copy =
+                LustreFile { bytes, mtime, xattrs, history, ctime, data_version, ..LustreFile::default() };
+            let fid = new.create(copy);
+            self.note_edited_xattrs(fid);
+        }
+        self.report.migrations += 1;
+        self.log("copy the tree", format_args!(""));
     }
 
     fn set_xattrs(&mut self, fid: Fid, source: XattrBackup) {

@@ -21,7 +21,7 @@ fn assert_error<T>(result: Result<T>, expected: &str) {
 #[test]
 fn errors_name_their_cause_and_are_not_data_loss() {
     let Some(site) = Site::start() else { return };
-    let stat = |url: &str| S3::open(url, "fs").unwrap().stat(FID);
+    let stat = |url: &str| coordinatool_archive_s3::open(url, "fs").unwrap().stat(FID);
     assert_error(stat(&site.server.url("typo")), "check the bucket and the prefix");
     let no_bucket = site.server.url("").replace("s3://archive", "s3://typo");
     assert_error(stat(&no_bucket), "the bucket does not exist");
@@ -45,8 +45,11 @@ fn errors_name_an_unknown_format_and_a_silent_server() {
     assert_error(site.archive.probe(Adopt::EvenIfEmpty), "unknown format");
 
     site.proxy.inject("", usize::MAX, Fault::Hang);
-    let impatient =
-        S3::open(&(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"), "fs").unwrap();
+    let impatient = coordinatool_archive_s3::open(
+        &(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"),
+        "fs",
+    )
+    .unwrap();
     assert_error(impatient.stat(FID), "did not respond");
 }
 

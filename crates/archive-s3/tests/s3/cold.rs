@@ -109,7 +109,7 @@ fn a_warm_second_copy_is_used_and_awaited_before_any_recall() {
     let Some(site) = Site::start() else { return };
     let warm_proxy = Proxy::start(site.server.address());
     let [cold, warm] = [site.url(""), site.server.url_through(warm_proxy.address(), "warm")]
-        .map(|url| Box::new(S3::open(&url, "fs").unwrap()));
+        .map(|url| Box::new(coordinatool_archive_s3::open(&url, "fs").unwrap()));
     let site =
         Site { archive: Archive::new(cold, Some(warm), ModelFileSystem::new(FileSystemId(1))), ..site };
     site.archive.probe(Adopt::EvenIfEmpty).unwrap();
@@ -143,7 +143,7 @@ fn with_second_destination(
 ) -> (Site, Proxy) {
     let proxy = Proxy::start(site.server.address());
     let [first, second] = [site.url(first_options), site.server.url_through(proxy.address(), "second")]
-        .map(|url| Box::new(S3::open(&url, "fs").unwrap()));
+        .map(|url| Box::new(coordinatool_archive_s3::open(&url, "fs").unwrap()));
     let archive = Archive::new(first, Some(second), files);
     archive.probe(Adopt::EvenIfEmpty).unwrap();
     (Site { archive, ..site }, proxy)

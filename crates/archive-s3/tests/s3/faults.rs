@@ -86,7 +86,7 @@ fn another_mover_aborts_an_abandoned_upload() {
     site.proxy.inject("POST uploadId", 1, Fault::error(403, "AccessDenied"));
     site.proxy.inject("DELETE", 1, Fault::error(403, "AccessDenied"));
     assert!(site.store(FID, &content(3 << 20)).is_err());
-    let other = S3::open(&site.server.url(""), "fs").unwrap();
+    let other = coordinatool_archive_s3::open(&site.server.url(""), "fs").unwrap();
     assert_eq!(other.clean(Duration::from_secs(3600)), Ok(0));
     assert_eq!(site.server.unfinished_uploads().len(), 1);
     assert_eq!(other.clean(Duration::ZERO), Ok(1));
@@ -103,8 +103,11 @@ fn another_mover_aborts_an_abandoned_upload() {
 fn a_silent_or_dead_server_is_unavailable_and_not_empty() {
     let Some(mut site) = Site::start() else { return };
     site.proxy.inject("", usize::MAX, Fault::Hang);
-    let impatient =
-        S3::open(&(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"), "fs").unwrap();
+    let impatient = coordinatool_archive_s3::open(
+        &(site.server.url_through(site.proxy.address(), "") + "&timeout=2s"),
+        "fs",
+    )
+    .unwrap();
     assert!(matches!(impatient.stat(FID), Err(Error::Unavailable(_))));
 
     site.archive = open(&site.server.url(""));

@@ -106,7 +106,11 @@ impl Site {
 }
 
 fn open(url: &str) -> Archive {
-    Archive::new(Box::new(S3::open(url, "fs").unwrap()), None, ModelFileSystem::new(FileSystemId(1)))
+    Archive::new(
+        Box::new(coordinatool_archive_s3::open(url, "fs").unwrap()),
+        None,
+        ModelFileSystem::new(FileSystemId(1)),
+    )
 }
 
 /// The memory budget is smaller than one part.

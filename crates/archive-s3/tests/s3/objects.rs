@@ -33,7 +33,8 @@ pub fn an_object_holds_the_unchanged_bytes_and_survives_a_rebind(site: &Site) {
 
 pub fn replaced_and_removed_copies_stay_until_no_file_needs_them(site: &Site) {
     let files = ModelFileSystem::new(FileSystemId(1));
-    let destination = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
+    let destination =
+        coordinatool_archive_s3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
     let archive = Archive::new(Box::new(destination), None, files.clone());
     let store = |content: &[u8], reference| {
         let (file, metadata) = source(content);
@@ -56,14 +57,19 @@ pub fn replaced_and_removed_copies_stay_until_no_file_needs_them(site: &Site) {
     assert_eq!(site.restore(FID).unwrap(), b"two");
     assert_eq!(site.server.get(&site.copies()[0]).unwrap(), b"old");
 
-    let foreign = S3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
+    let foreign =
+        coordinatool_archive_s3::open(&site.server.url_through(site.proxy.address(), ""), "fs").unwrap();
     let foreign = Archive::new(Box::new(foreign), None, ModelFileSystem::new(FileSystemId(2)));
     assert!(matches!(foreign.remove(FID), Err(Error::Unavailable(_))));
 }
 
 pub fn the_copy_of_an_earlier_file_survives_a_remove_and_can_be_rebound(site: &Site) {
     let files = ModelFileSystem::new(FileSystemId(1));
-    let archive = Archive::new(Box::new(S3::open(&site.url(""), "fs").unwrap()), None, files.clone());
+    let archive = Archive::new(
+        Box::new(coordinatool_archive_s3::open(&site.url(""), "fs").unwrap()),
+        None,
+        files.clone(),
+    );
     let [other, third] = [2, 3].map(|oid| Fid { oid, ..FID });
     let rebind = |old, new| archive.plan_rebind(old, new, RebindMode::Command, &control())?.run(&control());
     for (fid, content) in [(FID, "one"), (other, "two"), (third, "three")] {

@@ -5,7 +5,7 @@ mod rules;
 
 use self::rules::{KnownCopy, Place};
 pub(crate) use self::rules::{Verdict, is_contested};
-use crate::{Archive, CopyInfo, Destination, Error, Expected, Fid, Purpose, Result};
+use crate::{Archive, Control, CopyInfo, Destination, Error, Expected, Fid, Purpose, Result};
 
 /// The best copy of each destination.
 pub(crate) struct Confirmed {
@@ -35,8 +35,8 @@ impl Archive {
         let mut known = Vec::new();
         let mut failures = Vec::new();
         for (index, (destination, doubt)) in self.destinations().iter().zip(doubts).enumerate() {
-            let listed =
-                doubt.and_then(|_| if is_in_doubt { list(&**destination, fid) } else { Ok(Vec::new()) });
+            let listed = doubt
+                .and_then(|_| if is_in_doubt { list(&**destination, fid, expected) } else { Ok(Vec::new()) });
             match listed {
                 Ok(listed) => known.extend(listed),
                 Err(error) => failures.push((index, error)),
@@ -64,7 +64,7 @@ pub(crate) fn judge_in(destination: &dyn Destination, fid: Fid, expected: &Expec
     if !may_contradict(destination, fid, expected)? {
         return Ok(Verdict::Unchanged);
     }
-    Ok(rules::judge(list(destination, fid)?, expected))
+    Ok(rules::judge(list(destination, fid, expected)?, expected))
 }
 
 /// Returns whether a destination can have a copy that contradicts the file's reference.
@@ -76,7 +76,7 @@ fn may_contradict(destination: &dyn Destination, fid: Fid, expected: &Expected) 
     Ok(destination.generations(fid)? != [reference.generation])
 }
 
-fn list(destination: &dyn Destination, fid: Fid) -> Result<Vec<KnownCopy>> {
+fn list(destination: &dyn Destination, fid: Fid, expected: &Expected) -> Result<Vec<KnownCopy>> {
     let current = match destination.stat(fid) {
         Err(Error::Damaged(_)) => None,
         result => result?,
@@ -84,9 +84,13 @@ fn list(destination: &dyn Destination, fid: Fid) -> Result<Vec<KnownCopy>> {
     let others = destination.other_copies(fid)?;
     let trashed = destination.trashed(fid)?.into_iter().map(|entry| entry.copy);
 
-    let mut known = Vec::new();
-    known.extend(current.map(|copy| KnownCopy { copy, place: Place::Current }));
-    known.extend(others.into_iter().map(|copy| KnownCopy { copy, place: Place::Aside }));
-    known.extend(trashed.map(|copy| KnownCopy { copy, place: Place::Trash }));
+    let at = |place| move |copy| KnownCopy { copy, place, read_checksum: None };
+    let mut known = Vec::from_iter(current.map(at(Place::Current)));
+    known.extend(others.into_iter().map(at(Place::Aside)));
+    known.extend(trashed.map(at(Place::Trash)));
+
+    for one in known.iter_mut().filter(|one| rules::may_be_later_without_record(one, expected)) {
+        one.read_checksum = Some(destination.read(&one.copy, None, &Control::default())?);
+    }
     Ok(known)
 }

@@ -11,7 +11,7 @@
 //!    back can do the same to the mtime. So the mtime never confirms the older version.
 
 use crate::selection::{is_newer_than_reference, may_hold};
-use crate::{CopyInfo, Error, Expected, InodeState, Version};
+use crate::{Attributes, Checksum, CopyInfo, Error, Expected, InodeState, Version};
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum Place {
@@ -25,6 +25,8 @@ pub(super) enum Place {
 pub(super) struct KnownCopy {
     pub copy: CopyInfo,
     pub place: Place,
+    /// The checksum of the data. It is read only if [`may_be_later_without_record`] holds.
+    pub read_checksum: Option<Checksum>,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -104,7 +106,7 @@ pub(super) fn needs_no_confirmation<'a>(
 fn is_from_other_tool(copy: &CopyInfo, expected: &Expected) -> bool {
     match expected.reference_unless_outdated() {
         Some(_) => is_newer_than_reference(copy, expected),
-        None => OwnCopy::new(copy, Place::Current).is_none(),
+        None => OwnCopy::new(copy, Place::Current).is_none() && !copy.has_lost_record(),
     }
 }
 
@@ -172,6 +174,17 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
 
     let Some(reference) = reference else { return choose_without_reference(&copies, expected.mtime, inode) };
 
+    // A recorded copy with the same content is judged in its place.
+    let is_recorded = |checksum| {
+        let mut versions = known.iter().filter_map(|one| one.copy.version).chain([reference]);
+        versions.any(|version| version.checksum == checksum)
+    };
+    if let Some(rival) =
+        known.iter().find(|one| one.read_checksum.is_some_and(|checksum| !is_recorded(checksum)))
+    {
+        return unclear(&rival.copy);
+    }
+
     // A failed archive request can have left a later copy before another tool archived the file.
     let is_adopted = |one: &KnownCopy| is_adopted_from_other_tool(&one.copy, reference, expected);
     if known.iter().any(|one| one.place == Place::Current && is_adopted(one)) {
@@ -193,12 +206,20 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
     judge_reference(reference, &copies, expected.mtime, inode)
 }
 
+/// Returns whether a copy without a generation seems to be the file's, by an mtime that is later than the reference's.
+pub(super) fn may_be_later_without_record(one: &KnownCopy, expected: &Expected) -> bool {
+    let Some(reference) = expected.reference_unless_outdated() else { return false };
+    let Attributes { size, mtime, .. } = one.copy.attributes;
+    let fits_file = size == reference.size && expected.mtime == Some(mtime);
+    one.place != Place::Aside && one.copy.has_lost_record() && fits_file && mtime > reference.mtime
+}
+
 /// Returns whether a restore seems to have made the reference from `copy`, which another tool has written. The
 /// generation of such a reference does not show when the file got that content.
 fn is_adopted_from_other_tool(copy: &CopyInfo, reference: Version, expected: &Expected) -> bool {
     let has_mtime_of_reference =
         copy.attributes.mtime == reference.mtime && expected.mtime == Some(reference.mtime);
-    copy.version.is_none() && may_hold(copy, reference) && has_mtime_of_reference
+    copy.version.is_none() && !copy.has_lost_record() && may_hold(copy, reference) && has_mtime_of_reference
 }
 
 /// Returns the version of a copy that a placeholder may have had before its rebind.

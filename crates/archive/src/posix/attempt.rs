@@ -8,21 +8,17 @@
 //! A copy has up to three *parts*, each a file: the data, the Lustre layout, and the *record*, which holds
 //! the checksum and the version. A copy is *published* by moving its parts to their final paths.
 
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{OpenOptionsExt, PermissionsExt, fchown};
+use std::io;
 use std::path::{Path, PathBuf};
 
-use rustix::fs::{Timespec, Timestamps, XattrFlags, fsetxattr, futimens};
+use rustix::io::Errno;
 
-use super::Posix;
 use super::inspect::{DamagedRecord, inspect};
 use super::record::{self, Identity, Record};
 use super::trash::Bin;
 use super::tree::{self, DATA, LAYOUT, OWNER_READ, RECORD, if_exists, with_suffix};
+use super::{NewFile, Posix, Volume};
 use crate::reference::XATTR_NAMESPACE;
-use crate::sys::FileSystemKind;
-use crate::transfer::lustre_read_error;
 use crate::{Adopt, Control, Destination, Error, Fid, Metadata, NewCopy, Result, Version};
 
 const NEW: &str = ".new";
@@ -30,8 +26,8 @@ const NEW: &str = ".new";
 /// as that staged file exists, such a mover may move it back to roll back its attempt.
 const PREVIOUS: &str = ".old";
 
-pub(super) struct Attempt<'a> {
-    posix: &'a Posix,
+pub(super) struct Attempt<'a, V: Volume> {
+    posix: &'a Posix<V>,
     fid: Fid,
     /// `STAGING/FID_RANDOM`, the start of the names of all staged files.
     name_prefix: PathBuf,
@@ -48,10 +44,10 @@ enum OldName {
     Remove,
 }
 
-impl<'a> Attempt<'a> {
+impl<'a, V: Volume> Attempt<'a, V> {
     /// Stores a durable copy, and aborts all other attempts for the same FID. The copy becomes visible only
     /// after `new.approve` has accepted its checksum.
-    pub(super) fn run(posix: &'a Posix, new: &NewCopy<'_>, control: &Control) -> Result<()> {
+    pub(super) fn run(posix: &'a Posix<V>, new: &NewCopy<'_>, control: &Control) -> Result<()> {
         let fid = new.fid;
         let failed = |error| Error::destination(format_args!("write {}", posix.path(fid).display()), error);
         let mut attempt = Self::new(posix, fid).map_err(failed)?;
@@ -59,11 +55,11 @@ impl<'a> Attempt<'a> {
         // The copy is written in a staging directory. If that directory is missing, probe that the archive is
         // mounted, and then create the directory. If the archive has copies but no `.coordinatool`, the probe
         // creates `.coordinatool`.
-        let data = match if_exists(attempt.create(DATA)).map_err(failed)? {
+        let mut data = match if_exists(attempt.create(DATA)).map_err(failed)? {
             Some(data) => data,
             None => {
                 posix.probe(Adopt::IfItHoldsCopies)?;
-                tree::create_directory(&posix.staging(fid))
+                tree::create_directory(&posix.volume, &posix.staging(fid))
                     .and_then(|()| attempt.create(DATA))
                     .map_err(failed)?
             }
@@ -74,7 +70,7 @@ impl<'a> Attempt<'a> {
 
         // Nothing is visible until the copy is complete and approved.
         let size = new.metadata.attributes.size;
-        let checksum = posix.source(new.file, size, &lustre_read_error).copy_to(&data, &failed, control)?;
+        let checksum = posix.volume.fill(&mut data, new, &failed, control)?;
         let version =
             Version { generation: new.generation, size, checksum, mtime: new.metadata.attributes.mtime };
         attempt.add_metadata_and_sync(data, version, new.metadata).map_err(failed)?;
@@ -99,7 +95,7 @@ impl<'a> Attempt<'a> {
         if posix.options.shadow
             && let Some(lustre_path) = &metadata.path
         {
-            let linked = tree::link_shadow(&posix.root, lustre_path, &format.path(fid));
+            let linked = tree::link_shadow(&posix.volume, &posix.root, lustre_path, &format.path(fid));
             posix.warn_on_error("create the shadow link", fid, linked);
         }
         posix.sync_parents(&path)?;
@@ -108,8 +104,8 @@ impl<'a> Attempt<'a> {
         self.set_aside(&other_format, version, metadata, OldName::Remove).map(drop)
     }
 
-    fn new(posix: &'a Posix, fid: Fid) -> io::Result<Self> {
-        let name = format!("{}_{:016x}", fid.file_name(), tree::random()?);
+    fn new(posix: &'a Posix<V>, fid: Fid) -> io::Result<Self> {
+        let name = format!("{}_{:016x}", fid.file_name(), posix.volume.random()?);
         Ok(Self { posix, fid, name_prefix: posix.staging(fid).join(name), staged_parts: Vec::new() })
     }
 
@@ -117,43 +113,48 @@ impl<'a> Attempt<'a> {
         with_suffix(&with_suffix(&self.name_prefix, role), part)
     }
 
-    fn create(&mut self, part: &'static str) -> io::Result<File> {
-        let file = File::options().write(true).create_new(true).mode(0o600).open(self.staged(NEW, part))?;
+    fn create(&mut self, part: &'static str) -> io::Result<V::File> {
+        let file = self.posix.volume.create(&self.staged(NEW, part))?;
         self.staged_parts.push(part);
         Ok(file)
     }
 
     /// Adds the record, the attributes and the layout to the data, and makes all of them durable.
-    fn add_metadata_and_sync(&mut self, data: File, version: Version, metadata: &Metadata) -> io::Result<()> {
+    fn add_metadata_and_sync(
+        &mut self,
+        mut data: V::File,
+        version: Version,
+        metadata: &Metadata,
+    ) -> io::Result<()> {
         let record = Record { version, identity: None }.to_string();
-        let has_xattr = self.posix.record_in_xattr
-            && fsetxattr(&data, record::XATTR, record.as_bytes(), XattrFlags::empty()).is_ok();
+        let has_xattr =
+            self.posix.record_in_xattr && data.set_xattr(record::XATTR.as_ref(), record.as_bytes()).is_ok();
         if has_xattr && let Some(data_version) = metadata.data_version_for(version.checksum) {
             let value = data_version.encode(self.fid);
-            let stored = fsetxattr(&data, record::DATA_VERSION_XATTR, value.as_bytes(), XattrFlags::empty());
-            self.warn_on_error("store the data version", stored.map_err(io::Error::from));
+            let stored = data.set_xattr(record::DATA_VERSION_XATTR.as_ref(), value.as_bytes());
+            self.warn_on_error("store the data version", stored);
         }
-        self.copy_attributes(&data, metadata, record::marked_fraction(version.generation));
+        self.copy_attributes(&mut data, metadata, record::marked_fraction(version.generation));
 
         let record_file = if has_xattr {
             None
         } else {
-            Some(Record { version, identity: Some(Identity::of(&data.metadata()?)) }.to_string().into_bytes())
+            Some(Record { version, identity: Some(Identity::of(&data.stat()?)) }.to_string().into_bytes())
         };
         let mut files = vec![data];
         for (part, content) in [(RECORD, &record_file), (LAYOUT, &metadata.layout)] {
             if let Some(content) = content {
                 let mut file = self.create(part)?;
-                file.write_all(content)?;
+                file.write(content)?;
                 files.push(file);
             }
         }
-        self.posix.shared.syncer.sync_files(&files)
+        self.posix.volume.sync_files(&files)
     }
 
     /// Gives the copy the attributes of its file, as far as the options request that. A restore does not need
     /// these attributes, so an error here does not fail the archive request.
-    fn copy_attributes(&self, data: &File, metadata: &Metadata, mtime_nanos: i64) {
+    fn copy_attributes(&self, data: &mut V::File, metadata: &Metadata, mtime_nanos: i64) {
         if self.posix.options.xattrs {
             self.copy_xattrs(data, metadata);
         }
@@ -162,30 +163,26 @@ impl<'a> Attempt<'a> {
         }
 
         let attributes = metadata.attributes;
-        let times = Timestamps {
-            last_access: Timespec { tv_sec: attributes.atime, tv_nsec: 0 },
-            last_modification: Timespec { tv_sec: attributes.mtime, tv_nsec: mtime_nanos },
-        };
-        self.warn_on_error("copy the times", futimens(data, &times).map_err(io::Error::from));
+        self.warn_on_error("copy the times", data.set_times(attributes.atime, attributes.mtime, mtime_nanos));
 
         // Drop setuid and setgid, because the copy belongs to root until `fchown` succeeds. Add read
         // permission for the owner, because `fchown` can fail, for example with root squash. The mover then
         // stays the owner, and must be able to read the copy.
         let mode = (attributes.mode & 0o1777) | OWNER_READ;
-        self.warn_on_error("copy the mode", data.set_permissions(PermissionsExt::from_mode(mode)));
-        self.warn_on_error("copy the owner", fchown(data, Some(attributes.uid), Some(attributes.gid)));
+        self.warn_on_error("copy the mode", data.set_mode(mode));
+        self.warn_on_error("copy the owner", data.set_owner(attributes.uid, attributes.gid));
     }
 
-    fn copy_xattrs(&self, data: &File, metadata: &Metadata) {
+    fn copy_xattrs(&self, data: &mut V::File, metadata: &Metadata) {
         for (name, value) in &metadata.xattrs {
             let is_ours = record::is_xattr_of_archive(name)
                 || name.as_encoded_bytes().starts_with(XATTR_NAMESPACE.as_bytes());
             if is_ours {
                 continue;
             }
-            match fsetxattr(data, name, value, XattrFlags::empty()) {
-                Ok(()) | Err(rustix::io::Errno::OPNOTSUPP) => {}
-                Err(errno) => self.warn_on_error("copy an extended attribute", Err(errno.into())),
+            match data.set_xattr(name, value) {
+                Err(error) if Errno::from_io_error(&error) == Some(Errno::OPNOTSUPP) => {}
+                result => self.warn_on_error("copy an extended attribute", result),
             }
         }
     }
@@ -199,7 +196,8 @@ impl<'a> Attempt<'a> {
     fn publish(&mut self, path: &Path, version: Version, metadata: &Metadata) -> io::Result<()> {
         // Another attempt aborts this attempt by deleting its staged files. This attempt may have staged the
         // layout or the checksum record after that deletion. They must not be published without the data.
-        if if_exists(fs::metadata(self.staged(NEW, DATA)))?.is_none() {
+        let volume = &self.posix.volume;
+        if if_exists(volume.stat(&self.staged(NEW, DATA)))?.is_none() {
             let message =
                 "the staged copy has vanished: another mover took over, or the archive was unmounted";
             return Err(io::Error::new(io::ErrorKind::NotFound, message));
@@ -207,7 +205,6 @@ impl<'a> Attempt<'a> {
 
         self.posix.create_parents(path)?;
         let is_replacement = self.set_aside(path, version, metadata, OldName::KeepUntilReplaced)?;
-        let is_local = *self.posix.shared.syncer.kind.lock() == FileSystemKind::LocalDisk;
 
         // Move the data first, and then the checksum record. In the opposite order, a crash during a repair
         // could leave the old, damaged data without its own record. A restore would treat that data as
@@ -217,10 +214,10 @@ impl<'a> Attempt<'a> {
             let visible = with_suffix(path, part);
             // Linux runs one rename between directories at a time, which is slow over a network. A link is
             // faster there, but cannot replace a file.
-            if !is_local && !is_replacement && fs::hard_link(&staged, &visible).is_ok() {
-                if_exists(fs::remove_file(staged))?;
+            if !volume.is_local() && !is_replacement && volume.link(&staged, &visible).is_ok() {
+                if_exists(volume.unlink(&staged))?;
             } else {
-                fs::rename(staged, visible)?;
+                volume.rename(&staged, &visible)?;
             }
         }
         self.staged_parts.clear();
@@ -239,7 +236,7 @@ impl<'a> Attempt<'a> {
         metadata: &Metadata,
         old_name: OldName,
     ) -> io::Result<bool> {
-        let earlier_version = match inspect(self.fid, path, DamagedRecord::Ignore) {
+        let earlier_version = match inspect(&self.posix.volume, self.fid, path, DamagedRecord::Ignore) {
             Ok(None) => return Ok(false),
             Ok(Some(copy)) => copy.version,
             // An unreadable copy is set aside too. If the whole archive has a fault, moving the copy fails
@@ -268,22 +265,25 @@ impl<'a> Attempt<'a> {
     }
 }
 
-impl Drop for Attempt<'_> {
+impl<V: Volume> Drop for Attempt<'_, V> {
     fn drop(&mut self) {
         if !self.staged_parts.is_empty() {
-            self.posix.warn_on_error("delete the staged copy", self.fid, delete_staged(&self.name_prefix));
+            self.warn_on_error(
+                "delete the staged copy",
+                delete_staged(&self.posix.volume, &self.name_prefix),
+            );
         }
     }
 }
 
 /// Deletes the staged files of all attempts for `fid`, except the attempt whose `name_prefix` is `keep`.
-pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
+pub(super) fn abort_attempts(posix: &Posix<impl Volume>, fid: Fid, keep: Option<&Path>) -> io::Result<()> {
     let staging = posix.staging(fid);
     let prefix = fid.file_name() + "_";
-    for name in tree::names(&staging)?.iter().filter(|name| name.starts_with(&prefix)) {
+    for name in tree::names(&posix.volume, &staging)?.iter().filter(|name| name.starts_with(&prefix)) {
         let name_prefix = staging.join(name.split('.').next().unwrap_or(name));
         if keep != Some(&name_prefix) {
-            delete_staged(&name_prefix)?;
+            delete_staged(&posix.volume, &name_prefix)?;
         }
     }
     Ok(())
@@ -292,6 +292,6 @@ pub(super) fn abort_attempts(posix: &Posix, fid: Fid, keep: Option<&Path>) -> io
 /// Deletes the staged files of one attempt: first the new copy, and then the earlier copy that an older mover
 /// keeps for a rollback. Without its new copy, the attempt cannot publish anything, and so never needs a
 /// rollback.
-fn delete_staged(name_prefix: &Path) -> io::Result<()> {
-    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(&with_suffix(name_prefix, role)))
+fn delete_staged(volume: &impl Volume, name_prefix: &Path) -> io::Result<()> {
+    [NEW, PREVIOUS].iter().try_for_each(|role| tree::remove_copy(volume, &with_suffix(name_prefix, role)))
 }

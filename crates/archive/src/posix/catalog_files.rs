@@ -1,23 +1,21 @@
 //! The files of catalogs, in the directory `catalog` of the marker.
 
-use std::fs::{self, File};
-use std::io::{self, Read, Write};
+use std::fs::File;
+use std::io::{self, Read};
 use std::os::unix::fs::OpenOptionsExt;
 use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
 use super::tree::{self, if_exists};
-use super::{MARKER, Posix};
+use super::{MARKER, NewFile, Posix, Volume};
 use crate::{Adopt, CatalogFiles, Destination, Error, MAX_CATALOG_FILE_BYTES, Result, check_catalog_name};
 
 const DIRECTORY: &str = "catalog";
-/// The files are private, because a catalog has the names and xattrs of all users' files.
-const FILE_MODE: u32 = 0o600;
 /// The limit on the depth of a listing. The format itself needs only three levels.
 const MAX_LISTED_DEPTH: usize = 8;
 
-impl Posix {
+impl<V: Volume> Posix<V> {
     fn catalog_path(&self, name: &str) -> Result<PathBuf> {
         check_catalog_name(name)?;
         Ok(self.root.join(MARKER).join(DIRECTORY).join(name))
@@ -25,24 +23,24 @@ impl Posix {
 
     /// Writes the file in a staging directory, where [`Destination::clean`] finds what a crash leaves behind.
     fn write_catalog_file(&self, path: &Path, content: &[u8]) -> io::Result<()> {
-        let staged = self.staging_directory(0).join(format!("catalog_{:016x}.new", tree::random()?));
+        let staged = self.staging_directory(0).join(format!("catalog_{:016x}.new", self.volume.random()?));
         let write = || {
             // The next two calls do not create the marker directory. So nothing is written if the archive is
             // not mounted.
-            tree::create_directory(&self.staging_directory(0))?;
-            tree::create_parents(&self.root.join(MARKER), path)?;
+            tree::create_directory(&self.volume, &self.staging_directory(0))?;
+            tree::create_parents(&self.volume, &self.root.join(MARKER), path)?;
 
-            let mut file = File::options().write(true).create_new(true).mode(FILE_MODE).open(&staged)?;
-            file.write_all(content)?;
-            self.shared.syncer.sync_files(&[file])?;
-            fs::rename(&staged, path)?;
+            let mut file = self.volume.create(&staged)?;
+            file.write(content)?;
+            self.volume.sync_files(&[file])?;
+            self.volume.rename(&staged, path)?;
             self.sync_parents(path)
         };
-        write().inspect_err(|_| drop(fs::remove_file(&staged)))
+        write().inspect_err(|_| drop(self.volume.unlink(&staged)))
     }
 }
 
-impl CatalogFiles for Posix {
+impl<V: Volume> CatalogFiles for Posix<V> {
     fn put_file(&self, name: &str, content: &[u8]) -> Result<()> {
         let path = self.catalog_path(name)?;
         self.write_catalog_file(&path, content).map_err(cannot("write", &path))
@@ -60,7 +58,8 @@ impl CatalogFiles for Posix {
     fn list_files(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let path = self.catalog_path(directory)?;
         let mut files = Vec::new();
-        list_into(&mut files, &path, directory, MAX_LISTED_DEPTH).map_err(cannot("list", &path))?;
+        list_into(&self.volume, &mut files, &path, directory, MAX_LISTED_DEPTH)
+            .map_err(cannot("list", &path))?;
         if files.is_empty() {
             self.probe(Adopt::Never)?;
         }
@@ -69,11 +68,11 @@ impl CatalogFiles for Posix {
 
     fn delete_file(&self, name: &str) -> Result<()> {
         let path = self.catalog_path(name)?;
-        if_exists(fs::remove_file(&path)).map_err(cannot("delete", &path))?;
+        if_exists(self.volume.unlink(&path)).map_err(cannot("delete", &path))?;
 
         // This fails unless the file was the last one in its directory.
         if let Some(directory) = path.parent() {
-            let _ = fs::remove_dir(directory);
+            let _ = self.volume.rmdir(directory);
         }
         Ok(())
     }
@@ -100,14 +99,20 @@ fn read_regular_file(path: &Path) -> io::Result<Vec<u8>> {
 }
 
 /// `prefix` is the name of `directory` among the catalog files.
-fn list_into(files: &mut Vec<(String, u64)>, directory: &Path, prefix: &str, depth: usize) -> io::Result<()> {
-    for name in tree::names(directory)? {
+fn list_into(
+    volume: &impl Volume,
+    files: &mut Vec<(String, u64)>,
+    directory: &Path,
+    prefix: &str,
+    depth: usize,
+) -> io::Result<()> {
+    for name in tree::names(volume, directory)? {
         let path = directory.join(&name);
-        let Some(stat) = if_exists(path.symlink_metadata())? else { continue };
+        let Some(stat) = if_exists(volume.lstat(&path))? else { continue };
         if stat.is_file() {
-            files.push((format!("{prefix}{name}"), stat.len()));
+            files.push((format!("{prefix}{name}"), stat.attributes.size));
         } else if stat.is_dir() && depth > 0 {
-            list_into(files, &path, &format!("{prefix}{name}/"), depth - 1)?;
+            list_into(volume, files, &path, &format!("{prefix}{name}/"), depth - 1)?;
         }
     }
     Ok(())

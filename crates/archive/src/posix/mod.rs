@@ -5,18 +5,19 @@
 
 mod attempt;
 mod catalog_files;
+mod disk;
 mod inspect;
 pub mod record;
 mod shadow;
 mod sync;
 mod trash;
 mod tree;
+mod volume;
 
 use std::collections::{BTreeMap, HashMap};
 use std::ffi::OsString;
-use std::fs::{self, File};
-use std::io::{self, Write};
-use std::os::unix::fs::{MetadataExt, OpenOptionsExt};
+use std::fs::File;
+use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
 use std::sync::atomic::{AtomicBool, Ordering};
@@ -25,12 +26,13 @@ use std::time::{Duration, SystemTime};
 use parking_lot::Mutex;
 
 use self::attempt::{Attempt, abort_attempts};
+pub use self::disk::Disk;
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
 pub use self::tree::{Format, InvalidFormat};
 use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
-use crate::sys::FileSystemKind;
-use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS, Source};
+pub use self::volume::{NewFile, Stat, Volume};
+use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS};
 use crate::{
     Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
     Metadata, NewCopy, Purpose, Result, Space, Trashed, Version,
@@ -55,6 +57,8 @@ const V2_FLAG: &str = "format-v2";
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
 const MAX_LAYOUT_BYTES: usize = 65_536;
+/// Only the first line of the files with the name and the id counts.
+const MAX_OWNER_BYTES: usize = 1024;
 const UPGRADE_BATCH_SIZE: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -87,7 +91,8 @@ impl Default for Options {
 /// A destination in a directory. It keeps no file descriptor open, so the archive can be unmounted and
 /// mounted while the mover runs.
 #[derive(Debug, Clone)]
-pub struct Posix {
+pub struct Posix<V = Disk> {
+    volume: V,
     root: PathBuf,
     name: String,
     fsname: Option<String>,
@@ -99,7 +104,6 @@ pub struct Posix {
 
 #[derive(Debug, Default)]
 struct Shared {
-    syncer: sync::Syncer,
     /// `None` until a probe has found the marker.
     recorded_format: Mutex<Option<Format>>,
     name_is_verified: AtomicBool,
@@ -115,8 +119,20 @@ enum RecordedName {
 
 impl Posix {
     pub fn new(root: &Path, options: Options) -> Self {
+        Self::on_volume(Disk::new(options), root, options)
+    }
+
+    #[cfg(test)]
+    pub(crate) fn assume_kind(&self, kind: crate::sys::FileSystemKind) {
+        *self.volume.syncer.kind.lock() = kind;
+    }
+}
+
+impl<V: Volume> Posix<V> {
+    pub fn on_volume(volume: V, root: &Path, options: Options) -> Self {
         let name = root.display().to_string();
         Self {
+            volume,
             root: root.to_owned(),
             name,
             fsname: None,
@@ -146,20 +162,17 @@ impl Posix {
     fn record_format(&self, format: Format) -> io::Result<()> {
         let flag = self.root.join(MARKER).join(V2_FLAG);
         match format {
-            Format::V1 => fs::remove_dir(&flag)?,
-            Format::V2 => tree::create_directory(&flag)?,
+            Format::V1 => self.volume.rmdir(&flag)?,
+            Format::V2 => tree::create_directory(&self.volume, &flag)?,
         }
         self.sync_parents(&flag)
     }
 
     /// Reads what every later call needs to know about a root with a marker.
     fn load_properties(&self) -> io::Result<()> {
-        // This calls `statfs`, which also detects that an NFS server is down. Other calls may not detect
-        // that, because the NFS client can answer them from its cache.
-        let kind = FileSystemKind::at(&self.root)?;
-        *self.shared.syncer.kind.lock() = kind;
+        self.volume.examine(&self.root)?;
 
-        let is_v2 = if_exists(fs::metadata(self.root.join(MARKER).join(V2_FLAG)))?.is_some();
+        let is_v2 = if_exists(self.volume.stat(&self.root.join(MARKER).join(V2_FLAG)))?.is_some();
         *self.shared.recorded_format.lock() = Some(if is_v2 { Format::V2 } else { Format::V1 });
         Ok(())
     }
@@ -170,8 +183,9 @@ impl Posix {
     /// Unless `adopt` is `Never`, this then creates the marker and records the file system's name in it.
     fn probe_without_marker(&self, adopt: Adopt) -> Result<()> {
         // The listing treats a missing root as empty, so check the root first.
-        self.root.read_dir().map_err(|cause| self.unavailable(cause))?;
-        let first_copy = tree::list(&self.root, None, 1).map_err(|cause| self.unavailable(cause))?;
+        self.volume.open_directory(&self.root).map_err(|cause| self.unavailable(cause))?;
+        let first_copy =
+            tree::list(&self.volume, &self.root, None, 1).map_err(|cause| self.unavailable(cause))?;
         let is_empty = first_copy.is_empty();
         if is_empty && adopt != Adopt::EvenIfEmpty {
             let cause = format!(
@@ -201,7 +215,7 @@ impl Posix {
 
     fn create_marker(&self, is_empty: bool) -> io::Result<()> {
         let marker = self.root.join(MARKER);
-        tree::create_directory(&marker)?;
+        tree::create_directory(&self.volume, &marker)?;
         self.sync_parents(&marker)?;
 
         // Prefer the format v2 for an empty archive. v1 needs six new directories for each copy, and v2 needs
@@ -212,17 +226,12 @@ impl Posix {
         self.load_properties()
     }
 
-    #[cfg(test)]
-    pub(crate) fn assume_kind(&self, kind: FileSystemKind) {
-        *self.shared.syncer.kind.lock() = kind;
-    }
-
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
         // Reject a copy whose length differs from its checksum record. The imported file gets the length of
         // the copy, so the damage could not be detected later.
         if let Some(CopyInfo { version: Some(version), mtime_was_reset: false, attributes, location, .. }) =
-            inspect(fid, source, DamagedRecord::Ignore)?
+            inspect(&self.volume, fid, source, DamagedRecord::Ignore)?
             && version.size != attributes.size
         {
             return Err(Error::Damaged(format!(
@@ -236,15 +245,15 @@ impl Posix {
     }
 
     fn link_durably(&self, source: &Path, path: &Path) -> io::Result<()> {
-        self.shared.syncer.sync_files(&[File::open(source)?])?;
+        self.volume.sync_path(source)?;
         self.create_parents(path)?;
-        fs::hard_link(source.canonicalize()?, path)?;
+        self.volume.link(&source.canonicalize()?, path)?;
 
         // A source that is named by a FID is the copy of a deleted file. Link its layout and checksum record
         // too.
         if source.file_name().is_some_and(|name| name.to_string_lossy().parse::<Fid>().is_ok()) {
             for part in [LAYOUT, RECORD] {
-                if_exists(fs::hard_link(with_suffix(source, part), with_suffix(path, part)))?;
+                if_exists(self.volume.link(&with_suffix(source, part), &with_suffix(path, part)))?;
             }
         }
         self.sync_parents(path)
@@ -286,7 +295,7 @@ impl Posix {
         // Remove the parent directories that are now empty. Stop at the first directory that cannot be
         // removed.
         for directory in tree::parents(&self.root, &old) {
-            if directory == self.root || fs::remove_dir(directory).is_err() {
+            if directory == self.root || self.volume.rmdir(directory).is_err() {
                 break;
             }
         }
@@ -309,8 +318,8 @@ impl Posix {
             return Ok(());
         }
 
-        let file = File::options().create(true).append(true).open(self.name_path());
-        let written = file.and_then(|mut file| file.write_all(format!("{fsname}\n").as_bytes()));
+        let file = self.volume.append(&self.name_path());
+        let written = file.and_then(|mut file| file.write(format!("{fsname}\n").as_bytes()));
         // Only warn if the write fails, because a full or read-only archive can still serve restores.
         self.warn_on_error("record the name", fsname, written);
 
@@ -321,10 +330,8 @@ impl Posix {
 
     fn verify_name(&self, fsname: &str) -> Result<RecordedName> {
         let path = self.name_path();
-        let text = if_exists(fs::read_to_string(&path))
-            .map_err(|error| Error::destination(format_args!("read {}", path.display()), error))?
-            .unwrap_or_default();
-        let owner = text.split_whitespace().next();
+        let owner = self.first_word_in(&path)?;
+        let owner = owner.as_deref();
         self.shared.name_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
 
         match owner {
@@ -339,6 +346,14 @@ impl Posix {
         }
     }
 
+    /// Returns `None` if the file is missing or empty.
+    fn first_word_in(&self, path: &Path) -> Result<Option<String>> {
+        let bytes = if_exists(self.volume.read(path, MAX_OWNER_BYTES))
+            .map_err(|error| Error::destination(format_args!("read {}", path.display()), error))?
+            .unwrap_or_default();
+        Ok(String::from_utf8_lossy(&bytes).split_whitespace().next().map(str::to_owned))
+    }
+
     fn name_path(&self) -> PathBuf {
         self.root.join(MARKER).join(NAME_FILE)
     }
@@ -351,7 +366,7 @@ impl Posix {
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
         self.check_name()?;
-        let inspect_both = || self.paths(fid).map(|path| inspect(fid, &path, damaged_record));
+        let inspect_both = || self.paths(fid).map(|path| inspect(&self.volume, fid, &path, damaged_record));
         let mut found = inspect_both();
         if matches!(found, [Ok(None), Ok(None)]) && self.forget_missing_names(fid) {
             found = inspect_both();
@@ -365,18 +380,17 @@ impl Posix {
         }
     }
 
-    /// An NFS client can remember for a minute that a name was missing, although another mover has written the
-    /// copy since. Opening a directory makes the client check it for changes (nfs(5), close-to-open
-    /// consistency). Returns `false` if the file system needs no such help.
+    /// An NFS client can remember that a copy was missing, although another mover has written it since. Returns
+    /// `false` if the file system needs no such help.
     fn forget_missing_names(&self, fid: Fid) -> bool {
-        if *self.shared.syncer.kind.lock() == FileSystemKind::LocalDisk {
+        if self.volume.is_local() {
             return false;
         }
 
         // The missing name can be that of any directory on the way to the copy.
         for path in self.paths(fid) {
             for directory in tree::parents(&self.root, &path).into_iter().rev() {
-                if File::open(directory).is_err() {
+                if self.volume.open_directory(directory).is_err() {
                     break;
                 }
             }
@@ -389,9 +403,8 @@ impl Posix {
             return own.generation > theirs.generation;
         }
 
-        let [own, theirs] = [copy, other].map(|copy| fs::metadata(self.path_of(copy)).ok());
-        own.map(|stat| (stat.ctime(), stat.ctime_nsec()))
-            > theirs.map(|stat| (stat.ctime(), stat.ctime_nsec()))
+        let [own, theirs] = [copy, other].map(|copy| self.volume.stat(&self.path_of(copy)).ok());
+        own.map(|stat| stat.ctime) > theirs.map(|stat| stat.ctime)
     }
 
     fn path_of(&self, copy: &CopyInfo) -> PathBuf {
@@ -450,30 +463,15 @@ impl Posix {
         self.root.join(format!("{MARKER}/{index:x}"))
     }
 
-    fn source<'a>(
-        &self,
-        file: &'a File,
-        size: u64,
-        read_error: &'a (dyn Fn(io::Error) -> Error + Sync),
-    ) -> Source<'a> {
-        Source {
-            file,
-            size,
-            chunk_bytes: self.options.chunk_bytes,
-            streams: self.options.streams,
-            read_error,
-        }
-    }
-
     fn create_parents(&self, path: &Path) -> io::Result<()> {
-        if tree::create_parents(&self.root, path)? {
-            self.shared.syncer.note_new_parents(&self.root, path);
+        if tree::create_parents(&self.volume, &self.root, path)? {
+            self.volume.note_new_parents(&self.root, path);
         }
         Ok(())
     }
 
     fn sync_parents(&self, path: &Path) -> io::Result<()> {
-        self.shared.syncer.sync_parents(&self.root, path)
+        self.volume.sync_parents(&self.root, path)
     }
 
     /// The data moves last, so that repeating an interrupted move completes it.
@@ -483,9 +481,9 @@ impl Posix {
         // unreachable directory.
         self.sync_parents(new)?;
         for part in PARTS {
-            if_exists(fs::rename(with_suffix(old, part), with_suffix(new, part)))?;
+            if_exists(self.volume.rename(&with_suffix(old, part), &with_suffix(new, part)))?;
         }
-        fs::metadata(new)?;
+        self.volume.stat(new)?;
         self.sync_parents(new)?;
         self.sync_parents(old)
     }
@@ -511,7 +509,7 @@ impl Posix {
     }
 }
 
-impl Destination for Posix {
+impl<V: Volume> Destination for Posix<V> {
     fn name(&self) -> &str {
         &self.name
     }
@@ -522,7 +520,7 @@ impl Destination for Posix {
     /// if they are missing. With a marker, it updates the cached format of new copies.
     fn probe(&self, adopt: Adopt) -> Result<()> {
         let marker =
-            if_exists(fs::metadata(self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
+            if_exists(self.volume.stat(&self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
         if marker.is_none() {
             return self.probe_without_marker(adopt);
         }
@@ -538,31 +536,26 @@ impl Destination for Posix {
         let path = self.root.join(MARKER).join(WRITE_TEST_FILE);
         let write = || {
             let mut file = File::create(&path)?;
-            file.write_all(b"\n")?;
+            io::Write::write_all(&mut file, b"\n")?;
             file.sync_all()
         };
         write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
     }
 
     fn space(&self) -> Result<Option<Space>> {
-        let stat = rustix::fs::statvfs(&self.root).map_err(|cause| self.unavailable(cause))?;
-        let inodes = if stat.f_files > 0 { Some(stat.f_favail) } else { None };
-        Ok(Some(Space { bytes: stat.f_bavail.saturating_mul(stat.f_frsize), inodes }))
+        self.volume.space(&self.root).map_err(|cause| self.unavailable(cause))
     }
 
     /// A mover runs as root, so only root squash gives the marker another owner.
     fn squashed_uid(&self) -> Result<Option<u32>> {
         let marker =
-            if_exists(fs::metadata(self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
-        Ok(marker.map(|marker| marker.uid()).filter(|uid| *uid != 0))
+            if_exists(self.volume.stat(&self.root.join(MARKER))).map_err(|cause| self.unavailable(cause))?;
+        Ok(marker.map(|marker| marker.attributes.uid).filter(|uid| *uid != 0))
     }
 
     fn owner(&self) -> Result<Option<FileSystemId>> {
         let path = self.owner_path();
-        let failed = |error| Error::destination(format_args!("read {}", path.display()), error);
-        let text = if_exists(fs::read_to_string(&path)).map_err(failed)?.unwrap_or_default();
-
-        let Some(first_line) = text.split_whitespace().next() else { return Ok(None) };
+        let Some(first_line) = self.first_word_in(&path)? else { return Ok(None) };
         match first_line.parse() {
             Ok(owner) => Ok(Some(owner)),
             Err(error) => Err(Error::Unavailable(format!("{} is damaged: {error}", path.display()))),
@@ -573,9 +566,9 @@ impl Destination for Posix {
         let path = self.owner_path();
         let write = || {
             // Two movers can append an owner at the same time. Only the first line of the file counts.
-            let mut file = File::options().create(true).append(true).open(&path)?;
-            file.write_all(format!("{owner}\n").as_bytes())?;
-            self.shared.syncer.sync_files(&[file])?;
+            let mut file = self.volume.append(&path)?;
+            file.write(format!("{owner}\n").as_bytes())?;
+            self.volume.sync_files(&[file])?;
             self.sync_parents(&path)
         };
         write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
@@ -588,9 +581,8 @@ impl Destination for Posix {
     fn is_handed_over(&self) -> Result<bool> {
         let path = self.root.join(MARKER).join(HANDED_OVER_FILE);
 
-        // An NFS client can remember for a minute that a name was missing. Opening the directory makes it
-        // check for changes (nfs(5), close-to-open consistency).
-        let read = || File::open(self.root.join(MARKER)).and_then(|_| fs::metadata(&path));
+        let read =
+            || self.volume.open_directory(&self.root.join(MARKER)).and_then(|()| self.volume.stat(&path));
         match if_exists(read()) {
             Ok(mark) => Ok(mark.is_some()),
             Err(error) => Err(Error::destination(format_args!("read {}", path.display()), error)),
@@ -600,7 +592,7 @@ impl Destination for Posix {
     fn mark_handed_over(&self) -> Result<()> {
         let path = self.root.join(MARKER).join(HANDED_OVER_FILE);
         let write = || {
-            self.shared.syncer.sync_files(&[File::create(&path)?])?;
+            self.volume.sync_files(&[self.volume.append(&path)?])?;
             self.sync_parents(&path)
         };
         write().map_err(|error| Error::destination(format_args!("write {}", path.display()), error))
@@ -641,7 +633,7 @@ impl Destination for Posix {
     }
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
-        read_part(&self.path_of(copy), LAYOUT, MAX_LAYOUT_BYTES)
+        read_part(&self.volume, &self.path_of(copy), LAYOUT, MAX_LAYOUT_BYTES)
             // `lhsmtool_posix` does not sync this file, so a crash can leave it empty.
             .map(|layout| layout.filter(|layout| !layout.is_empty()))
             .map_err(self.failure("read the layout of", copy.fid))
@@ -658,8 +650,6 @@ impl Destination for Posix {
 
     /// Reads the whole copy, and writes it to `target` if there is one. Returns the checksum of the bytes
     /// read, which the caller must compare. A copy that is shorter than `copy` states is `Error::Damaged`.
-    ///
-    /// If the copy's owner lacks the permission to read it, this tries to add that permission.
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
         let location = &copy.location;
         let failed = |error: io::Error| match error.kind() {
@@ -668,22 +658,7 @@ impl Destination for Posix {
             }
             _ => Error::destination(format_args!("read {location}"), error),
         };
-        let path = self.path_of(copy);
-        let file = tree::with_read_permission(&path, || open_copy(&path)).map_err(failed)?;
-
-        let recorded = copy.version.map(|version| version.checksum);
-        let checksum =
-            self.source(&file, copy.attributes.size, &failed).read_copy(recorded, target, control)?;
-
-        // Drop the copy from the page cache. A copy that seems damaged is read a second time, and that read
-        // must not return the cached bytes.
-        let _ = rustix::fs::fadvise(&file, 0, None, rustix::fs::Advice::DontNeed);
-
-        // The read skips holes, and mistakes a truncated end for a hole. So check the length too.
-        if file.metadata().map_err(failed)?.len() < copy.attributes.size {
-            return Err(failed(io::ErrorKind::UnexpectedEof.into()));
-        }
-        Ok(checksum)
+        self.volume.read_copy(&self.path_of(copy), copy, target, &failed, control)
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
@@ -700,7 +675,7 @@ impl Destination for Posix {
     }
 
     fn list(&self, after: Option<Fid>, limit: usize) -> Result<Vec<Fid>> {
-        let fids = tree::list(&self.root, after, limit);
+        let fids = tree::list(&self.volume, &self.root, after, limit);
         self.probe(Adopt::Never)?;
         fids.map_err(|error| Error::destination(format_args!("list {}", self.name), error))
     }
@@ -721,6 +696,11 @@ impl Destination for Posix {
         self.entries(Bin::Trash, fid)
     }
 
+    fn confirms_age(&self, Trashed { copy, .. }: &Trashed, period: Duration) -> Result<bool> {
+        self.is_entry_older(copy, period)
+            .map_err(self.failure("find the age of the removed copy of", copy.fid))
+    }
+
     fn reinstate(&self, Trashed { copy, .. }: &Trashed) -> Result<()> {
         self.reinstate_entry(copy).map_err(self.failure("reinstate the copy of", copy.fid))
     }
@@ -732,25 +712,20 @@ impl Destination for Posix {
     fn clean(&self, min_age: Duration) -> Result<u64> {
         self.probe(Adopt::Never)?;
         let failed = |error| Error::destination(format_args!("delete leftovers in {}", self.name), error);
-        let cutoff = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().saturating_sub(min_age).as_secs();
+        let now = self.volume.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default();
+        let cutoff = now.saturating_sub(min_age).as_secs();
         let mut deleted = 0;
         for directory in (0..STAGING_DIRECTORIES).map(|index| self.staging_directory(index)) {
-            for name in tree::names(&directory).map_err(failed)? {
+            for name in tree::names(&self.volume, &directory).map_err(failed)? {
                 let path = directory.join(name);
                 // Use the ctime as the age of the file, because every write and link updates it. The mtime is
                 // useless here, because it is copied from the Lustre file.
-                let stat = if_exists(path.symlink_metadata()).map_err(failed)?;
-                if stat.is_some_and(|stat| stat.is_file() && stat.ctime() <= cutoff as i64) {
-                    deleted += u64::from(if_exists(fs::remove_file(path)).map_err(failed)?.is_some());
+                let stat = if_exists(self.volume.lstat(&path)).map_err(failed)?;
+                if stat.is_some_and(|stat| stat.is_file() && stat.ctime.0 <= cutoff as i64) {
+                    deleted += u64::from(if_exists(self.volume.unlink(&path)).map_err(failed)?.is_some());
                 }
             }
         }
         Ok(deleted)
     }
-}
-
-/// Leaves the atime unchanged if that is permitted. Only the owner and root may use `O_NOATIME`.
-fn open_copy(path: &Path) -> io::Result<File> {
-    let open = |flags| File::options().read(true).custom_flags(flags).open(path);
-    open(libc::O_NOFOLLOW | libc::O_NOATIME).or_else(|_| open(libc::O_NOFOLLOW))
 }

@@ -2,9 +2,8 @@
 
 use std::ffi::OsStr;
 use std::fmt;
-use std::os::unix::fs::MetadataExt;
-use std::time::SystemTime;
 
+use super::Stat;
 use crate::{Generation, Version};
 
 /// The name of the record's xattr. It is short, so that the record fits into an inode of 256 bytes and needs
@@ -107,10 +106,9 @@ pub struct Identity {
 }
 
 impl Identity {
-    pub fn of(stat: &std::fs::Metadata) -> Self {
-        let birth = stat.created().ok().and_then(|time| time.duration_since(SystemTime::UNIX_EPOCH).ok());
-        let birth_nanos = birth.unwrap_or_default().as_nanos();
-        Self { inode: stat.ino(), birth_nanos, mtime: stat.mtime(), mtime_nanos: stat.mtime_nsec() }
+    pub fn of(stat: &Stat) -> Self {
+        let Stat { inode, birth_nanos, mtime_nanos, attributes, .. } = *stat;
+        Self { inode, birth_nanos, mtime: attributes.mtime, mtime_nanos }
     }
 
     /// Returns whether `current` is still the data file for which the record was written.

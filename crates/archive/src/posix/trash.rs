@@ -2,14 +2,14 @@
 //! copies, which belong to an earlier file with the same FID. Both are in [`MARKER`], the directory
 //! `.coordinatool` in the archive's root.
 
-use std::fs::{self, File};
 use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
 use super::inspect::{DamagedRecord, inspect, without_record};
 use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
-use super::{MARKER, Posix};
+use super::{MARKER, Posix, Volume};
+use crate::selection::may_hold;
 use crate::{CopyInfo, Error, Fid, Result, Trashed, Version};
 
 /// The number of directories in each [`Bin`]. It is part of the format, because all movers must look for a
@@ -18,6 +18,9 @@ const GROUPS: u32 = 256;
 /// The maximum number of attempts to add an entry to a [`Bin`]. An attempt fails if another mover deletes the
 /// entry's parent directory at the same time, because that directory is empty.
 const MAX_DIRECTORY_ATTEMPTS: usize = 10;
+/// A full archive may have no room for the directories of a trash entry. The entry is then directly in [`MARKER`],
+/// and its name is this prefix, the FID, `_` and the usual name.
+const OVERFLOW_PREFIX: &str = "trash_";
 
 /// The place for a copy that is no longer current.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -27,23 +30,23 @@ pub(super) enum Bin {
     Displaced,
 }
 
-impl Posix {
-    fn group_directory(&self, bin: Bin, group: u32) -> PathBuf {
+impl<V: Volume> Posix<V> {
+    fn bin_directory(&self, bin: Bin) -> PathBuf {
         let name = match bin {
             Bin::Trash => "trash",
             Bin::Displaced => "displaced",
         };
-        self.root.join(format!("{MARKER}/{name}/{group:02x}"))
+        self.root.join(format!("{MARKER}/{name}"))
     }
 
     fn file_directory(&self, bin: Bin, fid: Fid) -> PathBuf {
-        self.group_directory(bin, fid.oid % GROUPS).join(fid.file_name())
+        self.bin_directory(bin).join(format!("{:02x}/{}", fid.oid % GROUPS, fid.file_name()))
     }
 
     /// Moves the copy at `path` to `bin` (the trash, or the directory of displaced copies), and returns its
     /// new path. Returns `None` if there is no copy.
     pub(super) fn move_to(&self, bin: Bin, fid: Fid, path: &Path) -> io::Result<Option<PathBuf>> {
-        let entry = self.add_entry(bin, fid, path, |from, to| fs::rename(from, to))?;
+        let entry = self.add_entry(bin, fid, path, V::rename)?;
         if entry.is_some() {
             self.sync_parents(path)?;
         }
@@ -66,25 +69,40 @@ impl Posix {
         bin: Bin,
         fid: Fid,
         path: &Path,
-        rename_or_link: fn(&Path, &Path) -> io::Result<()>,
+        rename_or_link: fn(&V, &Path, &Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
         // The name of the entry starts with the present time. The copy may be deleted from the trash
         // `archive_trash_sec` after that time. A random number makes the name unique among all movers.
-        let seconds = SystemTime::UNIX_EPOCH.elapsed().unwrap_or_default().as_secs();
-        let entry = self.file_directory(bin, fid).join(format!("{seconds}_{:016x}", tree::random()?));
+        let seconds = self.volume.now().duration_since(SystemTime::UNIX_EPOCH).unwrap_or_default().as_secs();
+        let name = format!("{seconds}_{:016x}", self.volume.random()?);
 
+        let add = |entry| self.add_entry_as(entry, path, rename_or_link);
+        match add(self.file_directory(bin, fid).join(&name)) {
+            Err(error) if bin == Bin::Trash && is_lack_of_space(&error) => {
+                add(self.root.join(MARKER).join(overflow_prefix(fid) + &name))
+            }
+            result => result,
+        }
+    }
+
+    fn add_entry_as(
+        &self,
+        entry: PathBuf,
+        path: &Path,
+        rename_or_link: fn(&V, &Path, &Path) -> io::Result<()>,
+    ) -> io::Result<Option<PathBuf>> {
         // Another mover may delete the entry's parent directory while that directory is empty. Adding the
         // entry then fails with `NotFound`, and is tried again.
         for _ in 0..MAX_DIRECTORY_ATTEMPTS {
-            if if_exists(path.symlink_metadata())?.is_none() {
+            if if_exists(self.volume.lstat(path))?.is_none() {
                 return Ok(None);
             }
 
             // Sync the directory before adding the copy. Otherwise a power loss could leave the copy in an
             // unreachable directory.
-            let added = tree::create_parents(&self.root.join(MARKER), &entry)
+            let added = tree::create_parents(&self.volume, &self.root.join(MARKER), &entry)
                 .and_then(|_| self.sync_parents(&entry))
-                .and_then(|()| rename_or_link(path, &entry));
+                .and_then(|()| rename_or_link(&self.volume, path, &entry));
             let was_directory_deleted = if_exists(added)?.is_none();
             if was_directory_deleted {
                 continue;
@@ -92,7 +110,11 @@ impl Posix {
 
             // Not every copy has these files.
             for part in [RECORD, LAYOUT] {
-                if_exists(rename_or_link(&with_suffix(path, part), &with_suffix(&entry, part)))?;
+                if_exists(rename_or_link(
+                    &self.volume,
+                    &with_suffix(path, part),
+                    &with_suffix(&entry, part),
+                ))?;
             }
             if_exists(self.sync_parents(&entry))?;
             return Ok(Some(entry));
@@ -105,34 +127,54 @@ impl Posix {
 
     pub(super) fn visit_trashed_files(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
         let failed = |error| Error::destination(format_args!("list the trash of {}", self.name), error);
-        for group in 0..GROUPS {
-            for name in tree::names(&self.group_directory(Bin::Trash, group)).map_err(failed)? {
+        let trash = self.bin_directory(Bin::Trash);
+        for group in tree::names(&self.volume, &trash).map_err(failed)? {
+            for name in tree::names(&self.volume, &trash.join(group)).map_err(failed)? {
                 if let Ok(fid) = name.parse() {
                     visit(fid)?;
                 }
             }
         }
-        Ok(())
+
+        let names = tree::names(&self.volume, &self.root.join(MARKER)).map_err(failed)?;
+        let mut overflowed: Vec<Fid> = names.iter().filter_map(|name| fid_of_overflow(name)).collect();
+        overflowed.dedup();
+        overflowed.into_iter().try_for_each(visit)
     }
 
-    /// Returns the displaced copy that was written with `reference`.
+    /// Returns the displaced copy that was written with `reference`, unless the trash has the same content.
+    ///
+    /// An administrator may delete displaced copies. So the file must rely on the copy in the trash, which would
+    /// otherwise be deleted as a duplicate.
     pub(super) fn displaced_copy(&self, fid: Fid, reference: Version) -> Result<Option<CopyInfo>> {
         let mut copies = self.entries(Bin::Displaced, fid)?.into_iter().map(|entry| entry.copy);
-        Ok(copies.find(|copy| copy.version == Some(reference)))
+        let Some(displaced) = copies.find(|copy| copy.version == Some(reference)) else { return Ok(None) };
+
+        let mut trashed = self.entries(Bin::Trash, fid)?.into_iter().map(|entry| entry.copy);
+        let is_in_trash = trashed.any(|copy| copy.version.is_some() && may_hold(&copy, reference));
+        Ok(if is_in_trash { None } else { Some(displaced) })
     }
 
     pub(super) fn entries(&self, bin: Bin, fid: Fid) -> Result<Vec<Trashed>> {
-        let directory = self.file_directory(bin, fid);
+        let mut copies = self.entries_in(&self.file_directory(bin, fid), "", fid)?;
+        if bin == Bin::Trash {
+            copies.extend(self.entries_in(&self.root.join(MARKER), &overflow_prefix(fid), fid)?);
+        }
+        Ok(copies)
+    }
+
+    /// Returns the entries in a directory whose names start with `prefix`.
+    fn entries_in(&self, directory: &Path, prefix: &str, fid: Fid) -> Result<Vec<Trashed>> {
         let mut copies = Vec::new();
-        for name in tree::names(&directory).map_err(self.failure("list the trash of", fid))? {
-            let Some(since) = time_of_entry(&name) else { continue };
+        for name in tree::names(&self.volume, directory).map_err(self.failure("list the trash of", fid))? {
+            let Some(since) = name.strip_prefix(prefix).and_then(time_of_entry) else { continue };
             let path = directory.join(name);
 
-            let copy = match inspect(fid, &path, DamagedRecord::Ignore) {
+            let copy = match inspect(&self.volume, fid, &path, DamagedRecord::Ignore) {
                 // The entry is not a regular file. List it anyway, because otherwise it would stay in the
                 // trash forever.
                 Err(Error::Damaged(_)) => {
-                    let stat = if_exists(path.symlink_metadata()).map_err(self.failure("inspect", fid))?;
+                    let stat = if_exists(self.volume.lstat(&path)).map_err(self.failure("inspect", fid))?;
                     stat.map(|stat| without_record(fid, &path, &stat))
                 }
                 result => result?,
@@ -142,9 +184,25 @@ impl Posix {
         Ok(copies)
     }
 
+    /// Returns whether an entry is older than `period`, judged only by times that the file system has set. Moving
+    /// or linking the copy into the trash has set its ctime.
+    pub(super) fn is_entry_older(&self, copy: &CopyInfo, period: Duration) -> io::Result<bool> {
+        let Some(entry) = if_exists(self.volume.lstat(&self.path_of(copy)))? else { return Ok(false) };
+        let (seconds, nanos) = entry.ctime;
+        let due = (seconds.saturating_add_unsigned(period.as_secs()), nanos);
+
+        // The marker's ctime is a time that has passed. Bring it up to date only if it is too early to tell.
+        let marker = self.root.join(MARKER);
+        if self.volume.stat(&marker)?.ctime >= due {
+            return Ok(true);
+        }
+        self.volume.touch(&marker)?;
+        Ok(self.volume.stat(&marker)?.ctime >= due)
+    }
+
     pub(super) fn reinstate_entry(&self, copy: &CopyInfo) -> io::Result<()> {
         let [path, other_format] = self.paths(copy.fid);
-        if if_exists(other_format.symlink_metadata())?.is_some() {
+        if if_exists(self.volume.lstat(&other_format))?.is_some() {
             return Ok(());
         }
 
@@ -152,14 +210,14 @@ impl Posix {
         // system has no hard links, this copy stays in the trash, where restores can still find it.
         let entry = self.path_of(copy);
         self.create_parents(&path)?;
-        match fs::hard_link(&entry, &path) {
+        match self.volume.link(&entry, &path) {
             Err(error) if error.kind() == io::ErrorKind::AlreadyExists || lacks_hard_links(&error) => {
                 return Ok(());
             }
             result => result?,
         }
         for part in [RECORD, LAYOUT] {
-            if_exists(fs::rename(with_suffix(&entry, part), with_suffix(&path, part)))?;
+            if_exists(self.volume.rename(&with_suffix(&entry, part), &with_suffix(&path, part)))?;
         }
         self.sync_parents(&path)?;
 
@@ -170,25 +228,25 @@ impl Posix {
         // Delete the data file last, because a listing finds the entry by that file.
         let entry = self.path_of(copy);
         for part in PARTS {
-            if_exists(fs::remove_file(with_suffix(&entry, part)))?;
+            if_exists(self.volume.unlink(&with_suffix(&entry, part)))?;
         }
 
         // This fails while the file has other entries.
-        let _ = fs::remove_dir(self.file_directory(Bin::Trash, copy.fid));
+        let _ = self.volume.rmdir(&self.file_directory(Bin::Trash, copy.fid));
         Ok(())
     }
 
     /// Gives the copy at `source` a second name. Returns `false` if the file system has no hard links.
     pub(super) fn link_copy(&self, source: &Path, target: &Path) -> io::Result<bool> {
-        self.shared.syncer.sync_files(&[File::open(source)?])?;
+        self.volume.sync_path(source)?;
         self.create_parents(target)?;
 
         for part in PARTS {
             let link = with_suffix(target, part);
             if part != DATA {
-                if_exists(fs::remove_file(&link))?;
+                if_exists(self.volume.unlink(&link))?;
             }
-            match fs::hard_link(with_suffix(source, part), link) {
+            match self.volume.link(&with_suffix(source, part), &link) {
                 Err(error) if lacks_hard_links(&error) => return Ok(false),
                 Err(error) if part != DATA && error.kind() == io::ErrorKind::NotFound => {}
                 result => result?,
@@ -199,11 +257,23 @@ impl Posix {
     }
 }
 
-fn link_or_rename(from: &Path, to: &Path) -> io::Result<()> {
-    match fs::hard_link(from, to) {
-        Err(error) if lacks_hard_links(&error) => fs::rename(from, to),
+fn link_or_rename(volume: &impl Volume, from: &Path, to: &Path) -> io::Result<()> {
+    match volume.link(from, to) {
+        Err(error) if lacks_hard_links(&error) => volume.rename(from, to),
         result => result,
     }
+}
+
+fn is_lack_of_space(error: &io::Error) -> bool {
+    matches!(error.kind(), io::ErrorKind::StorageFull | io::ErrorKind::QuotaExceeded)
+}
+
+fn overflow_prefix(fid: Fid) -> String {
+    format!("{OVERFLOW_PREFIX}{}_", fid.file_name())
+}
+
+fn fid_of_overflow(name: &str) -> Option<Fid> {
+    name.strip_prefix(OVERFLOW_PREFIX)?.split_once('_')?.0.parse().ok()
 }
 
 fn lacks_hard_links(error: &io::Error) -> bool {

@@ -1,13 +1,11 @@
 //! The names of copies, and the operations on the directory tree that holds them.
 
-use std::fs::{self, DirBuilder, Permissions};
 use std::io::{self, ErrorKind};
-use std::os::unix::fs::{DirBuilderExt, MetadataExt, PermissionsExt, symlink};
+use std::os::unix::fs::symlink;
 use std::path::{Component, Path, PathBuf};
 use std::str::FromStr;
 
-use rustix::rand::{GetRandomFlags, getrandom};
-
+use super::Volume;
 use crate::Fid;
 
 pub(super) const DATA: &str = "";
@@ -18,7 +16,6 @@ pub(super) const PARTS: [&str; 3] = [LAYOUT, RECORD, DATA];
 /// The directory with a symbolic link for each archived path.
 pub(super) const SHADOW: &str = "shadow";
 pub(super) const OWNER_READ: u32 = 0o400;
-const DIRECTORY_MODE: u32 = 0o700;
 const V1_LEVELS: usize = 6;
 
 /// The directory layouts of `ct_path_archive_v` in lustre/utils/lhsmtool_posix.c.
@@ -69,13 +66,6 @@ pub(super) fn with_suffix(path: &Path, suffix: &str) -> PathBuf {
     path
 }
 
-/// Returns a number that makes a name unique among all movers.
-pub(super) fn random() -> io::Result<u64> {
-    let mut bytes = [0; 8];
-    getrandom(&mut bytes, GetRandomFlags::empty())?;
-    Ok(u64::from_ne_bytes(bytes))
-}
-
 /// Turns the error for a missing file into `None`.
 pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
     match result {
@@ -85,17 +75,14 @@ pub(super) fn if_exists<T>(result: io::Result<T>) -> io::Result<Option<T>> {
 }
 
 /// Returns the sorted names in a directory, or none if it is missing.
-pub(super) fn names(directory: &Path) -> io::Result<Vec<String>> {
-    let mut names = Vec::new();
-    for entry in if_exists(directory.read_dir())?.into_iter().flatten() {
-        names.extend(entry?.file_name().into_string());
-    }
+pub(super) fn names(volume: &impl Volume, directory: &Path) -> io::Result<Vec<String>> {
+    let mut names = if_exists(volume.read_directory(directory))?.unwrap_or_default();
     names.sort_unstable();
     Ok(names)
 }
 
-pub(super) fn create_directory(path: &Path) -> io::Result<()> {
-    match DirBuilder::new().mode(DIRECTORY_MODE).create(path) {
+pub(super) fn create_directory(volume: &impl Volume, path: &Path) -> io::Result<()> {
+    match volume.mkdir(path) {
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(()),
         result => result,
     }
@@ -108,16 +95,16 @@ pub(super) fn parents<'a>(root: &Path, path: &'a Path) -> Vec<&'a Path> {
 
 /// Creates the parent directories of `path`, and returns whether any was missing. Never creates `root`
 /// itself, which is missing if the archive is not mounted.
-pub(super) fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
+pub(super) fn create_parents(volume: &impl Volume, root: &Path, path: &Path) -> io::Result<bool> {
     let parents = parents(root, path);
     let [parent, .., _root] = parents[..] else { return Ok(false) };
 
     // Try to create only the direct parent first. That is enough unless a directory above it is missing too.
-    match DirBuilder::new().mode(DIRECTORY_MODE).create(parent) {
+    match volume.mkdir(parent) {
         Ok(()) => Ok(true),
         Err(error) if error.kind() == ErrorKind::AlreadyExists => Ok(false),
         Err(error) if error.kind() == ErrorKind::NotFound => {
-            parents.into_iter().rev().skip(1).try_for_each(create_directory)?;
+            parents.into_iter().rev().skip(1).try_for_each(|parent| create_directory(volume, parent))?;
             Ok(true)
         }
         Err(error) => Err(error),
@@ -129,30 +116,39 @@ pub(super) fn create_parents(root: &Path, path: &Path) -> io::Result<bool> {
 ///
 /// On an export with root squash, the mover owns the copies and has no privileges. `lhsmtool_posix` and
 /// earlier movers give a copy the exact mode of its file, even if that forbids reading.
-pub(super) fn with_read_permission<T>(path: &Path, mut read: impl FnMut() -> io::Result<T>) -> io::Result<T> {
+pub(super) fn with_read_permission<T>(
+    volume: &impl Volume,
+    path: &Path,
+    mut read: impl FnMut() -> io::Result<T>,
+) -> io::Result<T> {
     let refusal = match read() {
         Err(error) if error.kind() == ErrorKind::PermissionDenied => error,
         result => return result,
     };
 
-    let stat = path.symlink_metadata()?;
-    let readable = Permissions::from_mode(stat.mode() | OWNER_READ);
-    if !stat.is_file() || stat.mode() & OWNER_READ != 0 || fs::set_permissions(path, readable).is_err() {
+    let stat = volume.lstat(path)?;
+    let mode = stat.attributes.mode;
+    if !stat.is_file() || mode & OWNER_READ != 0 || volume.chmod(path, mode | OWNER_READ).is_err() {
         return Err(refusal);
     }
     read()
 }
 
 /// Deletes the files of a staged copy, the data first.
-pub(super) fn remove_copy(path: &Path) -> io::Result<()> {
+pub(super) fn remove_copy(volume: &impl Volume, path: &Path) -> io::Result<()> {
     for part in [DATA, LAYOUT, RECORD] {
-        if_exists(fs::remove_file(with_suffix(path, part)))?;
+        if_exists(volume.unlink(&with_suffix(path, part)))?;
     }
     Ok(())
 }
 
 /// Makes `ROOT/shadow/LUSTRE_PATH` a relative symbolic link to `ROOT/COPY`.
-pub(super) fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::Result<()> {
+pub(super) fn link_shadow(
+    volume: &impl Volume,
+    root: &Path,
+    lustre_path: &Path,
+    copy: &Path,
+) -> io::Result<()> {
     let is_name = |component| matches!(component, Component::Normal(_));
     if lustre_path.file_name().is_none() || !lustre_path.components().all(is_name) {
         return Err(io::Error::other("the file's path is not relative to the root of the file system"));
@@ -167,22 +163,28 @@ pub(super) fn link_shadow(root: &Path, lustre_path: &Path, copy: &Path) -> io::R
         // This path may have been an archived file earlier, and is a directory now. Remove the link of the
         // former file.
         if parent != shadow && parent.is_symlink() {
-            if_exists(fs::remove_file(parent))?;
+            if_exists(volume.unlink(parent))?;
         }
-        create_directory(parent)?;
+        create_directory(volume, parent)?;
     }
-    if_exists(fs::remove_file(&link))?;
+    if_exists(volume.unlink(&link))?;
     symlink(target, link)
 }
 
 /// Lists the copies of both formats in the order of their paths. If the copy of `after` has been deleted,
 /// its format is unknown, and the list can repeat FIDs. It never skips one.
-pub(super) fn list(root: &Path, after: Option<Fid>, limit: usize) -> io::Result<Vec<Fid>> {
+pub(super) fn list(
+    volume: &impl Volume,
+    root: &Path,
+    after: Option<Fid>,
+    limit: usize,
+) -> io::Result<Vec<Fid>> {
     let after = after.map(|fid| {
         let [first, second] = sorted_paths(fid);
-        if !root.join(&first).exists() && root.join(&second).exists() { second } else { first }
+        let exists = |path: &Path| volume.stat(&root.join(path)).is_ok();
+        if !exists(&first) && exists(&second) { second } else { first }
     });
-    let mut listing = Listing { root, after: after.unwrap_or_default(), limit, fids: Vec::new() };
+    let mut listing = Listing { volume, root, after: after.unwrap_or_default(), limit, fids: Vec::new() };
     listing.visit(Path::new(""))?;
     Ok(listing.fids)
 }
@@ -193,16 +195,17 @@ fn sorted_paths(fid: Fid) -> [PathBuf; 2] {
     paths
 }
 
-struct Listing<'a> {
+struct Listing<'a, V> {
+    volume: &'a V,
     root: &'a Path,
     after: PathBuf,
     limit: usize,
     fids: Vec<Fid>,
 }
 
-impl Listing<'_> {
+impl<V: Volume> Listing<'_, V> {
     fn visit(&mut self, directory: &Path) -> io::Result<()> {
-        for name in names(&self.root.join(directory))? {
+        for name in names(self.volume, &self.root.join(directory))? {
             if self.fids.len() >= self.limit {
                 break;
             }
@@ -215,7 +218,7 @@ impl Listing<'_> {
                 && let Ok(fid) = name.parse()
             {
                 let [first, second] = sorted_paths(fid);
-                if path == first || (path == second && !self.root.join(first).exists()) {
+                if path == first || (path == second && self.volume.stat(&self.root.join(first)).is_err()) {
                     self.fids.push(fid);
                 }
             }
@@ -226,7 +229,11 @@ impl Listing<'_> {
 
 #[cfg(test)]
 mod tests {
+    use std::fs::{self, Permissions};
+    use std::os::unix::fs::{MetadataExt, PermissionsExt};
+
     use super::*;
+    use crate::posix::{Disk, Options};
 
     #[test]
     fn a_copy_that_its_owner_may_not_read_is_made_readable() {
@@ -236,7 +243,7 @@ mod tests {
         let read_as_owner =
             || if mode() & OWNER_READ == 0 { Err(ErrorKind::PermissionDenied.into()) } else { Ok(()) };
 
-        with_read_permission(copy.path(), read_as_owner).unwrap();
+        with_read_permission(&Disk::new(Options::default()), copy.path(), read_as_owner).unwrap();
         assert_eq!(mode(), 0o640);
     }
 }

@@ -147,3 +147,25 @@ fn zeros_that_replace_the_zeros_of_another_tool_are_no_sign_of_a_rebind() {
     let reference = store(&site, &[0; 3], 2, 0);
     assert_eq!(site.restore(released(Some(reference), 9, 0, CHANGED_JUST_NOW)).unwrap(), [0; 3]);
 }
+
+/// Without xattrs, a crash can move a copy to the trash and leave its record behind.
+#[test]
+fn a_copy_without_its_record_is_not_taken_for_that_of_another_tool() {
+    const RESTORED_SINCE: u64 = 9;
+    for (without_record, is_reference_reset, wanted) in [("one", false, Some("two")), ("two", true, None)] {
+        let site = Site::with(1, Format::V2, false);
+        let old = store(&site, b"one", 1, 1);
+        let new = store(&site, b"two", 2, 2);
+        site.archive.remove(FID).unwrap();
+        for Trashed { copy, .. } in site.roots[0].trashed(FID).unwrap() {
+            if fs::read(&copy.location).unwrap() == without_record.as_bytes() {
+                fs::remove_file(copy.location + ".sum").unwrap();
+            }
+        }
+
+        // In the first case, a user has touched the file, so that its mtime identifies no copy.
+        let (reference, mtime) = if is_reference_reset { (old, 2) } else { (new, 7) };
+        let restored = site.restore(released(Some(reference), RESTORED_SINCE, mtime, CHANGED_JUST_NOW));
+        assert_eq!(restored.ok().as_deref(), wanted.map(str::as_bytes), "{without_record}");
+    }
+}

@@ -115,6 +115,22 @@ fn a_copy_that_a_frozen_first_archive_has_displaced_is_still_restored() {
 }
 
 #[test]
+fn a_copy_in_the_trash_never_gives_way_to_a_displaced_one() {
+    let site = Site::new(1);
+    let expected = site.archive_file(b"one");
+
+    // A frozen first archive links the copy as displaced and then fails. A late remove follows.
+    let displaced = site.root(0).join(MARKER).join("displaced/02").join(FID.file_name());
+    fs::create_dir_all(&displaced).unwrap();
+    fs::hard_link(site.copy(0), displaced.join("1_0")).unwrap();
+    site.archive.remove(FID).unwrap();
+    assert_eq!(site.empty_trash(), Emptied { deleted: 0, reinstated: 1 });
+
+    fs::remove_dir_all(displaced).unwrap();
+    assert_eq!(site.restore(expected).unwrap(), b"one");
+}
+
+#[test]
 fn a_duplicate_stays_until_the_current_copy_has_been_read_and_replaces_a_damaged_one() {
     let site = Site::new(1);
     site.archive_file(b"one");
@@ -236,4 +252,26 @@ fn a_copy_that_reaches_the_trash_during_a_pass_keeps_an_older_one_from_returning
     let archive = Archive::new(Box::new(racing), None, site.files.clone());
     assert_eq!(archive.empty_trash(0, Duration::ZERO), (Emptied::default(), Ok(())));
     assert_eq!(site.trash(), ["one", "two"]);
+}
+
+#[test]
+fn one_wrong_clock_does_not_empty_the_trash() {
+    const WEEK: Duration = Duration::from_secs(7 * 24 * 3600);
+    let site = Site::new(1);
+    site.store(b"gone");
+    site.archive.remove(FID).unwrap();
+
+    let ahead = open(&site.roots, &site.files).with_clock(|| SystemTime::now() + 2 * WEEK);
+    assert_eq!(ahead.empty_trash(0, WEEK), (Emptied::default(), Ok(())));
+
+    // The mover that has removed the copy lives in 1970.
+    let entry = PathBuf::from(&site.roots[0].trashed(FID).unwrap()[0].copy.location);
+    fs::rename(&entry, entry.with_file_name("100_0")).unwrap();
+    assert_eq!(site.archive.empty_trash(0, WEEK), (Emptied::default(), Ok(())));
+
+    let deadline = std::time::Instant::now() + Duration::from_secs(60);
+    while site.archive.empty_trash(0, Duration::from_secs(1)).0.deleted == 0 {
+        assert!(std::time::Instant::now() < deadline, "the trash is never emptied");
+        std::thread::sleep(Duration::from_millis(50));
+    }
 }

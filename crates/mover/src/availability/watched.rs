@@ -148,6 +148,14 @@ impl Destination for Watched {
         self.call(|inner| inner.trashed(fid))
     }
 
+    fn confirms_age(&self, trashed: &Trashed, period: Duration) -> Result<bool> {
+        self.call(|inner| inner.confirms_age(trashed, period))
+    }
+
+    fn reuses_locations(&self) -> bool {
+        self.inner.reuses_locations()
+    }
+
     fn reinstate(&self, trashed: &Trashed) -> Result<()> {
         self.call(|inner| inner.reinstate(trashed))
     }

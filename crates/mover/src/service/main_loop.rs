@@ -21,11 +21,12 @@ use super::link::CoordinatorLink;
 use super::mailbox::{Mailbox, Message};
 use super::offer::Offer;
 use super::requests::Requests;
+use super::shared::Shared;
 use super::spawn;
 use super::statistics::Throughput;
 use crate::attempt::{Attempt, StopReason};
 use crate::options::Options;
-use crate::worker::{AttemptEnd, Shared, Worker};
+use crate::worker::{AttemptEnd, Worker};
 
 /// The interval of reports to the coordinator, and the resolution of the other timers.
 const TICK: Duration = Duration::from_secs(1);
@@ -223,7 +224,7 @@ impl<'a> MainLoop<'a> {
         let mailbox = Arc::clone(&self.mailbox);
         let own_attempt = Arc::clone(attempt);
         let work = move || {
-            let end = Worker::new(&shared, &own_attempt).run();
+            let end = Worker::new(&*shared, &own_attempt).run();
             mailbox.post(Message::Finished(own_attempt, end));
         };
 
@@ -303,7 +304,7 @@ fn start_progress_thread(shared: Arc<Shared>) -> io::Result<SyncSender<Vec<Arc<A
     let (sender, receiver) = sync_channel::<Vec<Arc<Attempt>>>(1);
     spawn("progress", move || {
         for attempt in receiver.iter().flatten() {
-            Worker::new(&shared, &attempt).report_progress();
+            Worker::new(&*shared, &attempt).report_progress();
         }
     })?;
     Ok(sender)

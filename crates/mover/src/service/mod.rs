@@ -6,6 +6,7 @@ mod main_loop;
 mod offer;
 mod process;
 mod requests;
+mod shared;
 mod statistics;
 mod trash;
 
@@ -27,12 +28,13 @@ use coordinatool_system::service::Failure;
 use coordinatool_system::threads::spawn_detached;
 use link::CoordinatorLink;
 use main_loop::MainLoop;
+use shared::Shared;
 
 use crate::availability::ServedArchive;
 use crate::event_fifo::EventFifo;
 use crate::lease::Lease;
 use crate::options::Options;
-use crate::worker::Shared;
+use crate::worker::WorkerSettings;
 use crate::{system_failure, user_failure};
 
 /// The default of `max_archive` and `max_restore`. It is high because one sync can serve many small files
@@ -108,8 +110,7 @@ fn serve(
         can_defer: false.into(),
         events: EventFifo::open(options.event_fifo.as_deref())
             .map_err(|error| format!("cannot open --event-fifo: {error}"))?,
-        copies_xattrs: !options.no_xattr,
-        trash_period: config.trash_period,
+        settings: WorkerSettings { copies_xattrs: !options.no_xattr, trash_period: config.trash_period },
         checksum_failures: 0.into(),
         repaired_copies: 0.into(),
         search_budget: SearchBudget::default(),

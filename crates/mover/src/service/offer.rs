@@ -11,8 +11,8 @@ use coordinatool_hsm_protocol::report::{UnavailableDestination, UsedArchives};
 use coordinatool_system::logging::NOTICE;
 
 use super::mailbox::{Mailbox, Message};
+use super::shared::Shared;
 use crate::availability::ServedArchive;
-use crate::worker::Shared;
 
 /// How long the first probes and adoptions may take before a destination is reported as unavailable.
 const STARTUP_PERIOD: Duration = Duration::from_secs(3);

@@ -6,8 +6,8 @@ use std::time::Duration;
 
 use coordinatool_archive::Error;
 
+use super::shared::Shared;
 use crate::availability::ServedArchive;
-use crate::worker::Shared;
 
 /// How many times the trash is checked for expired copies during one trash period. Each pass reads the whole
 /// trash.
@@ -21,7 +21,7 @@ pub(super) fn start_threads(shared: &Arc<Shared>) -> io::Result<()> {
         for destination_index in 0..served.archive.destinations().len() {
             let shared = Arc::clone(shared);
             super::spawn("trash", move || {
-                empty_forever(&shared.archives[archive], destination_index, shared.trash_period);
+                empty_forever(&shared.archives[archive], destination_index, shared.settings.trash_period);
             })?;
         }
     }

@@ -1,29 +1,27 @@
 //! ARCHIVE. It always copies the whole file, because a checksum cannot be updated for an extent.
 
-use std::fs::File;
-
 use coordinatool_archive::reference::store_and_refer;
 use coordinatool_archive::transfer::checksum;
 use coordinatool_archive::{Archive, DataVersion, Error, Metadata, Result, Version};
-use coordinatool_destinations::file_properties::{self, LustreResult};
-use coordinatool_lustre::{attributes, transfer};
-use lustreapi_sys::abi::HS_ARCHIVED;
+use coordinatool_destinations::file_properties::LustreResult;
+use coordinatool_lustre::attributes;
+use coordinatool_mover_link::guards::HsmFile;
+use lustreapi_sys::abi::{HS_ARCHIVED, HS_RELEASED};
 
-use super::{MdtReply, Worker};
+use super::{FileOf, LustreClient, MdtReply, MoverProcess, OpenFile, Worker};
 
-impl Worker<'_> {
+impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn archive(&self) -> Result<MdtReply> {
         let archive = self.own_archive()?;
         let file = self.open_file()?;
-        let state = attributes::state(&file).or_cannot("read the HSM state")?;
-        if state.is_released() {
+        let flags = file.flags().or_cannot("read the HSM state")?;
+        if flags & HS_RELEASED != 0 {
             let message = "the file was released while the request was queued".to_owned();
             return Err(Error::Lustre { errno: libc::EALREADY, message });
         }
 
-        let data_version =
-            transfer::start_archive(self.mount, self.item).or_cannot("begin the request on the MDT")?;
-        let was_archived = state.states & HS_ARCHIVED != 0;
+        let data_version = self.lustre.start_archive(self.item).or_cannot("begin the request on the MDT")?;
+        let was_archived = flags & HS_ARCHIVED != 0;
         let data_version = self.store(archive, &file, data_version, was_archived)?;
         self.check_may_report_success()?;
         let confirmed = self.confirm_cookie(&file);
@@ -31,7 +29,7 @@ impl Worker<'_> {
         // Close the file before reporting the success. Users can request a release as soon as the MDT shows
         // the file as archived, and Lustre before 2.15 cannot release an open file.
         drop(file);
-        let reply = confirmed.and_then(|()| transfer::end_archive(self.mount, self.item, data_version));
+        let reply = confirmed.and_then(|()| self.lustre.end_archive(self.item, data_version));
         if was_archived {
             self.empty_trash_if_immediate(archive);
         }
@@ -39,7 +37,13 @@ impl Worker<'_> {
     }
 
     /// Writes the copies, and makes the file refer to them. Returns the data version that the copies hold.
-    fn store(&self, archive: &Archive, file: &File, data_version: u64, was_archived: bool) -> Result<u64> {
+    fn store(
+        &self,
+        archive: &Archive,
+        file: &FileOf<P>,
+        data_version: u64,
+        was_archived: bool,
+    ) -> Result<u64> {
         let fid = self.item.fid;
 
         let mut has_data_on_mdt = false;
@@ -54,7 +58,7 @@ impl Worker<'_> {
             self.begin_transfer(&metadata, archive.destinations().len());
             archive.store(
                 fid,
-                file,
+                file.data(),
                 &metadata,
                 &|| self.check_unchanged(file, data_version),
                 &self.attempt.control,
@@ -74,15 +78,15 @@ impl Worker<'_> {
     /// (`mdt_data_version_get`, lustre/mdt/mdt_io.c). Writing the reference xattr has therefore changed the
     /// data version. Only the content can show that no user has written to the file at the same time. Lustre
     /// rejects the archive request if the version changes once more.
-    fn confirm_data_version(&self, file: &File, before: u64, stored: Version) -> Result<u64> {
-        let current = attributes::data_version(file).or_cannot("read the data version")?;
+    fn confirm_data_version(&self, file: &FileOf<P>, before: u64, stored: Version) -> Result<u64> {
+        let current = file.data_version().or_cannot("read the data version")?;
         if current == before {
             return Ok(current);
         }
 
-        let now = file_properties::current_attributes(file)?;
+        let now = file.current_attributes()?;
         if (now.size, now.mtime) != (stored.size, stored.mtime)
-            || checksum(file, stored.size, &self.attempt.control)? != stored.checksum
+            || checksum(file.data(), stored.size, &self.attempt.control)? != stored.checksum
         {
             return Err(Error::Changed);
         }
@@ -90,22 +94,20 @@ impl Worker<'_> {
     }
 
     /// Runs before a copy is published. The copy of a file that has changed meanwhile may mix two versions.
-    fn check_unchanged(&self, file: &File, data_version: u64) -> Result<()> {
-        if attributes::data_version(file).or_cannot("read the data version")? != data_version {
+    fn check_unchanged(&self, file: &FileOf<P>, data_version: u64) -> Result<()> {
+        if file.data_version().or_cannot("read the data version")? != data_version {
             return Err(Error::Changed);
         }
         self.check_assigned()
     }
 
-    fn metadata(&self, file: &File) -> Result<Metadata> {
+    fn metadata(&self, file: &FileOf<P>) -> Result<Metadata> {
         Ok(Metadata {
-            attributes: file_properties::current_attributes(file)?,
-            // The path is optional in a copy, so ignore errors: a deleted file has no path, and a path can
-            // exceed PATH_MAX.
-            path: self.mount.path_of(self.item.fid).ok(),
-            layout: attributes::layout(file).or_cannot("read the layout")?,
-            xattrs: if self.shared.copies_xattrs { file_properties::xattrs(file)? } else { Vec::new() },
-            stamp: file_properties::stamp(file, self.item.fid)?,
+            attributes: file.current_attributes()?,
+            path: self.lustre.path_of(self.item.fid),
+            layout: file.layout().or_cannot("read the layout")?,
+            xattrs: if self.process.settings().copies_xattrs { file.xattrs_to_copy()? } else { Vec::new() },
+            stamp: file.stamp(self.item.fid)?,
             ..Metadata::default()
         })
     }

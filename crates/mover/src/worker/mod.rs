@@ -2,13 +2,13 @@
 
 mod archive;
 mod failure;
+mod lustre;
+mod process;
 mod remove;
 mod restore;
 mod retry;
 
-use std::fs::File;
 use std::io;
-use std::sync::atomic::{AtomicBool, AtomicU64, Ordering};
 
 use coordinatool_archive::{Archive, ColdCopy, Error, Metadata, Result};
 use coordinatool_base::time::Mono;
@@ -16,41 +16,25 @@ use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
 use coordinatool_hsm_protocol::recall::{DeferralCause, DeferredRestore};
 use coordinatool_hsm_protocol::shim::{Event, MoverCompletion};
-use coordinatool_lustre::attributes;
-use coordinatool_lustre::mount::Mount;
-use coordinatool_lustre::transfer::{self, errno_of};
+use coordinatool_lustre::transfer::errno_of;
 use coordinatool_mover_link::completion::{
     LEASE_WAIT_TIMEOUT, SUCCESS_LEASE_WAIT_TIMEOUT, is_unheard, status_of,
 };
-use coordinatool_mover_link::guards::{self, MIN_COOKIE_REUSE_TIME, SearchBudget};
-use failure::{FailureContext, FailureReport};
+use coordinatool_mover_link::guards::{self, HsmFile, MIN_COOKIE_REUSE_TIME};
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY};
-use retry::{AvailableDestinations, NextStep};
 
-use crate::attempt::{Attempt, StopReason, Transfer};
-use crate::availability::ServedArchive;
-use crate::event_fifo::{EventFifo, RequestStep};
-use crate::lease::Lease;
-
-/// The state that all threads of the mover share.
-pub(crate) struct Shared {
-    pub mount: Mount,
-    pub archives: Vec<ServedArchive>,
-    pub lease: Lease,
-    /// Whether the mover may give a restore back to the coordinator if its copy cannot be read yet.
-    pub can_defer: AtomicBool,
-    pub events: EventFifo,
-    pub copies_xattrs: bool,
-    /// How long removed and replaced copies stay in the trash.
-    pub trash_period: std::time::Duration,
-    pub checksum_failures: AtomicU64,
-    pub repaired_copies: AtomicU64,
-    pub search_budget: SearchBudget,
-}
+use self::failure::{FailureContext, FailureReport};
+pub use self::lustre::{LustreClient, OpenFile, VolatileFile};
+pub use self::process::{MoverProcess, Observation, WorkerSettings};
+pub use self::retry::AvailableDestinations;
+use self::retry::NextStep;
+pub use crate::attempt::Attempt;
+use crate::attempt::{StopReason, Transfer};
+pub use crate::event_fifo::RequestStep;
 
 /// What the coordinator must learn about the end of an attempt.
 #[derive(Debug)]
-pub(crate) enum AttemptEnd {
+pub enum AttemptEnd {
     Event(Event<'static>),
     Deferred(DeferredRestore),
 }
@@ -58,21 +42,23 @@ pub(crate) enum AttemptEnd {
 /// The MDT's reply to the report of a success.
 type MdtReply = io::Result<()>;
 
-pub(crate) struct Worker<'a> {
-    shared: &'a Shared,
+type FileOf<P> = <<P as MoverProcess>::Lustre as LustreClient>::File;
+type VolatileOf<P> = <<P as MoverProcess>::Lustre as LustreClient>::Volatile;
+
+pub struct Worker<'a, P: MoverProcess> {
+    process: &'a P,
     attempt: &'a Attempt,
-    mount: &'a Mount,
+    lustre: &'a P::Lustre,
     item: &'a ActionItem,
     started_at: Mono,
 }
 
-impl<'a> Worker<'a> {
-    pub(crate) fn new(shared: &'a Shared, attempt: &'a Attempt) -> Self {
-        let started_at = shared.lease.clock.now().mono;
-        Self { shared, attempt, mount: &shared.mount, item: &attempt.item, started_at }
+impl<'a, P: MoverProcess> Worker<'a, P> {
+    pub fn new(process: &'a P, attempt: &'a Attempt) -> Self {
+        Self { process, attempt, lustre: process.lustre(), item: &attempt.item, started_at: process.now() }
     }
 
-    pub(crate) fn run(&self) -> AttemptEnd {
+    pub fn run(&self) -> AttemptEnd {
         let ActionItem { action, fid, .. } = self.item;
         let completion = match self.run_with_retries() {
             Ok(Ok(())) => {
@@ -99,7 +85,7 @@ impl<'a> Worker<'a> {
         loop {
             let error = match self.run_once() {
                 Ok(reply) => {
-                    self.archives_of_request().for_each(|served| served.record_success(fid));
+                    self.observe(Observation::Served);
                     return Ok(reply);
                 }
                 Err(error) => error,
@@ -110,16 +96,15 @@ impl<'a> Worker<'a> {
             // destinations.
             let is_of_old_destination = matches!(error, Error::OldDestinationUnavailable(_));
             if is_of_old_destination {
-                self.archives_of_request()
-                    .for_each(|served| served.record_old_destination_error(fid, error.to_string()));
-                if self.shared.can_defer.load(Ordering::Relaxed) {
+                self.observe(Observation::OldDestinationFailed(&error));
+                if self.process.can_defer() {
                     return Err(error);
                 }
             }
 
-            let now = self.shared.lease.clock.now().mono;
+            let now = self.process.now();
             let failing_for = now.since(*first_failure_at.get_or_insert(now));
-            let available = self.available_destinations();
+            let available = self.process.available_destinations(self.item.archive_id);
             let next_step = retry::next_step(action, &error, failing_for, available);
 
             // Count the delay, for the alert about requests that keep failing. An unavailable destination has
@@ -127,9 +112,8 @@ impl<'a> Worker<'a> {
             if next_step != NextStep::Fail
                 && !is_of_old_destination
                 && available == AvailableDestinations::All
-                && let Some(served) = self.archives_of_request().next()
             {
-                served.delays.lock().record_failure(now, fid, failing_for, error.to_string());
+                self.observe(Observation::Delayed { error: &error, failing_for });
             }
 
             match next_step {
@@ -138,7 +122,7 @@ impl<'a> Worker<'a> {
                     if is_first_failure {
                         tracing::warn!("the {action} of {fid} is delayed: {error}");
                     }
-                    self.attempt.control.sleep(delay)?;
+                    self.process.sleep(delay, &self.attempt.control)?;
                 }
                 NextStep::ReturnToCoordinator => {
                     // `StopReason::Returned` makes the caller give the request back to the HSM daemon, and
@@ -161,16 +145,8 @@ impl<'a> Worker<'a> {
         }
     }
 
-    fn available_destinations(&self) -> AvailableDestinations {
-        let availability: Vec<bool> =
-            self.archives_of_request().flat_map(ServedArchive::availability).collect();
-        if !availability.contains(&false) {
-            AvailableDestinations::All
-        } else if availability.contains(&true) {
-            AvailableDestinations::Some
-        } else {
-            AvailableDestinations::None
-        }
+    fn observe(&self, observation: Observation<'_>) {
+        self.process.observe(self.attempt, observation);
     }
 
     /// Reports the progress to the MDT. Another thread calls this while [`Self::run`] is copying.
@@ -180,36 +156,29 @@ impl<'a> Worker<'a> {
         }
         let Some(reported_bytes) = &mut *self.attempt.reported_bytes.lock() else { return };
         let done_bytes = self.attempt.done_bytes();
-        match errno_of(transfer::progress(self.mount, self.item.key(), *reported_bytes..done_bytes)) {
+        match errno_of(self.lustre.progress(self.item.key(), *reported_bytes..done_bytes)) {
             0 => *reported_bytes = done_bytes,
             libc::ECANCELED => self.attempt.stop(StopReason::Cancelled),
             libc::ENOENT => self.attempt.stop(StopReason::Forgotten),
             errno => tracing::warn!(errno, "cannot report the progress of {} to the MDT", self.item.fid),
         }
-        self.shared.events.request(self.attempt, RequestStep::Running);
-    }
-
-    /// Returns the request's archive, or all archives for id 0, which the MDT uses for deleted files.
-    fn archives_of_request(&self) -> impl Iterator<Item = &'a ServedArchive> {
-        let id = self.item.archive_id;
-        self.shared.archives.iter().filter(move |served| id == 0 || served.location.serves(id))
+        self.observe(Observation::Step(RequestStep::Running));
     }
 
     fn own_archive(&self) -> Result<&'a Archive> {
-        let served = self.archives_of_request().find(|served| served.location.serves(self.item.archive_id));
-        served.map(|served| &served.archive).ok_or_else(|| Error::Other {
+        self.process.archive(self.item.archive_id).ok_or_else(|| Error::Other {
             errno: libc::EINVAL,
             message: format!("archive {} has no destination", self.item.archive_id),
         })
     }
 
-    fn open_file(&self) -> Result<File> {
-        transfer::open(self.mount, self.item.fid).or_cannot("open the file")
+    fn open_file(&self) -> Result<FileOf<P>> {
+        self.lustre.open(self.item.fid).or_cannot("open the file")
     }
 
     /// Fails if the attempt was stopped, or if another mover may have the request by now.
     fn check_assigned(&self) -> Result<()> {
-        if !self.shared.lease.wait(LEASE_WAIT_TIMEOUT) {
+        if !self.process.wait_for_lease(LEASE_WAIT_TIMEOUT) {
             self.attempt.stop(StopReason::Returned);
         }
         self.attempt.control.check()
@@ -220,7 +189,7 @@ impl<'a> Worker<'a> {
     }
 
     fn query_mdt(&self) -> io::Result<()> {
-        transfer::progress(self.mount, self.item.key(), 0..0)
+        self.lustre.progress(self.item.key(), 0..0)
     }
 
     /// Like [`Self::check_assigned`], and also fails if the request has ended on the MDT.
@@ -241,36 +210,37 @@ impl<'a> Worker<'a> {
             Transfer { path: metadata.path.clone(), size: metadata.attributes.size, passes: passes as u64 };
         let is_first_try = self.attempt.transfer.set(transfer).is_ok();
         if is_first_try {
-            self.shared.events.request(self.attempt, RequestStep::Start);
+            self.observe(Observation::Step(RequestStep::Start));
         }
-        self.shared.events.request(self.attempt, RequestStep::Running);
+        self.observe(Observation::Step(RequestStep::Running));
     }
 
     /// Fails if a success must not be reported. An expired lease alone does not prevent that, because the
     /// work is done and the MDT accepts only one completion.
     fn check_may_report_success(&self) -> Result<()> {
         *self.attempt.reported_bytes.lock() = None;
-        self.shared.lease.wait(SUCCESS_LEASE_WAIT_TIMEOUT);
+        self.process.wait_for_lease(SUCCESS_LEASE_WAIT_TIMEOUT);
         if self.is_revoked() { Err(Error::Cancelled) } else { Ok(()) }
     }
 
     fn may_have_lost_cookie(&self) -> bool {
-        self.shared.lease.clock.now().mono.since(self.started_at) >= MIN_COOKIE_REUSE_TIME
+        self.process.now().since(self.started_at) >= MIN_COOKIE_REUSE_TIME
     }
 
     /// Fails if the success of this ARCHIVE or REMOVE could end the restore of another file.
-    fn confirm_cookie(&self, file: &File) -> MdtReply {
+    fn confirm_cookie(&self, file: &FileOf<P>) -> MdtReply {
         // The MDT's log does not show a cancelled request, although the MDT waits for its result.
         let is_cancelled = self.attempt.stop_reason() == Some(StopReason::Cancelled);
         if is_cancelled || !self.may_have_lost_cookie() {
             return Ok(());
         }
-        guards::confirm_request(file, &self.shared.search_budget, || self.shared.lease.clock.now().mono)
+        guards::confirm_request(file, self.process.search_budget(), || self.process.now())
     }
 
     /// Reports a failure to the MDT if that is safe, and returns what the coordinator must learn.
     fn fail(&self, error: &Error) -> AttemptEnd {
         let ActionItem { action, fid, .. } = *self.item;
+        self.observe(Observation::Failed(error));
 
         // No progress report may follow the completion.
         *self.attempt.reported_bytes.lock() = None;
@@ -335,7 +305,7 @@ impl<'a> Worker<'a> {
         }
 
         // The coordinator must also learn if the MDT rejects this report.
-        let mdt_result = -errno_of(transfer::end(self.mount, self.item, mdt_errno));
+        let mdt_result = -errno_of(self.lustre.end(self.item, mdt_errno));
         let unheard = is_unheard(action.hsma(), status, mdt_result);
         Event::Ended(MoverCompletion {
             unheard,
@@ -349,20 +319,20 @@ impl<'a> Worker<'a> {
         // The queries can block on the MDT. Skip them if the request goes back to the coordinator in any
         // case.
         if self.attempt.stop_reason() < Some(StopReason::Returned) {
-            let state = transfer::open(self.mount, self.item.fid).and_then(attributes::state);
+            let flags = self.lustre.open(self.item.fid).and_then(|file| file.flags());
             context.has_current_copy =
-                state.is_ok_and(|state| state.states & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
+                flags.is_ok_and(|flags| flags & (HS_ARCHIVED | HS_DIRTY) == HS_ARCHIVED);
             context.mdt_reply = errno_of(self.query_mdt());
-            context.lease_expired = !self.shared.lease.wait(LEASE_WAIT_TIMEOUT);
-            context.coordinator_completes = self.shared.lease.is_granted();
-            context.can_defer = self.shared.can_defer.load(Ordering::Relaxed);
+            context.lease_expired = !self.process.wait_for_lease(LEASE_WAIT_TIMEOUT);
+            context.coordinator_completes = self.process.has_lease();
+            context.can_defer = self.process.can_defer();
         }
         FailureContext { stop: self.attempt.stop_reason(), ..context }
     }
 
     /// Writes the last event to the FIFO, and returns the completion for the coordinator.
     fn complete(&self, status: i32) -> MoverCompletion {
-        self.shared.events.request(self.attempt, RequestStep::End(status));
+        self.observe(Observation::Step(RequestStep::End(status)));
         MoverCompletion { key: self.item.key(), dfid: self.item.dfid, status, unheard: false, cancel: false }
     }
 }

@@ -1,26 +1,22 @@
 //! REMOVE. The copy of a released file is its only data, and Lustre lets users release a file during its
 //! REMOVE.
 
-use std::fs::File;
-
 use coordinatool_archive::{Archive, Error, Origin, Result};
 use coordinatool_destinations::file_properties::LustreResult;
-use coordinatool_lustre::transfer;
 use coordinatool_mover_link::guards;
 
-use super::{MdtReply, Worker};
-use crate::event_fifo::RequestStep;
+use super::{FileOf, LustreClient, MdtReply, MoverProcess, Observation, RequestStep, Worker};
 
 /// The errno with which a request succeeds.
 const SUCCESS: i32 = 0;
 
-impl Worker<'_> {
+impl<P: MoverProcess> Worker<'_, P> {
     /// Moves the file's copies to the trash, in all archives if the request names none (id 0), and reports
     /// the success to the MDT. Fails if the file is released, or if no copy exists. Before the copies are
     /// moved, an existing archived file gets the flag `lost`, so that it cannot be released any more.
     pub(super) fn remove(&self) -> Result<MdtReply> {
         // For most remove requests, the file is already deleted.
-        let file = match self.mount.open_file(self.item.fid).map(File::from).or_cannot("open the file") {
+        let file = match self.lustre.open_for_state(self.item.fid).or_cannot("open the file") {
             Err(Error::Lustre { errno: libc::ENOENT, .. }) => None,
             file => Some(file?),
         };
@@ -32,10 +28,10 @@ impl Worker<'_> {
         }
 
         // From here on a cancel is too late, and the MDT gets the real result.
-        self.shared.events.request(self.attempt, RequestStep::Start);
+        self.observe(Observation::Step(RequestStep::Start));
         let mut had_copy = false;
-        for served in self.archives_of_request() {
-            had_copy |= served.archive.remove(self.item.fid)?;
+        for archive in self.process.archives(self.item.archive_id) {
+            had_copy |= archive.remove(self.item.fid)?;
         }
         if !had_copy && !self.is_recovered(file.as_ref())? {
             // This error makes the coordinator try the movers that have other destinations.
@@ -46,11 +42,11 @@ impl Worker<'_> {
         // the request.
         self.check_may_report_success()?;
         let confirmed = file.as_ref().map_or(Ok(()), |file| self.confirm_cookie(file));
-        let reply = confirmed.and_then(|()| transfer::end(self.mount, self.item, SUCCESS));
+        let reply = confirmed.and_then(|()| self.lustre.end(self.item, SUCCESS));
 
-        for served in self.archives_of_request() {
+        for archive in self.process.archives(self.item.archive_id) {
             // With `archive_trash_sec 0`, the request itself deletes the copies.
-            self.empty_trash_if_immediate(&served.archive);
+            self.empty_trash_if_immediate(archive);
         }
         Ok(reply)
     }
@@ -58,14 +54,14 @@ impl Worker<'_> {
     /// Returns whether the file was recovered from another archive. Such a file may have no copy of its own,
     /// and the copy that its origin xattr names is never removed. For a deleted file, only the policy engine
     /// still has the origin, and it sends no remove request if the file has no copy of its own.
-    fn is_recovered(&self, file: Option<&File>) -> Result<bool> {
+    fn is_recovered(&self, file: Option<&FileOf<P>>) -> Result<bool> {
         let Some(file) = file else { return Ok(false) };
         Ok(Origin::read(file, self.item.fid)?.is_some())
     }
 
     /// Deletes the file's removed and replaced copies now if the site allows them no time in the trash.
     pub(super) fn empty_trash_if_immediate(&self, archive: &Archive) {
-        if self.shared.trash_period.is_zero()
+        if self.process.settings().trash_period.is_zero()
             && let Err(error) = archive.empty_trash_of(self.item.fid)
         {
             tracing::warn!("cannot delete the obsolete copies of {} yet: {error}", self.item.fid);

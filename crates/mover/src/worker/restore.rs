@@ -1,19 +1,17 @@
 //! RESTORE. The data reaches the released file only after its length and checksum have been verified.
 
-use std::fs::File;
-use std::sync::atomic::Ordering;
-
 use coordinatool_archive::reference::References;
 use coordinatool_archive::{
     ColdCopy, Error, Expected, Fid, Metadata, Origin, RestoreSources, Restored, Result,
 };
-use coordinatool_destinations::file_properties::{self, LustreResult};
+use coordinatool_destinations::file_properties::LustreResult;
 use coordinatool_hsm_protocol::recall;
-use coordinatool_lustre::transfer::{self, Volatile};
 
-use super::{MdtReply, Worker};
+use super::{
+    FileOf, LustreClient, MdtReply, MoverProcess, Observation, OpenFile, VolatileFile, VolatileOf, Worker,
+};
 
-impl Worker<'_> {
+impl<P: MoverProcess> Worker<'_, P> {
     pub(super) fn restore(&self) -> Result<MdtReply> {
         let volatile = match self.fill_volatile() {
             Err(Error::Cold(mut copy)) => {
@@ -32,7 +30,7 @@ impl Worker<'_> {
         if self.may_have_lost_cookie() {
             let _ = self.query_mdt();
         }
-        Ok(transfer::end_restore(self.mount, self.item, &volatile))
+        Ok(self.lustre.end_restore(self.item, &volatile))
     }
 
     /// Starts the recall of a cold copy if the request carries the coordinator's permit. The permit shows
@@ -50,12 +48,10 @@ impl Worker<'_> {
         match copy.recall() {
             Ok(()) => {
                 tracing::info!("started the recall of {} for {fid}", copy.location);
-                self.archives_of_request().for_each(|served| served.record_success(fid));
+                self.observe(Observation::Served);
             }
             Err(error) => {
-                for served in self.archives_of_request() {
-                    served.record_failed_recall(fid, &copy.storage.name(), error.to_string());
-                }
+                self.observe(Observation::RecallFailed { destination: &copy.storage.name(), error: &error });
             }
         }
         Ok(())
@@ -66,7 +62,7 @@ impl Worker<'_> {
     ///
     /// This also updates the released file's reference, and repairs a missing or damaged copy in the other
     /// destination. A failure of either is only logged.
-    fn fill_volatile(&self) -> Result<Volatile> {
+    fn fill_volatile(&self) -> Result<VolatileOf<P>> {
         let fid = self.item.fid;
         self.confirm_request_with_mdt()?;
         let released = self.open_file()?;
@@ -82,7 +78,7 @@ impl Worker<'_> {
         let volatile = self.create_volatile(&released, &metadata)?;
         let copy_passes = 1;
         self.begin_transfer(&metadata, copy_passes);
-        let restored = sources.restore(volatile.file(), &self.attempt.control)?;
+        let restored = sources.restore(volatile.data(), &self.attempt.control)?;
 
         // A failure to store the new reference is only logged, because the restored data is correct. The next
         // restore can then make fewer checks.
@@ -104,13 +100,13 @@ impl Worker<'_> {
         Ok(volatile)
     }
 
-    fn read_metadata(&self, released: &File, references: &References) -> Result<Metadata> {
+    fn read_metadata(&self, released: &FileOf<P>, references: &References) -> Result<Metadata> {
         let fid = self.item.fid;
         Ok(Metadata {
-            attributes: file_properties::cached_attributes(released)?,
-            path: self.mount.path_of(fid).ok(),
+            attributes: released.cached_attributes()?,
+            path: self.lustre.path_of(fid),
             was_archived: true,
-            stamp: file_properties::stamp(released, fid)?,
+            stamp: released.stamp(fid)?,
             reference: references.current(),
             ..Metadata::default()
         })
@@ -128,9 +124,9 @@ impl Worker<'_> {
         }
     }
 
-    fn create_volatile(&self, released: &File, metadata: &Metadata) -> Result<Volatile> {
+    fn create_volatile(&self, released: &FileOf<P>, metadata: &Metadata) -> Result<VolatileOf<P>> {
         let fid = self.item.fid;
-        let create = |layout| Volatile::create(self.mount, fid, released, metadata.path.as_deref(), layout);
+        let create = |layout| self.lustre.create_volatile(fid, released, metadata.path.as_deref(), layout);
         let volatile = match create(metadata.layout.as_deref()) {
             // The layout may name a pool or an OST that no longer exists. Use the default layout then,
             // because the data is more important than the layout.
@@ -147,45 +143,45 @@ impl Worker<'_> {
     fn repair(
         &self,
         restored: &Restored<'_>,
-        released: &File,
-        volatile: &Volatile,
+        released: &FileOf<P>,
+        volatile: &VolatileOf<P>,
         mut metadata: Metadata,
     ) -> Result<()> {
         // Use the size of the copy, because a `truncate` changes the size of the released file before the
         // restore.
         metadata.attributes.size = restored.copy.attributes.size;
-        if self.shared.copies_xattrs {
-            metadata.xattrs = file_properties::xattrs(released)?;
+        if self.process.settings().copies_xattrs {
+            metadata.xattrs = released.xattrs_to_copy()?;
         }
         restored.repair(
-            volatile.file(),
+            volatile.data(),
             &metadata,
             &|| self.confirm_request_with_mdt(),
             &self.attempt.control,
         )?;
-        self.shared.repaired_copies.fetch_add(1, Ordering::Relaxed);
+        self.observe(Observation::RepairedCopy);
         tracing::warn!("repaired the missing or damaged copy of {}", self.item.fid);
         Ok(())
     }
 
     fn count_damage(&self, error: &Error) {
         if matches!(error, Error::Damaged(_)) {
-            self.shared.checksum_failures.fetch_add(1, Ordering::Relaxed);
+            self.observe(Observation::DamagedCopy);
         }
     }
 }
 
 /// Returns the properties that the copy of a released file must have.
-fn expected_copy(released: &File, fid: Fid, metadata: &Metadata) -> Result<Expected> {
+fn expected_copy(released: &impl OpenFile, fid: Fid, metadata: &Metadata) -> Result<Expected> {
     let has_reference = metadata.reference.is_some() || metadata.stamp.is_some();
     Ok(Expected {
         // Do not check the size for an empty file. It can be a placeholder to which `--rebind` has attached a
         // copy of any size (test 14 of Lustre's sanity-hsm.sh).
-        size: file_properties::size_of_copy(released, has_reference)?.filter(|size| *size > 0),
+        size: released.size_of_copy(has_reference)?.filter(|size| *size > 0),
         mtime: Some(metadata.attributes.mtime),
         stamp: metadata.stamp,
         reference: metadata.reference,
         origin: Origin::read(released, fid)?,
-        inode: Some(file_properties::inode_state(released)?),
+        inode: Some(released.inode_state()?),
     })
 }

@@ -17,7 +17,7 @@ const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::EST
 
 /// How many of a request's destinations are available.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AvailableDestinations {
+pub enum AvailableDestinations {
     All,
     Some,
     None,

@@ -29,7 +29,7 @@ pub trait OldCopies {
 
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub struct OldCopy {
-    /// The archive's storage has root squash, so the owner in `stored` is not that of the file.
+    /// The copy belongs to root, or to the user that the storage maps root to. It may lack its file's owner.
     pub has_squashed_owner: bool,
     pub stored: StoredCopy,
     /// The value of [`crate::file::ORIGIN`] for a file that uses this copy.

@@ -131,6 +131,16 @@ fn the_size_and_the_mtime_do_not_prove_that_a_copy_belongs_to_a_file_that_was_ne
 }
 
 #[test]
+fn the_owner_of_a_copy_does_not_count_if_the_storage_has_chosen_it() {
+    let of_user = Attributes { uid: 7, ctime: Timestamp(500), reference: None, ..file(HS_EXISTS) };
+    for (has_squashed_owner, expected) in [(false, None), (true, Some(Age::Unknown))] {
+        let copy = Some(OldCopy { has_squashed_owner, ..copy(CATALOGED) });
+        let copies = Copies { latest: copy.clone(), restorable: copy };
+        assert_eq!(chosen(&of_user, &copies, Latest).map(|(_, age)| age), expected);
+    }
+}
+
+#[test]
 fn a_truncated_object_is_no_older_version() {
     // The object's key still has the generation and the checksum, and its metadata is lost.
     let mut truncated = copy(CATALOGED);

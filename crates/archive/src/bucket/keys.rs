@@ -1,24 +1,25 @@
 //! The names of objects, relative to the destination's prefix.
 
 use std::fmt;
-use std::hash::{BuildHasher, RandomState};
 
-use coordinatool_archive::{Checksum, Fid, Generation};
+use crate::{Checksum, Fid, Generation};
 
 /// Distinguishes an archive from a mistyped prefix or a recreated bucket.
-pub(crate) const MARKER: &str = "coordinatool-archive";
+pub const MARKER: &str = "coordinatool-archive";
 /// Holds the id of the Lustre file system.
-pub(crate) const OWNER: &str = "coordinatool-file-system-id";
+pub const OWNER: &str = "coordinatool-file-system-id";
 /// Exists if the owner has given the archive to a successor.
-pub(crate) const HANDED_OVER: &str = "coordinatool-handed-over";
+pub const HANDED_OVER: &str = "coordinatool-handed-over";
 /// The key prefix of trash entries. The key of the copy follows the prefix.
-pub(crate) const TRASH: &str = "trash/";
+pub const TRASH: &str = "trash/";
 /// The key prefix of the policy engine's catalog files.
-pub(crate) const CATALOG: &str = "catalog/";
+pub const CATALOG: &str = "catalog/";
 /// The prefix that the key of every copy has.
-pub(crate) const COPIES: &str = "0x";
+pub const COPIES: &str = "0x";
 /// The key prefix of the objects that record unfinished uploads. The key of the copy follows the prefix.
-pub(crate) const UPLOADS: &str = "uploads/";
+pub const UPLOADS: &str = "uploads/";
+/// The name of the side object that marks a copy as displaced.
+pub const DISPLACED: &str = "displaced";
 
 /// `FID/GENERATION-CHECKSUM-NONCE`. The copies of a file sort by generation.
 ///
@@ -35,15 +36,25 @@ pub struct Key {
 }
 
 impl Key {
-    pub(crate) fn new(fid: Fid, generation: Generation, checksum: Checksum) -> Self {
+    pub fn new(fid: Fid, generation: Generation, checksum: Checksum) -> Self {
         Self { fid, generation, checksum, nonce: 0 }
     }
 
     /// Returns a new key for a duplicate of this copy. The nonce is random, because a delayed request to
     /// delete an earlier object would destroy a duplicate with the same key. The generation is kept, because
     /// it shows whether this copy is newer than the copy in the other destination.
-    pub(crate) fn for_duplicate(self, fid: Fid) -> Self {
-        Self { fid, nonce: random().max(1), ..self }
+    pub fn for_duplicate(self, fid: Fid, random: u32) -> Self {
+        Self { fid, nonce: random.max(1), ..self }
+    }
+
+    /// Returns the key of the empty object that marks this copy as being in the trash.
+    pub fn trash_mark(self) -> String {
+        format!("{TRASH}{self}")
+    }
+
+    /// Returns the key of the empty object that marks this copy as that of an earlier file with the same FID.
+    pub fn displaced_mark(self) -> String {
+        self.side_object(DISPLACED)
     }
 
     pub fn parse(text: &str) -> Option<Self> {
@@ -59,12 +70,12 @@ impl Key {
     }
 
     /// Returns the key of the side object that holds a metadata field which is too long for a header.
-    pub(crate) fn side_object(&self, field: &str) -> String {
+    pub fn side_object(&self, field: &str) -> String {
         format!("{self}.{field}")
     }
 
     /// Parses the key of a copy or of one of its side objects.
-    pub(crate) fn owner_of(text: &str) -> Option<Self> {
+    pub fn owner_of(text: &str) -> Option<Self> {
         Self::parse(text.split('.').next()?)
     }
 }
@@ -76,10 +87,6 @@ impl fmt::Display for Key {
 }
 
 /// Returns the start of all keys of a file.
-pub(crate) fn directory(fid: Fid) -> String {
+pub fn directory(fid: Fid) -> String {
     format!("{:#x}:{:#x}:{:#x}/", fid.seq, fid.oid, fid.ver)
-}
-
-pub(crate) fn random() -> u32 {
-    RandomState::new().hash_one(()) as u32
 }

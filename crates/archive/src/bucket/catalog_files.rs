@@ -3,37 +3,31 @@
 //! They get the bucket's default storage class, whatever that of the copies is. A recovery must be able to
 //! read them at once.
 
-use coordinatool_archive::{
-    Adopt, CatalogFiles, Control, Destination, MAX_CATALOG_FILE_BYTES, Result, check_catalog_name,
-};
-
-use crate::S3;
-use crate::client::Retry;
-use crate::keys::CATALOG;
+use super::keys::CATALOG;
+use super::{Bucket, Objects};
+use crate::{Adopt, CatalogFiles, Destination, MAX_CATALOG_FILE_BYTES, Result, check_catalog_name};
 
 fn key_of(name: &str) -> Result<String> {
     check_catalog_name(name)?;
     Ok(format!("{CATALOG}{name}"))
 }
 
-impl CatalogFiles for S3 {
+impl<O: Objects> CatalogFiles for Bucket<O> {
     fn put_file(&self, name: &str, content: &[u8]) -> Result<()> {
-        self.client.put(Retry::Transfer(&Control::default()), &key_of(name)?, content)
+        self.objects.put_large(&key_of(name)?, content)
     }
 
     fn get_file(&self, name: &str) -> Result<Option<Vec<u8>>> {
-        let control = Control::default();
-        let object =
-            self.client.get_up_to(Retry::Transfer(&control), &key_of(name)?, MAX_CATALOG_FILE_BYTES)?;
-        if object.is_none() {
+        let content = self.objects.get_large(&key_of(name)?, MAX_CATALOG_FILE_BYTES)?;
+        if content.is_none() {
             self.probe(Adopt::Never)?;
         }
-        Ok(object.and_then(|object| object.content))
+        Ok(content)
     }
 
     fn list_files(&self, directory: &str) -> Result<Vec<(String, u64)>> {
         let mut files = Vec::new();
-        for object in self.client.list(&key_of(directory)?, None) {
+        for object in self.objects.list(key_of(directory)?, None) {
             let object = object?;
             files.extend(object.key.strip_prefix(CATALOG).map(|name| (name.to_owned(), object.size)));
         }
@@ -45,6 +39,6 @@ impl CatalogFiles for S3 {
     }
 
     fn delete_file(&self, name: &str) -> Result<()> {
-        self.client.delete(&key_of(name)?)
+        self.objects.delete(&key_of(name)?)
     }
 }

@@ -3,41 +3,39 @@
 
 use std::time::{Duration, SystemTime};
 
-use coordinatool_archive::{Fid, Result};
-
-use crate::client::{Client, Retry};
-use crate::keys::{self, Key, TRASH};
+use super::Objects;
+use super::keys::{self, Key, TRASH};
+use crate::{Fid, Result};
 
 /// A copy that is in the trash.
-pub(crate) struct Entry {
+pub(super) struct Entry {
     pub key: Key,
     pub since: SystemTime,
 }
 
-pub(crate) fn add(client: &Client, key: Key) -> Result<()> {
-    client.put(Retry::Briefly, &format!("{TRASH}{key}"), b"")
+pub(super) fn add(store: &impl Objects, key: Key) -> Result<()> {
+    store.put(&key.trash_mark(), b"")
 }
 
 /// Deletes the trash entry of a copy. If the copy still exists, it is then no longer in the trash.
-pub(crate) fn remove(client: &Client, key: Key) -> Result<()> {
-    client.delete(&format!("{TRASH}{key}"))
+pub(super) fn remove(store: &impl Objects, key: Key) -> Result<()> {
+    store.delete(&key.trash_mark())
 }
 
-pub(crate) fn entries_of(client: &Client, fid: Fid) -> Result<Vec<Entry>> {
-    list(client, &format!("{TRASH}{}", keys::directory(fid)), None).collect()
+pub(super) fn entries_of(store: &impl Objects, fid: Fid) -> Result<Vec<Entry>> {
+    list(store, format!("{TRASH}{}", keys::directory(fid)), None).collect()
 }
 
 /// Lists the entries whose keys sort after `after`, in the order of the copies.
-pub(crate) fn entries_after(client: &Client, after: Option<String>) -> impl Iterator<Item = Result<Entry>> {
-    list(client, TRASH, after.map(|key| format!("{TRASH}{key}")))
-}
-
-fn list<'a>(
-    client: &'a Client,
-    start: &'a str,
+pub(super) fn entries_after(
+    store: &impl Objects,
     after: Option<String>,
 ) -> impl Iterator<Item = Result<Entry>> {
-    client.list(start, after).filter_map(|object| {
+    list(store, TRASH.to_owned(), after.map(|key| format!("{TRASH}{key}")))
+}
+
+fn list(store: &impl Objects, start: String, after: Option<String>) -> impl Iterator<Item = Result<Entry>> {
+    store.list(start, after).filter_map(|object| {
         let object = match object {
             Ok(object) => object,
             Err(error) => return Some(Err(error)),

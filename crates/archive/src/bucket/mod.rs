@@ -1,34 +1,33 @@
-//! The operations of a [`Destination`] on the objects of a bucket.
+//! A destination in a bucket: which objects a request lists, writes and deletes, and in which order.
 
-use std::collections::{BTreeMap, VecDeque};
+mod catalog_files;
+mod displaced;
+pub mod keys;
+mod objects;
+mod trash;
+
+use std::collections::BTreeMap;
 use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::sync::Arc;
-use std::time::{Duration, Instant};
+use std::time::Duration;
 
-use coordinatool_archive::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation, NewCopy, Purpose,
-    Result, Trashed, Version,
-};
 use parking_lot::Mutex;
+use rustix::io::Errno;
 
-use crate::OpenError;
-use crate::client::{Client, Listed, Object, Retry};
-use crate::download::{self, Download};
-use crate::keys::{self, COPIES, HANDED_OVER, Key, MARKER, OWNER};
-use crate::metadata::{self, LAYOUT};
-use crate::settings::Settings;
-use crate::{cold, displaced, multipart, trash, upload};
+pub use self::keys::Key;
+use self::keys::{COPIES, HANDED_OVER, MARKER, OWNER};
+pub use self::objects::{ExpectedSize, Listed, Objects};
+use crate::{
+    Adopt, CatalogFiles, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
+    NewCopy, Purpose, Result, Trashed, Version,
+};
 
 /// The content of the marker object, with the number of the format. That format covers the keys, the metadata
 /// and the records of uploads.
 const MARKER_CONTENT: &str = "coordinatool S3 archive, format 1";
 /// For this long after a successful probe, an empty listing is accepted without another probe.
 const PROBE_VALIDITY: Duration = Duration::from_secs(1);
-/// Prefetched objects use at most 4 MiB.
-const MAX_PREFETCHED_OBJECTS: usize = 128;
-const MAX_PREFETCHED_BYTES: u64 = 32 << 10;
 
 /// A copy outside the trash.
 struct ListedCopy {
@@ -37,39 +36,25 @@ struct ListedCopy {
     is_displaced: bool,
 }
 
-/// What is known about the size of a copy before it is looked up.
-#[derive(Clone, Copy)]
-enum ExpectedSize {
-    /// The size of the file, from its reference.
-    OfFile(u64),
-    /// The length of the object, from a listing.
-    OfObject(u64),
-}
-
-pub struct S3 {
+pub struct Bucket<O> {
     name: String,
-    pub(crate) client: Arc<Client>,
-    probed_at: Mutex<Option<Instant>>,
+    objects: O,
+    /// The uptime at the last successful probe.
+    probed_at: Mutex<Option<Duration>>,
     /// The error of the latest lookup, if the server was unavailable.
     outage: Mutex<Option<Error>>,
     outage_lookup: Mutex<()>,
-    /// Objects that are about to be restored. Keeping them halves the number of requests for a small file.
-    prefetched: Mutex<VecDeque<(Key, Object)>>,
 }
 
-impl S3 {
-    /// Parses the URL and reads the credentials. Does not contact the server.
-    pub fn open(url: &str, fsname: &str) -> std::result::Result<Self, OpenError> {
-        let settings = Settings::parse(url, fsname, &|name| std::env::var(name).ok())
-            .map_err(OpenError::InvalidDestination)?;
-        Ok(Self {
-            name: settings.name(),
-            client: Arc::new(Client::new(settings)?),
+impl<O: Objects> Bucket<O> {
+    pub fn new(objects: O) -> Self {
+        Self {
+            name: objects.location("").trim_end_matches('/').to_owned(),
+            objects,
             probed_at: Mutex::default(),
             outage: Mutex::default(),
             outage_lookup: Mutex::default(),
-            prefetched: Mutex::default(),
-        })
+        }
     }
 
     /// Runs `request`, and records whether the server is down. During an outage only one caller at a time
@@ -89,10 +74,12 @@ impl S3 {
 
     /// Returns the objects of a file, the oldest first. If there are none, this probes that the destination
     /// is available, unless a recent probe has succeeded.
-    fn objects(&self, fid: Fid) -> Result<Vec<Listed>> {
-        let objects = self.one_at_a_time_if_down(|| objects_of(&self.client, fid))?;
+    fn list_objects(&self, fid: Fid) -> Result<Vec<Listed>> {
+        let objects = self.one_at_a_time_if_down(|| objects_of(&self.objects, fid))?;
         let probed_at = *self.probed_at.lock();
-        if probed_at.is_none_or(|time| objects.is_empty() && time.elapsed() > PROBE_VALIDITY) {
+        if probed_at.is_none_or(|time| {
+            objects.is_empty() && self.objects.uptime().saturating_sub(time) > PROBE_VALIDITY
+        }) {
             self.probe(Adopt::Never)?;
         }
         Ok(objects)
@@ -100,11 +87,11 @@ impl S3 {
 
     /// Returns the copies of a file outside the trash, the oldest first.
     fn copies_of(&self, fid: Fid) -> Result<Vec<ListedCopy>> {
-        let objects = self.objects(fid)?;
+        let objects = self.list_objects(fid)?;
         if objects.is_empty() {
             return Ok(Vec::new());
         }
-        Ok(outside_trash(&objects, &trash::entries_of(&self.client, fid)?))
+        Ok(outside_trash(&objects, &trash::entries_of(&self.objects, fid)?))
     }
 
     /// Moves the copies of a file whose generations are in `generations` to the trash. Returns whether there
@@ -113,8 +100,8 @@ impl S3 {
         // List the trash first, and the objects second. Another mover may be moving the copy of a first
         // archive request to the trash. That mover marks the older copies as displaced before it moves the
         // copy. So if the first listing shows the copy in the trash, the second listing includes those marks.
-        let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.client, fid))?;
-        let copies = outside_trash(&self.objects(fid)?, &trashed);
+        let trashed = self.one_at_a_time_if_down(|| trash::entries_of(&self.objects, fid))?;
+        let copies = outside_trash(&self.list_objects(fid)?, &trashed);
         let keys: Vec<Key> = copies
             .iter()
             .filter(|copy| !copy.is_displaced && copy.key.generation < generations.end)
@@ -122,92 +109,28 @@ impl S3 {
             .collect();
 
         let mut found = false;
-        for key in displaced::mark_earlier_copies(&self.client, &keys)? {
+        for key in displaced::mark_earlier_copies(&self.objects, &keys)? {
             if generations.contains(&key.generation) {
-                trash::add(&self.client, key)?;
+                trash::add(&self.objects, key)?;
                 found = true;
             }
         }
         Ok(found)
     }
 
-    /// Describes an object, usually with one request. Returns `None` if it does not exist.
-    ///
-    /// With `Purpose::Read`, the response is kept in `prefetched` for the restore that follows. It includes
-    /// the content if `expected_size` is at most `MAX_PREFETCHED_BYTES`.
-    ///
-    /// If the object has lost its headers, a second request checks whether it holds a sparse file. If such an
-    /// object is also cold, this fails with [`Error::Cold`], unless `expected_size` is `OfFile`.
-    fn describe_and_prefetch(
-        &self,
-        key: Key,
-        expected_size: ExpectedSize,
-        purpose: Purpose,
-    ) -> Result<Option<CopyInfo>> {
-        let name = key.to_string();
-        let (ExpectedSize::OfFile(expected_bytes) | ExpectedSize::OfObject(expected_bytes)) = expected_size;
-        let object = if purpose == Purpose::Read && expected_bytes <= MAX_PREFETCHED_BYTES {
-            match self.client.get(&name) {
-                Err(error @ Error::Unavailable(_)) => return Err(error),
-                // An object in cold storage cannot be read, but its version is still needed to judge the
-                // other copy.
-                Err(_) => self.client.head_if_found(&name)?,
-                Ok(object) => object,
-            }
-        } else {
-            self.client.head_if_found(&name)?
-        };
-        let Some(object) = object else { return Ok(None) };
-
-        // The object of a sparse file omits the holes. Callers need the size of the file, and not that of the
-        // object.
-        let mut copy = self.describe(key, &object);
-        let packed_file_size = download::packed_file_size(&self.client, key, object.size, &object.headers);
-        let file_size = match (packed_file_size, expected_size) {
-            // The object is in cold storage, so its header cannot be read. Use the expected size. The restore
-            // verifies that size when it reads the object after the recall.
-            (Err(error), ExpectedSize::OfFile(size)) if cold::is_refusal(&error) => Some(size),
-            (result, _) => result.map_err(|error| cold::explain_refusal(&self.client, key, error))?,
-        };
-        if let Some(size) = file_size {
-            copy.attributes.size = size;
-            copy.version = copy.version.map(|version| Version { size, ..version });
-        }
-
-        if purpose == Purpose::Read {
-            let mut prefetched = self.prefetched.lock();
-            prefetched.push_front((key, object));
-            prefetched.truncate(MAX_PREFETCHED_OBJECTS);
-        }
-        Ok(Some(copy))
-    }
-
-    fn describe(&self, key: Key, object: &Object) -> CopyInfo {
-        let location = self.client.settings.location(&key.to_string());
-        CopyInfo {
-            readiness: object.state.readiness,
-            ..metadata::decode(key, location, object.size, &object.headers)
-        }
-    }
-
     fn key_of(&self, copy: &CopyInfo) -> Result<Key> {
-        self.client.key_at(&copy.location)
+        let key = copy.location.strip_prefix(&self.objects.location("")).and_then(Key::parse);
+        key.ok_or_else(|| Error::other(Errno::INVAL, format!("{} is not in {}", copy.location, self.name)))
     }
 
     /// Deletes a copy with its side objects, and then its entry in the trash.
     fn delete_objects(&self, key: Key) -> Result<()> {
-        for object in objects_of(&self.client, key.fid)? {
+        for object in objects_of(&self.objects, key.fid)? {
             if Key::owner_of(&object.key) == Some(key) {
-                self.client.delete(&object.key)?;
+                self.objects.delete(&object.key)?;
             }
         }
-        trash::remove(&self.client, key)
-    }
-
-    fn take_prefetched(&self, key: Key) -> Option<Object> {
-        let mut prefetched = self.prefetched.lock();
-        let index = prefetched.iter().position(|(other, _)| *other == key)?;
-        prefetched.remove(index).map(|(_, object)| object)
+        trash::remove(&self.objects, key)
     }
 
     /// Returns up to `limit` FIDs that follow `after` in the order of the keys, each once. A FID is omitted
@@ -217,8 +140,8 @@ impl S3 {
         // A copy in the trash stays at its key, and has an entry under another prefix. Both listings have the
         // same order, so they are merged in one pass. `z` sorts after the name of every copy of `after`.
         let start = after.map(|fid| keys::directory(fid) + "z");
-        let mut objects = self.client.list(COPIES, start.clone()).peekable();
-        let mut trash = trash::entries_after(&self.client, start);
+        let mut objects = self.objects.list(COPIES.to_owned(), start.clone()).peekable();
+        let mut trash = trash::entries_after(&self.objects, start);
         let mut next_trashed = trash.next().transpose()?;
 
         let mut fids = Vec::new();
@@ -235,7 +158,7 @@ impl S3 {
             let is_trashed = next_trashed.as_ref().is_some_and(|entry| entry.key == key);
 
             // A displaced copy is marked by an object that directly follows it in the listing.
-            let mark = displaced::mark_of(key);
+            let mark = key.displaced_mark();
             let is_displaced = matches!(objects.peek(), Some(Ok(next)) if next.key == mark);
 
             // The copies of one file are adjacent.
@@ -248,14 +171,14 @@ impl S3 {
     }
 }
 
-impl Destination for S3 {
+impl<O: Objects> Destination for Bucket<O> {
     fn name(&self) -> &str {
         &self.name
     }
 
     fn probe(&self, adopt: Adopt) -> Result<()> {
         let name = &self.name;
-        match self.client.content(MARKER)? {
+        match self.objects.get(MARKER)? {
             Some(content) if content.trim_ascii() == MARKER_CONTENT.as_bytes() => {}
             Some(_) => {
                 let message = format!("{name}/{MARKER} names an unknown format; upgrade the mover");
@@ -267,15 +190,15 @@ impl Destination for S3 {
                 )));
             }
             None if adopt == Adopt::Never => {}
-            None => self.client.put(Retry::Briefly, MARKER, format!("{MARKER_CONTENT}\n").as_bytes())?,
+            None => self.objects.put(MARKER, format!("{MARKER_CONTENT}\n").as_bytes())?,
         }
-        *self.probed_at.lock() = Some(Instant::now());
+        *self.probed_at.lock() = Some(self.objects.uptime());
         *self.outage.lock() = None;
         Ok(())
     }
 
     fn owner(&self) -> Result<Option<FileSystemId>> {
-        let Some(content) = self.client.content(OWNER)? else { return Ok(None) };
+        let Some(content) = self.objects.get(OWNER)? else { return Ok(None) };
         match String::from_utf8_lossy(content.trim_ascii()).parse() {
             Ok(owner) => Ok(Some(owner)),
             Err(error) => Err(Error::Unavailable(format!("{} is damaged: {error}", self.owner_location()))),
@@ -283,27 +206,27 @@ impl Destination for S3 {
     }
 
     fn set_owner(&self, owner: FileSystemId) -> Result<()> {
-        self.client.put_if_missing(OWNER, format!("{owner}\n").as_bytes())
+        self.objects.put_if_missing(OWNER, format!("{owner}\n").as_bytes())
     }
 
     fn owner_location(&self) -> String {
-        self.client.settings.location(OWNER)
+        self.objects.location(OWNER)
     }
 
     fn is_handed_over(&self) -> Result<bool> {
-        Ok(self.client.content(HANDED_OVER)?.is_some())
+        Ok(self.objects.get(HANDED_OVER)?.is_some())
     }
 
     fn mark_handed_over(&self) -> Result<()> {
-        self.client.put(Retry::Briefly, HANDED_OVER, b"\n")
+        self.objects.put(HANDED_OVER, b"\n")
     }
 
-    fn catalog_files(&self) -> Option<&dyn coordinatool_archive::CatalogFiles> {
+    fn catalog_files(&self) -> Option<&dyn CatalogFiles> {
         Some(self)
     }
 
     fn store(&self, new: &NewCopy<'_>, control: &Control) -> Result<()> {
-        upload::store(&self.client, new, control)?;
+        self.objects.upload(new, control)?;
         if new.metadata.is_first_archive() {
             return Ok(());
         }
@@ -323,11 +246,11 @@ impl Destination for S3 {
     /// checksum of `reference` if there is one, and otherwise the current copy.
     fn find(&self, fid: Fid, reference: Option<Version>, purpose: Purpose) -> Result<Option<CopyInfo>> {
         // An object that was prefetched for an earlier request can be outdated.
-        self.prefetched.lock().retain(|(key, _)| key.fid != fid);
+        self.objects.forget_prefetched(fid);
         if let Some(Version { generation, checksum, size, .. }) = reference
             && let Some(copy) = self.one_at_a_time_if_down(|| {
                 let key = Key::new(fid, generation, checksum);
-                self.describe_and_prefetch(key, ExpectedSize::OfFile(size), purpose)
+                self.objects.describe(key, ExpectedSize::OfFile(size), purpose)
             })?
         {
             return Ok(Some(copy));
@@ -341,10 +264,10 @@ impl Destination for S3 {
             self.copies_of(fid)?.into_iter().filter(|copy| is_referenced(copy.key) || !copy.is_displaced);
         let best = usable.max_by_key(|copy| (is_referenced(copy.key), !copy.is_displaced));
         let Some(ListedCopy { key, size, .. }) = best else { return Ok(None) };
-        match self.describe_and_prefetch(key, ExpectedSize::OfObject(size), purpose)? {
+        match self.objects.describe(key, ExpectedSize::OfObject(size), purpose)? {
             None => Err(Error::Unavailable(format!(
                 "{} is listed, but cannot be found",
-                self.client.settings.location(&key.to_string())
+                self.objects.location(&key.to_string())
             ))),
             copy => Ok(copy),
         }
@@ -352,7 +275,7 @@ impl Destination for S3 {
 
     /// Needs only one listing, because a copy in the trash stays at its key.
     fn generations(&self, fid: Fid) -> Result<Vec<Generation>> {
-        let keys = self.objects(fid)?.into_iter().filter_map(|object| Key::parse(&object.key));
+        let keys = self.list_objects(fid)?.into_iter().filter_map(|object| Key::parse(&object.key));
         Ok(keys.map(|key| key.generation).collect())
     }
 
@@ -364,38 +287,17 @@ impl Destination for S3 {
 
         let mut copies = Vec::new();
         for ListedCopy { key, size, .. } in listed {
-            copies.extend(self.describe_and_prefetch(key, ExpectedSize::OfObject(size), Purpose::Inspect)?);
+            copies.extend(self.objects.describe(key, ExpectedSize::OfObject(size), Purpose::Inspect)?);
         }
         Ok(copies)
     }
 
     fn layout(&self, copy: &CopyInfo) -> Result<Option<Vec<u8>>> {
-        let key = self.key_of(copy)?;
-        let prefetched = self
-            .prefetched
-            .lock()
-            .iter()
-            .find(|(other, _)| *other == key)
-            .map(|(_, object)| object.headers.clone());
-        let headers = match prefetched {
-            Some(headers) => headers,
-            None => self.client.head(&key.to_string())?.headers,
-        };
-        if metadata::side_fields(&headers).any(|field| field == LAYOUT) {
-            return self.client.content(&key.side_object(LAYOUT));
-        }
-        Ok(metadata::inline_layout(&headers))
+        self.objects.layout(self.key_of(copy)?)
     }
 
     fn read(&self, copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum> {
-        let key = self.key_of(copy)?;
-        let download = Download::new(copy.attributes.size, target, control);
-        match self.take_prefetched(key).and_then(|object| object.content) {
-            Some(content) => download.read_memory(&content),
-            None => download
-                .read_object(&self.client, &key.to_string())
-                .map_err(|error| cold::explain_refusal(&self.client, key, error)),
-        }
+        self.objects.read(self.key_of(copy)?, copy.attributes.size, target, control)
     }
 
     fn check_readable(&self, copy: &CopyInfo) -> Result<()> {
@@ -404,15 +306,11 @@ impl Destination for S3 {
             return Ok(());
         }
 
-        let key = self.key_of(copy)?;
-        match download::read_start(&self.client, &key.to_string(), 1, Retry::Briefly) {
-            Ok(_first_byte) => Ok(()),
-            Err(error) => Err(cold::explain_refusal(&self.client, key, error)),
-        }
+        self.objects.check_readable(self.key_of(copy)?)
     }
 
     fn archived_paths(&self) -> Result<BTreeMap<Fid, PathBuf>> {
-        crate::paths::read_all(&self.client)
+        self.objects.archived_paths()
     }
 
     fn remove(&self, fid: Fid) -> Result<bool> {
@@ -428,12 +326,12 @@ impl Destination for S3 {
         let source = self.key_of(copy)?;
         self.remove(new)?;
 
-        upload::duplicate(&self.client, source, source.for_duplicate(new), control)
+        self.objects.duplicate(source, source.for_duplicate(new, self.objects.random()), control)
     }
 
     fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
         let mut last_fid = None;
-        for entry in trash::entries_after(&self.client, None) {
+        for entry in trash::entries_after(&self.objects, None) {
             let fid = entry?.key.fid;
             if last_fid.replace(fid) != Some(fid) {
                 visit(fid)?;
@@ -444,8 +342,8 @@ impl Destination for S3 {
 
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
         let mut copies = Vec::new();
-        for entry in trash::entries_of(&self.client, fid)? {
-            match self.describe_and_prefetch(entry.key, ExpectedSize::OfObject(0), Purpose::Inspect)? {
+        for entry in trash::entries_of(&self.objects, fid)? {
+            match self.objects.describe(entry.key, ExpectedSize::OfObject(0), Purpose::Inspect)? {
                 Some(copy) => copies.push(Trashed { copy, since: entry.since }),
                 // The copy is gone but its trash entry remains, so its deletion was interrupted. Complete it.
                 // If that fails, the next caller tries again.
@@ -456,15 +354,19 @@ impl Destination for S3 {
     }
 
     fn reinstate(&self, trashed: &Trashed) -> Result<()> {
-        trash::remove(&self.client, self.key_of(&trashed.copy)?)
+        trash::remove(&self.objects, self.key_of(&trashed.copy)?)
     }
 
     fn delete(&self, trashed: &Trashed) -> Result<()> {
         self.delete_objects(self.key_of(&trashed.copy)?)
     }
 
+    fn reuses_locations(&self) -> bool {
+        false
+    }
+
     fn clean(&self, min_age: Duration) -> Result<u64> {
-        multipart::abort_abandoned(&self.client, min_age)
+        self.objects.abort_abandoned_uploads(min_age)
     }
 }
 
@@ -473,7 +375,7 @@ fn outside_trash(objects: &[Listed], trashed: &[trash::Entry]) -> Vec<ListedCopy
     for object in objects {
         let Some(key) = Key::parse(&object.key) else { continue };
         if trashed.iter().all(|entry| entry.key != key) {
-            let mark = displaced::mark_of(key);
+            let mark = key.displaced_mark();
             let is_displaced = objects.iter().any(|other| other.key == mark);
             copies.push(ListedCopy { key, size: object.size, is_displaced });
         }
@@ -482,8 +384,8 @@ fn outside_trash(objects: &[Listed], trashed: &[trash::Entry]) -> Vec<ListedCopy
 }
 
 /// Returns the objects of a file, the oldest first.
-fn objects_of(client: &Client, fid: Fid) -> Result<Vec<Listed>> {
-    let mut objects = client.list(&keys::directory(fid), None).collect::<Result<Vec<_>>>()?;
+fn objects_of(store: &impl Objects, fid: Fid) -> Result<Vec<Listed>> {
+    let mut objects = store.list(keys::directory(fid), None).collect::<Result<Vec<_>>>()?;
     objects.sort_by(|one, other| one.key.cmp(&other.key));
     Ok(objects)
 }
