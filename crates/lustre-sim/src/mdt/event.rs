@@ -177,9 +177,12 @@ pub enum Call {
     /// Removes the file's name. The file is destroyed on its last close, which also logs a REMOVE if
     /// `remove_archive_on_last_unlink` is set.
     Unlink { fid: Fid },
-    /// Opens a file (no data is read yet). An open file cannot be released.
+    /// Opens a file for reading (no data is read yet).
     Open { fid: Fid },
-    /// Undoes one [`Call::Open`] of a file. Closing a volatile file destroys it.
+    /// Opens a file for reading, and takes a lease on it. Fails with EBUSY if the file has a lease already.
+    OpenWithLease { fid: Fid },
+    /// Undoes one [`Call::Open`] or [`Call::OpenWithLease`] of a file. The lease ends when its client has closed
+    /// the file completely. Closing a volatile file destroys it.
     Close { fid: Fid },
     /// Accesses the file's data. For a released file, this starts a restore and replies when it completes,
     /// with ENODATA if the restore failed or the policy is NonBlockingRestore. For other files it replies
@@ -203,7 +206,7 @@ pub enum Call {
     },
     /// Returns [`Answer::DataVersion`] with the file's data version, which is 0 for a released file.
     DataVersion { fid: Fid },
-    /// `lfs hsm_release`. Fails with EBUSY while the file is open, and with EPERM unless the file is
+    /// `lfs hsm_release`. Fails with EBUSY while the file has a lease, and with EPERM unless the file is
     /// archived, clean, and has neither NORELEASE nor LOST.
     Release { fid: Fid },
     /// `HSM_STATE_GET`. Returns [`Answer::State`].

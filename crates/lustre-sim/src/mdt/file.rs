@@ -26,6 +26,8 @@ pub struct File {
     pub volatile: bool,
     /// The clients that have the file open, with one entry per open.
     pub opens: Vec<ClientId>,
+    /// The client that has a lease on the file.
+    pub lease: Option<ClientId>,
 }
 
 impl File {
@@ -85,6 +87,11 @@ impl File {
             Action::Remove => !self.has(HS_RELEASED) && self.has(HS_ARCHIVED | HS_EXISTS),
             Action::Cancel => true,
         }
+    }
+
+    /// Ends the lease if its client no longer has the file open.
+    pub(super) fn end_closed_lease(&mut self) {
+        self.lease.take_if(|holder| !self.opens.contains(holder));
     }
 
     /// Marks an existing archived copy as outdated after a write (`mdt_add_dirty_flag`).

@@ -51,6 +51,7 @@ impl Mdt {
             linked: !new.volatile,
             volatile: new.volatile,
             opens: if new.volatile { vec![client] } else { Vec::new() },
+            lease: None,
         };
         self.files.insert(fid, file);
         Ok(fid)
@@ -58,6 +59,17 @@ impl Mdt {
 
     pub(super) fn open(&mut self, client: ClientId, fid: Fid) -> Result<(), Errno> {
         self.find_mut(fid)?.opens.push(client);
+        Ok(())
+    }
+
+    /// The MDT grants no second lease until the first is closed, even if it is broken (`mdt_object_open_lock`).
+    pub(super) fn open_with_lease(&mut self, client: ClientId, fid: Fid) -> Result<(), Errno> {
+        let file = self.find_mut(fid)?;
+        if file.lease.is_some() {
+            return Err(Errno::BUSY);
+        }
+        file.lease = Some(client);
+        file.opens.push(client);
         Ok(())
     }
 
@@ -73,6 +85,7 @@ impl Mdt {
         let file = self.find_mut(fid)?;
         let at = file.opens.iter().position(|opener| *opener == client).ok_or(Errno::INVAL)?;
         file.opens.swap_remove(at);
+        file.end_closed_lease();
         self.destroy_if_unused(now, fid, effects);
         Ok(())
     }
@@ -84,6 +97,7 @@ impl Mdt {
         for fid in opened {
             if let Some(file) = self.files.get_mut(&fid) {
                 file.opens.retain(|opener| *opener != client);
+                file.end_closed_lease();
             }
             self.destroy_if_unused(now, fid, effects);
         }
@@ -169,8 +183,8 @@ impl Mdt {
     }
 
     /// Releases a file (`ll_hsm_release`, `mdt_hsm_release`). Fails with EACCES without write permission,
-    /// EBUSY while the file is open, and EPERM if the state forbids it or the data differs from the archived
-    /// version. Running requests are not checked.
+    /// EBUSY while the file has a lease, and EPERM if the state forbids it or the data differs from the archived
+    /// version. Running requests are not checked. Since Lustre 2.15, neither are readers (LU-13668).
     pub(super) fn release(&mut self, cred: &Cred, fid: Fid, effects: &mut Vec<Effect>) -> Result<(), Errno> {
         if is_directory(fid) {
             return Err(Errno::PERM);
@@ -179,7 +193,7 @@ impl Mdt {
         if !file.is_writable_by(cred) {
             return Err(Errno::ACCES);
         }
-        if !file.opens.is_empty() {
+        if file.lease.is_some() {
             return Err(Errno::BUSY);
         }
         if !file.may_release() {

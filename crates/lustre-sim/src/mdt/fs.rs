@@ -334,6 +334,7 @@ impl FileSystem {
             }
             Call::Unlink { fid }
             | Call::Open { fid }
+            | Call::OpenWithLease { fid }
             | Call::Close { fid }
             | Call::Access { fid }
             | Call::Write { fid, .. }

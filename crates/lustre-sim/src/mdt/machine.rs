@@ -140,6 +140,7 @@ impl Mdt {
             Call::Create { file, .. } => Some(self.create(client, &file).map(Answer::Fid)),
             Call::Unlink { fid } => done(self.unlink(now, fid, effects)),
             Call::Open { fid } => done(self.open(client, fid)),
+            Call::OpenWithLease { fid } => done(self.open_with_lease(client, fid)),
             Call::Close { fid } => done(self.close(now, client, fid, effects)),
             Call::Access { fid } => self.access(now, id, client, cred, fid),
             Call::Write { fid, version } => Some(self.write(fid, version).map(Answer::DataVersion)),

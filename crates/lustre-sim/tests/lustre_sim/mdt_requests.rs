@@ -292,6 +292,12 @@ fn release_requires_a_clean_archived_file_that_is_not_open() {
     world.register(&[]);
     let fid = world.archived();
     world.ok(Call::Open { fid });
+    assert_eq!(world.call(Call::Release { fid }), Ok(Answer::Done));
+    world.ok(Call::Close { fid });
+    // Only a lease prevents a release.
+    let fid = world.archived();
+    world.ok(Call::OpenWithLease { fid });
+    assert_eq!(world.call(Call::OpenWithLease { fid }), Err(Errno::BUSY));
     assert_eq!(world.call(Call::Release { fid }), Err(Errno::BUSY));
     world.ok(Call::Close { fid });
     let user = Cred::user(5, 5);
