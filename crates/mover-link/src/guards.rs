@@ -112,7 +112,7 @@ pub fn confirm_request(file: &impl HsmFile, budget: &SearchBudget, now: impl Fn(
     }
 
     let request = file.first_request();
-    budget.spend(start, now().since(start));
+    budget.spend(start, now());
     match request {
         Ok(LoggedRequest::None) => Err(io::Error::from_raw_os_error(libc::ENOENT)),
         Ok(LoggedRequest::Archive | LoggedRequest::Other) => Ok(()),
@@ -125,10 +125,12 @@ pub fn confirm_request(file: &impl HsmFile, budget: &SearchBudget, now: impl Fn(
 /// Limits the share of its time for which one mover makes an MDT search its request log. The log can have
 /// millions of records, and the MDT cannot change it during a search. All zeros is the initial state.
 #[derive(Debug, Default)]
-#[repr(transparent)]
+#[repr(C)]
 pub struct SearchBudget {
     /// When the time of all searches so far will have been earned, in nanoseconds.
     paid_at: AtomicU64,
+    /// When the last search ended, in nanoseconds.
+    searched_until: AtomicU64,
 }
 
 impl SearchBudget {
@@ -142,9 +144,12 @@ impl SearchBudget {
         Mono(self.paid_at.load(Ordering::Relaxed)).since(now) <= Self::BURST * Self::SHARE
     }
 
-    fn spend(&self, now: Mono, duration: Duration) {
-        let cost = duration.min(Self::BURST) * Self::SHARE;
-        self.paid_at.fetch_max(now.0, Ordering::Relaxed);
+    /// Searches that overlap are charged only once for their common time. Otherwise one burst of completions would
+    /// switch the check off for an hour.
+    fn spend(&self, start: Mono, end: Mono) {
+        let charged_until = Mono(self.searched_until.fetch_max(end.0, Ordering::Relaxed));
+        let cost = end.since(start.max(charged_until)).min(Self::BURST) * Self::SHARE;
+        self.paid_at.fetch_max(start.0, Ordering::Relaxed);
         self.paid_at.fetch_add(cost.as_nanos() as u64, Ordering::Relaxed);
     }
 }
@@ -224,6 +229,14 @@ mod tests {
         assert_eq!(confirm(LoggedRequest::None).unwrap_err().raw_os_error(), Some(libc::ENOENT));
         // An older request hides the one that is running.
         assert!(confirm(LoggedRequest::Other).is_ok() && confirm(LoggedRequest::Archive).is_ok());
+    }
+
+    #[test]
+    fn searches_that_overlap_are_charged_once() {
+        let budget = SearchBudget::default();
+        let end = Mono(0) + Duration::from_millis(500);
+        (0..200).for_each(|_| budget.spend(Mono(0), end));
+        assert!(budget.allows_search(end));
     }
 
     #[test]
