@@ -325,7 +325,12 @@ impl Engine {
                 }
             }
             Effect::Close { conn } => {
-                if self.socket.as_ref().is_some_and(|socket| socket.conn == conn) {
+                if let Some(socket) = self.socket.as_mut().filter(|socket| socket.conn == conn) {
+                    // The last message can tell the daemon that this mover keeps running. The connection may
+                    // have failed already.
+                    if handle.fds().socket.is_ours() {
+                        let _ = socket.send_queued();
+                    }
                     self.close(handle);
                 }
             }

@@ -401,8 +401,8 @@ fn redelivered_restore_of_a_mover_that_dies() {
     daemon.wait_known(0);
 }
 
-/// A mover is stopped (SIGSTOP) for longer than its grace period and then continues. Its requests were
-/// dispatched to another mover, and its late completions must not affect them.
+/// A mover is stopped (SIGSTOP) for longer than its grace period and then continues. It keeps its running
+/// archives, and another mover runs all other requests.
 #[test]
 fn mover_paused_beyond_its_grace_period() {
     let bed = Testbed::start("slept");
@@ -416,11 +416,13 @@ fn mover_paused_beyond_its_grace_period() {
     // The restart closes the connection, and the stopped mover cannot reconnect.
     daemon.restart();
     let _second = MoverSettings::new(&bed, "agent_2", 2).start(&bed);
-    files.wait_archived();
-    files.wait_ended();
+    bed.wait_alert("mover_unresponsive");
+    daemon.wait_known(3);
     gate.open();
     first.signal(Signal::CONT);
     bed.wait("the first mover has reported its late completions", || count(&first, "ended", "ARCHIVE") == 3);
+    files.wait_archived();
+    files.wait_ended();
     daemon.wait_mover("agent_1");
     files.check_each_done_once("ARCHIVE");
     files.release();

@@ -55,24 +55,140 @@ fn a_file_that_is_released_while_its_remove_waits_in_the_copytool_keeps_its_copy
     assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
 }
 
+/// Returns the text of the alert about a mover that keeps its archive and remove requests.
+fn stall_alert(bed: &Testbed) -> Option<String> {
+    let mut texts = bed.alerts("mover_unresponsive").into_iter().map(|alert| alert["text"].to_string());
+    texts.find(|text| text.contains("archive or remove request"))
+}
+
+fn confirm_stop(bed: &Testbed, mover: &str) {
+    let output = bed.client(&["mover", "unquarantine", mover], "");
+    assert!(output.status.success(), "{output:?}");
+}
+
+fn short_lease() -> Settings {
+    Settings::new().line("lease_ms 1500").line("client_grace_ms 1500")
+}
+
+/// A copytool freezes during an archive request, and a user tries to change, archive and release the file before
+/// the copytool resumes. `lose_connection` runs after the freeze.
+fn frozen_archive_destroys_no_newer_copy(name: &str, lose_connection: impl FnOnce(&mut Daemon<'_>)) {
+    let bed = Testbed::start(name);
+    let mut daemon = Daemon::start(&bed, &short_lease());
+    let gate = Gate::open_for_all(&bed, "1");
+    let mut frozen = MoverSettings::new(&bed, "a", 1).argument("--no-progress").behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    let (precious, released) = (files.part(0..1), files.part(1..2));
+    archived(&released);
+    released.release();
+
+    gate.close();
+    precious.archive(&Request::archive(1));
+    let reader = bed.lustre().read(&files.path(1));
+    wait_step(&bed, &frozen, "begun", "ARCHIVE", 2);
+    wait_step(&bed, &frozen, "begun", "RESTORE", 1);
+    frozen.freeze();
+    gate.open();
+    lose_connection(&mut daemon);
+
+    // The restore moves on when the lease has expired.
+    fs::write(files.path(0), "newer content\n").unwrap();
+    let _other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    assert_eq!(reader.finish_text().unwrap(), "foo.1\n");
+    precious.archive(&Request::archive(1));
+    bed.wait("the archive request stalls or completes", || {
+        stall_alert(&bed).is_some() || precious.archived() == 1
+    });
+    if precious.archived() == 1 {
+        bed.wait("the file is released", || bed.lustre().try_release(&files.path(0)));
+    }
+
+    frozen.signal(Signal::CONT);
+    wait_step(&bed, &frozen, "ended", "ARCHIVE", 2);
+    precious.wait_archived();
+    precious.wait_ended();
+    precious.release();
+    assert_eq!(read(&bed, &files, 0).unwrap(), "newer content\n");
+    assert_eq!(stall_alert(&bed), None);
+}
+
+#[test]
+fn a_frozen_copytool_does_not_overwrite_a_newer_copy() {
+    frozen_archive_destroys_no_newer_copy("guard-frozen", |_| {});
+}
+
+#[test]
+fn a_frozen_copytool_without_a_connection_does_not_overwrite_a_newer_copy() {
+    frozen_archive_destroys_no_newer_copy("guard-absent", |daemon| daemon.crash_and_restart());
+}
+
+#[test]
+fn the_archive_of_a_frozen_copytool_moves_on_when_the_copytool_is_killed() {
+    let bed = Testbed::start("guard-killed");
+    let _daemon = Daemon::start(&bed, &short_lease());
+    let gate = Gate::closed_for_all(&bed, "1");
+    let mut frozen = MoverSettings::new(&bed, "a", 1).behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..2);
+    files.part(0..1).archive(&Request::archive(1));
+    wait_step(&bed, &frozen, "begun", "ARCHIVE", 1);
+    frozen.freeze();
+
+    // The copytool leaves this request unread, so that its exit resets the connection.
+    files.part(1..2).archive(&Request::archive(1));
+    bed.wait("an alert appears", || stall_alert(&bed).is_some());
+    let _other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    frozen.kill();
+    files.wait_archived();
+    assert_eq!(stall_alert(&bed), None);
+}
+
+/// Freezes a copytool during the remove of an archived file, and ends its connection by restarting the daemon.
+fn freeze_during_remove<'bed>(
+    bed: &'bed Testbed,
+    daemon: &mut Daemon<'_>,
+    files: &FileSet<'_>,
+) -> Mover<'bed> {
+    let gate = Gate::open_for_all(bed, "1");
+    let mut frozen = MoverSettings::new(bed, "a", 1).behind(&gate).start(bed);
+    archived(files);
+
+    gate.close();
+    files.remove(&Request::default());
+    wait_step(bed, &frozen, "begun", "REMOVE", 1);
+    frozen.freeze();
+    gate.open();
+    daemon.restart();
+    frozen
+}
+
+#[test]
+fn the_remove_of_a_disconnected_copytool_waits_until_it_resumes() {
+    let bed = Testbed::start("guard-stalled-remove");
+    let mut daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 3000").line("client_grace_ms 3000"));
+    let files = FileSet::create(&bed, 0..1);
+    let mut frozen = freeze_during_remove(&bed, &mut daemon, &files);
+    let other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    let alert = bed.wait_for("an alert appears", || stall_alert(&bed));
+    assert!(alert.contains("ctool mover unquarantine a"), "{alert}");
+
+    frozen.signal(Signal::CONT);
+    files.wait_removed();
+    files.wait_ended();
+    assert_eq!(steps(&other, "begun", "REMOVE").len(), 0);
+    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+}
+
 #[test]
 fn a_remove_that_ends_after_the_next_archive_leaves_the_file_unreleasable() {
     let bed = Testbed::start("guard-late-remove");
     let mut daemon = Daemon::start(&bed, &Settings::new().line("lease_ms 3000").line("client_grace_ms 3000"));
-    let gate = Gate::open_for_all(&bed, "1");
-    let mut frozen = MoverSettings::new(&bed, "a", 1).behind(&gate).start(&bed);
     let files = FileSet::create(&bed, 0..1);
-    archived(&files);
+    let mut frozen = freeze_during_remove(&bed, &mut daemon, &files);
 
-    gate.close();
-    files.remove(&Request::default());
-    wait_step(&bed, &frozen, "begun", "REMOVE", 1);
-    frozen.freeze();
-    gate.open();
-
-    // The restart ends the frozen copytool's connection, so another one repeats the remove.
-    daemon.restart();
+    // An operator wrongly confirms that the copytool has stopped, so another one repeats the remove.
     let _other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    bed.wait("an alert appears", || stall_alert(&bed).is_some());
+    confirm_stop(&bed, "a");
     files.wait_removed();
     files.wait_ended();
     archived(&files);

@@ -10,7 +10,7 @@ use coordinatool_hsm_api::{
 };
 use coordinatool_hsm_protocol::action::Action;
 
-use crate::{OverdueRestores, UnresponsiveMover};
+use crate::{OverdueRestores, StalledMover, UnresponsiveMover};
 
 const NANOS_PER_MILLI: i64 = 1_000_000;
 /// The subject of an alert that is not about one object.
@@ -334,6 +334,31 @@ pub fn unresponsive_mover(mover: &UnresponsiveMover) -> HsmAlert {
         text.push_str(&format!("; {} still assigned to it", plural(mover.removes.into(), "REMOVE request")));
     }
     alert::new(Critical, AlertKind::MoverUnresponsive, &mover.id, text, Some(ListMovers))
+}
+
+/// Returns the alert for a mover that keeps its ARCHIVEs and REMOVEs although its lease has expired. It replaces
+/// the alert of [`unresponsive_mover`].
+///
+/// It does not suggest `ctool mover unquarantine` as its action, because that command alone can lose data.
+pub fn stalled_mover(mover: &StalledMover) -> HsmAlert {
+    let id = &mover.id;
+    let (state, fix) = if mover.is_connected {
+        (
+            "is connected but does not respond",
+            "Let the copytool continue, or kill it and start it again".to_owned(),
+        )
+    } else {
+        let fix = format!(
+            "Kill the copytool or power off its host. Only then start it again, or run `ctool mover unquarantine \
+             {id}`"
+        );
+        ("is disconnected and may still be running", fix)
+    };
+    let text = format!(
+        "mover {id} {state}. It keeps {}, because it could overwrite or remove a newer copy when it resumes. {fix}",
+        plural(mover.requests, "archive or remove request")
+    );
+    alert::new(Critical, AlertKind::MoverUnresponsive, id, text, Some(ListMovers))
 }
 
 /// Returns the alert about restores that Lustre alone would have ended by now, if there are any.

@@ -1,6 +1,6 @@
 //! A non-blocking peer socket with optional TLS.
 
-use std::cell::RefCell;
+use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
 use std::time::Duration;
 
@@ -20,9 +20,26 @@ pub struct Transport {
 }
 
 #[derive(Debug)]
-enum Socket {
+struct Socket {
+    stream: Stream,
+    /// The first sign that the connection has ended.
+    end: Cell<Option<StreamEnd>>,
+}
+
+#[derive(Debug)]
+enum Stream {
     Tcp(TcpStream),
     Unix(UnixStream),
+}
+
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum StreamEnd {
+    /// A read has reached the end of the input. A process that exits with unread data resets its connection
+    /// instead of closing it, so a reset counts too.
+    ClosedByPeer,
+    /// The connection has timed out, or has failed otherwise. The kernel reports the error only once, and later
+    /// reads return EOF.
+    Failed,
 }
 
 #[derive(Debug)]
@@ -36,28 +53,55 @@ struct Tls {
 }
 
 impl Socket {
+    fn new(stream: Stream) -> Self {
+        Self { stream, end: Cell::new(None) }
+    }
+
     fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
-        let result = match self {
-            Self::Tcp(stream) => stream.try_read(buffer),
-            Self::Unix(stream) => stream.try_read(buffer),
+        let result = match &self.stream {
+            Stream::Tcp(stream) => stream.try_read(buffer),
+            Stream::Unix(stream) => stream.try_read(buffer),
         };
-        if matches!(result, Ok(count) if count > 0 && count < buffer.len()) {
-            // A short read has drained the socket. Clear tokio's readiness flag to avoid a read that would
-            // only return `WouldBlock`. New data or EOF sets the flag again.
-            let nothing_left = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
-            let _ = match self {
-                Self::Tcp(stream) => stream.try_io(Interest::READABLE, nothing_left),
-                Self::Unix(stream) => stream.try_io(Interest::READABLE, nothing_left),
-            };
+        match &result {
+            Ok(0) => self.record_end(StreamEnd::ClosedByPeer),
+            Ok(count) if *count < buffer.len() => self.clear_readiness(),
+            Ok(_) => {}
+            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
+                self.record_end(StreamEnd::ClosedByPeer);
+            }
+            Err(error) => self.record_if_failure(error),
         }
         result
     }
 
+    /// Clears tokio's readiness flag after a short read has drained the socket. That avoids a read that would only
+    /// return `WouldBlock`. New data or EOF sets the flag again.
+    fn clear_readiness(&self) {
+        let nothing_left = || Err::<(), _>(io::ErrorKind::WouldBlock.into());
+        let _ = match &self.stream {
+            Stream::Tcp(stream) => stream.try_io(Interest::READABLE, nothing_left),
+            Stream::Unix(stream) => stream.try_io(Interest::READABLE, nothing_left),
+        };
+    }
+
     fn try_write(&self, bytes: &[u8]) -> io::Result<usize> {
-        match self {
-            Self::Tcp(stream) => stream.try_write(bytes),
-            Self::Unix(stream) => stream.try_write(bytes),
+        let result = match &self.stream {
+            Stream::Tcp(stream) => stream.try_write(bytes),
+            Stream::Unix(stream) => stream.try_write(bytes),
+        };
+        result.inspect_err(|error| self.record_if_failure(error))
+    }
+
+    /// Records an error, unless it is temporary or the peer has caused it by closing the connection.
+    fn record_if_failure(&self, error: &io::Error) {
+        use io::ErrorKind::{BrokenPipe, ConnectionReset, Interrupted, WouldBlock};
+        if !matches!(error.kind(), WouldBlock | Interrupted | ConnectionReset | BrokenPipe) {
+            self.record_end(StreamEnd::Failed);
         }
+    }
+
+    fn record_end(&self, end: StreamEnd) {
+        self.end.set(self.end.get().or(Some(end)));
     }
 }
 
@@ -80,12 +124,12 @@ impl Write for &Socket {
 impl Transport {
     /// Wraps an unencrypted TCP connection.
     pub fn plain(stream: TcpStream) -> Self {
-        Self { socket: Socket::Tcp(stream), tls: None }
+        Self { socket: Socket::new(Stream::Tcp(stream)), tls: None }
     }
 
     /// Wraps a Unix socket connection.
     pub fn local(stream: UnixStream) -> Self {
-        Self { socket: Socket::Unix(stream), tls: None }
+        Self { socket: Socket::new(Stream::Unix(stream)), tls: None }
     }
 
     /// Wraps a TLS connection after its handshake. The session may already contain the peer's first message
@@ -93,24 +137,24 @@ impl Transport {
     pub fn tls(stream: TcpStream, mut session: Box<ServerConnection>) -> Self {
         let peer_closed = session.process_new_packets().is_ok_and(|state| state.peer_has_closed());
         Self {
-            socket: Socket::Tcp(stream),
+            socket: Socket::new(Stream::Tcp(stream)),
             tls: Some(RefCell::new(Tls { session, needs_another_read: true, peer_closed })),
         }
     }
 
     /// Waits until the socket is readable.
     pub async fn readable(&self) -> io::Result<()> {
-        match &self.socket {
-            Socket::Tcp(stream) => stream.readable().await,
-            Socket::Unix(stream) => stream.readable().await,
+        match &self.socket.stream {
+            Stream::Tcp(stream) => stream.readable().await,
+            Stream::Unix(stream) => stream.readable().await,
         }
     }
 
     /// Waits until the socket is writable.
     pub async fn writable(&self) -> io::Result<()> {
-        match &self.socket {
-            Socket::Tcp(stream) => stream.writable().await,
-            Socket::Unix(stream) => stream.writable().await,
+        match &self.socket.stream {
+            Stream::Tcp(stream) => stream.writable().await,
+            Stream::Unix(stream) => stream.writable().await,
         }
     }
 
@@ -125,6 +169,11 @@ impl Transport {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().session.wants_write())
     }
 
+    /// Returns whether a read has found that the peer has closed or reset the connection. A timeout does not count.
+    pub fn was_closed_by_peer(&self) -> bool {
+        self.socket.end.get() == Some(StreamEnd::ClosedByPeer)
+    }
+
     /// Reads the available data. Returns 0 at EOF.
     ///
     /// # Errors
@@ -137,6 +186,9 @@ impl Transport {
             // Return the plaintext that is already decrypted, if there is any.
             match tls.session.reader().read(buffer) {
                 Ok(length) => {
+                    if length == 0 {
+                        self.socket.record_end(StreamEnd::ClosedByPeer);
+                    }
                     // Remember to read again: the socket does not become readable for a pending EOF, or for
                     // plaintext that did not fit into `buffer`.
                     tls.needs_another_read = tls.peer_closed || length == buffer.len();
@@ -209,7 +261,7 @@ impl Transport {
     /// # Errors
     /// Fails if a socket option cannot be set.
     pub fn tune(&self, dead_after: Duration, idle: Duration, interval: Duration) -> io::Result<()> {
-        let Socket::Tcp(stream) = &self.socket else { return Ok(()) };
+        let Stream::Tcp(stream) = &self.socket.stream else { return Ok(()) };
         let socket = SockRef::from(stream);
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_user_timeout(Some(dead_after))?;

@@ -7,6 +7,11 @@ use super::action::{ActionItem, RequestKey};
 use super::failover::{Epoch, Leadership};
 use super::report::{MoverReport, UsedArchives};
 
+/// The serial number of the `lease` with which a mover announces that it closes its connection and keeps running.
+/// Without this notice, the daemon takes a closed connection for the mover's exit. An older daemon just renews the
+/// lease.
+pub const RECONNECT_NOTICE: u64 = i64::MAX as u64;
+
 /// A well-formed message from a peer (a mover or the command line) to the daemon.
 #[derive(Debug, Clone, PartialEq, Eq)]
 pub enum Message {

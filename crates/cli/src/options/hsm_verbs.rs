@@ -86,6 +86,9 @@ pub enum MoverCommand {
     Limit(LimitOptions),
 
     /// End a mover's quarantine now, and dispatch requests to it again
+    ///
+    /// For a disconnected copytool that keeps its archive and remove requests, this confirms that it has stopped.
+    /// Kill it or power off its host first, or it can destroy a newer copy.
     Unquarantine(MoverOptions),
 }
 

@@ -25,6 +25,7 @@ impl Coordinator {
         }
 
         self.dispatch.movers.set_report(peer.mover, report);
+        self.dispatch.movers.review_late_writer(&self.cx, peer.mover, effects);
         effects.reply(peer.conn, Reply::Report(self.archive_usage.used()));
     }
 

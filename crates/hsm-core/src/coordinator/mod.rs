@@ -31,7 +31,7 @@ use std::collections::BTreeMap;
 use archive_usage::ArchiveUsage;
 use bulk_cancel::BulkCancel;
 use coordinatool_base::time::{Mono, Now};
-use coordinatool_hsm_protocol::message::{Message, Recv, Reply};
+use coordinatool_hsm_protocol::message::{Message, RECONNECT_NOTICE, Recv, Reply};
 use done::CompletionAtMdt;
 use startup::StoreRecovery;
 use takeover::ListedMovers;
@@ -272,7 +272,7 @@ impl Coordinator {
         self.dispatch.movers.renew_lease(&self.cx, peer, serial, effects);
 
         // A mover that had missed a renewal may get requests again.
-        if self.dispatch.movers.end_silence(peer.mover) {
+        if serial != RECONNECT_NOTICE && self.dispatch.movers.end_silence(peer.mover) {
             self.liveness_changed(peer.mover);
         }
     }

@@ -23,6 +23,7 @@ impl Coordinator {
                 MoverTimerResult::Policy(name, change) => self.policy_changed(&name, change),
                 MoverTimerResult::Quarantines => return self.review_quarantines(),
                 MoverTimerResult::Unresponsive(mover) => return self.liveness_changed(mover),
+                MoverTimerResult::LeaseExpired(mover) => return self.dispatch.evict(&mut self.cx, mover),
                 MoverTimerResult::GraceEnded(mover) => return self.grace_ended(mover, effects),
             }
         }

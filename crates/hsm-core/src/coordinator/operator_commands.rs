@@ -82,16 +82,26 @@ impl Coordinator {
             OperatorCommand::Limit { mover, most: max_requests } => {
                 self.change_mover_policy(&mover, MoverChange::Limited(max_requests), effects)?
             }
-            // This ends the mover's quarantine.
-            OperatorCommand::Release { mover } => {
-                self.change_mover_policy(&mover, MoverChange::Released, effects)?
-            }
+            OperatorCommand::Release { mover } => self.unquarantine(&mover, effects)?,
             OperatorCommand::Resume { archive_id } => {
                 self.dispatch.resume_archive(&mut self.cx, archive_id)?;
                 self.mdt.archive_resumed(&mut self.cx, archive_id, effects);
             }
         }
         Ok(Some(reply))
+    }
+
+    /// Ends a mover's quarantine. For a mover without one, the command confirms that the mover has stopped, so
+    /// that its stalled requests can move on. An operator who only wants to end a quarantine never does that.
+    fn unquarantine(&mut self, name: &str, effects: &mut Effects) -> Result<(), CommandError> {
+        let result = self.change_mover_policy(name, MoverChange::Released, effects);
+        if matches!(result, Err(CommandError::NotQuarantined(_)))
+            && let Some(mover) = self.dispatch.movers.confirm_stopped(name, effects)
+        {
+            self.grace_ended(mover, effects);
+            return Ok(());
+        }
+        result
     }
 
     fn change_mover_policy(

@@ -13,7 +13,7 @@ use super::Coordinator;
 use super::timers::CoordinatorTimer;
 use crate::counters::Counters;
 use crate::dispatch::NoEligibleMover;
-use crate::dispatch::movers::{RefusedMover, UnresponsiveMover};
+use crate::dispatch::movers::{RefusedMover, StalledMover, UnresponsiveMover};
 use crate::mdt::{FailedRequest, MissingCopies, OverdueRestores};
 use crate::ops;
 use crate::recalls::RecallSummary;
@@ -87,6 +87,11 @@ impl Coordinator {
     /// Returns the connected movers that have stopped renewing their lease.
     pub fn unresponsive_movers(&self) -> Vec<UnresponsiveMover> {
         self.dispatch.movers.view().unresponsive_movers()
+    }
+
+    /// Returns the movers that keep their ARCHIVEs and REMOVEs although their lease has expired.
+    pub fn stalled_movers(&self) -> Vec<StalledMover> {
+        self.dispatch.movers.view().stalled_movers()
     }
 
     /// Returns the restores that have taken longer than the MDT's `active_request_timeout`.

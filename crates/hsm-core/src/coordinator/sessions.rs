@@ -222,8 +222,15 @@ impl Coordinator {
         is_rejected
     }
 
+    /// Reports that a connection ends although its peer has not closed it, for example after a timeout. Call it
+    /// before [`crate::Event::Disconnected`], which otherwise means that the peer's process has exited.
+    pub fn peer_may_be_running(&mut self, conn: ConnId) {
+        self.dispatch.movers.may_outlive_connection(conn);
+    }
+
     pub(super) fn disconnected(&mut self, conn: ConnId, effects: &mut Effects) {
         let Some(mover) = self.dispatch.disconnect(&mut self.cx, conn) else { return };
+        self.dispatch.movers.judge_disconnect(&self.cx, conn, mover, effects);
         self.availability_changed |= self.dispatch.movers.at(mover).recv.is_some();
         self.review_quarantines();
 
@@ -240,12 +247,21 @@ impl Coordinator {
         }
     }
 
-    /// Starts to requeue the requests of a mover whose grace period has expired.
+    /// Starts to requeue the requests of a mover whose grace period has expired. A mover that can still make a
+    /// late write keeps its ARCHIVEs and REMOVEs.
     pub(super) fn grace_ended(&mut self, mover: MoverId, effects: &mut Effects) {
         if self.dispatch.movers.at(mover).is_connected() {
             return;
         }
-        if self.dispatch.movers.mark_for_requeue(mover, self.cx.table.sequence()) {
+
+        let sequence_at_expiry = self.cx.table.sequence();
+        if self.dispatch.movers.may_still_write(mover) && self.dispatch.stall_writes(&mut self.cx, mover) > 0
+        {
+            self.dispatch.stop_reserving_work(&mut self.cx, mover);
+            self.dispatch.movers.await_stop(&self.cx, mover);
+        }
+
+        if self.dispatch.movers.mark_for_requeue(mover, sequence_at_expiry) {
             let mut budget = SLICE_SIZE;
             self.reclaim_requests_slice(&mut budget, effects);
             if budget == 0 {

@@ -208,26 +208,32 @@ impl Dispatch {
     }
 
     /// Handles a disconnected mover whose grace period has expired and that runs no requests.
-    ///
-    /// The mover loses its batch slots. While requests are queued for it, it keeps the slots of the tags that
-    /// only its host may serve.
     pub(crate) fn mover_expired(&mut self, cx: &mut Context, mover: MoverId) -> ExpiredMover {
-        let host = self.movers.at(mover).host;
         // The status lists each queued request under a mover, even if no host of the request's mapping is
         // connected. The mover must stay while the status lists requests under it.
+        let host = self.movers.at(mover).host;
         let has_queued_requests = self.shows_requests(host);
-        self.give_up_slots(cx, mover, has_queued_requests);
-
+        self.stop_reserving_work(cx, mover);
         if has_queued_requests {
-            if cx.config.locating.is_some() {
-                // Locate the mover's queued requests again, because other movers may be able to run them now.
-                self.reclassify_all(cx);
-            }
             return ExpiredMover::StillAwaited;
         }
 
         self.drop_references_to(cx, mover, host);
         ExpiredMover::Unused
+    }
+
+    /// Lets other movers have the work that waits for a mover whose grace period has expired.
+    ///
+    /// The mover loses its batch slots. While requests are queued for it, it keeps the slots of the tags that
+    /// only its host may serve.
+    pub(crate) fn stop_reserving_work(&mut self, cx: &mut Context, mover: MoverId) {
+        let has_queued_requests = self.shows_requests(self.movers.at(mover).host);
+        self.give_up_slots(cx, mover, has_queued_requests);
+
+        if has_queued_requests && cx.config.locating.is_some() {
+            // Locate the mover's queued requests again, because other movers may be able to run them now.
+            self.reclassify_all(cx);
+        }
     }
 
     /// Removes all scheduling state that refers to a mover, because its id will be reused.

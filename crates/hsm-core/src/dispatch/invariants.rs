@@ -79,7 +79,8 @@ impl Dispatch {
             let request = cx.table.at(handle);
             if let Some(tape) = self.key_of(cx, handle).known_tape() {
                 *queued.entry(tape).or_insert(0) += usize::from(request.state == State::Queued);
-                *running.entry(tape).or_insert(0) += u32::from(request.state == State::Running);
+                let uses_tape = request.state == State::Running && !cx.table.is_stalled(handle);
+                *running.entry(tape).or_insert(0) += u32::from(uses_tape);
             }
         }
         let mut mounted: BTreeMap<TapeId, MoverId> = BTreeMap::new();

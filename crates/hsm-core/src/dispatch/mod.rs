@@ -203,6 +203,11 @@ impl Dispatch {
     /// Takes a running request from its mover and leaves it detached.
     pub(crate) fn stop(&mut self, cx: &mut Context, handle: Handle) {
         let mover = cx.table.at(handle).mover;
+        if cx.table.is_stalled(handle) {
+            // `count_running` takes the request off its tape's count, which the stall has done already.
+            let key = *self.key_of(cx, handle);
+            self.count_on_tape(&key, 1);
+        }
         self.movers.stopped(cx, handle, mover);
         cx.table.stop(handle);
         let tag = self.count_running(cx, handle, mover, -1);

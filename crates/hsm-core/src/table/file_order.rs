@@ -27,12 +27,14 @@ impl Table {
     }
 
     /// Returns whether a running request for the file blocks a request of this kind. A restore never waits
-    /// for an archive, because the archive may itself be blocked reading the released file.
+    /// for an archive, because the archive may itself be blocked reading the released file. Nor does it wait for a
+    /// stalled remove, which cannot begin while the file is released.
     pub(crate) fn is_blocked_by_file(&self, fid: Fid, kind: Kind) -> bool {
         let Some(running) = self.running_by_file.get(&fid) else {
             return false;
         };
-        running.iter().any(|&other| !(kind == Kind::Restore && self.at(other).kind == Kind::Archive))
+        let blocks_restore = |other: Handle| self.at(other).kind != Kind::Archive && !self.is_stalled(other);
+        running.iter().any(|&other| kind != Kind::Restore || blocks_restore(other))
     }
 
     /// Returns whether a request must wait for a running or an older request for its file.

@@ -95,19 +95,20 @@ impl Table {
         }
     }
 
-    /// Checks that a file has at most one running request, or else one restore and one archive.
+    /// Checks that a file has at most one running request, or else one restore and either one archive or one
+    /// stalled remove.
     fn check_no_conflict(&self, fid: Fid, running: &[Handle]) {
         // Requests that a mover has claimed are exempt, because the coordinator did not choose to run them.
-        let requests = running.iter().map(|&handle| self.at(handle));
-        let chosen: Vec<Kind> =
-            requests.filter(|request| !request.has(CLAIMED_BY_MOVER)).map(|request| request.kind).collect();
+        let chosen = running.iter().copied().filter(|&handle| !self.at(handle).has(CLAIMED_BY_MOVER));
+        let (restores, writes): (Vec<Handle>, Vec<Handle>) =
+            chosen.partition(|&handle| self.at(handle).kind == Kind::Restore);
+        assert!(restores.len() <= 1 && writes.len() <= 1, "conflicting requests are running for file {fid}");
 
-        let others = chosen.iter().filter(|&&kind| kind != Kind::Archive).count();
-        let archives = chosen.len() - others;
-        assert!(others <= 1 && archives <= 1, "conflicting requests are running for file {fid}: {chosen:?}");
+        let is_removing =
+            writes.iter().any(|&handle| self.at(handle).kind == Kind::Remove && !self.is_stalled(handle));
         assert!(
-            !(archives == 1 && chosen.contains(&Kind::Remove)),
-            "a remove and an archive are both running for file {fid}"
+            !is_removing || restores.is_empty(),
+            "a remove and a restore are both running for file {fid}"
         );
     }
 }

@@ -58,6 +58,9 @@ pub(super) struct Table {
     pub data: DataTable,
     /// The running requests of each file.
     running_by_file: FxHashMap<Fid, HandleList>,
+    /// The running requests that have stayed with a mover whose lease had expired. No restore waits for them. See
+    /// `dispatch/movers/late_writes.rs`.
+    stalled: BTreeSet<Handle>,
     file_waits: BTreeSet<FileWait>,
     /// For each file and class, the request that was requeued after waiting for the file. The file's other
     /// requests in that class wait behind this request.

@@ -189,8 +189,19 @@ impl Table {
         self.running_by_file.entry(request.fid).or_default().push(handle);
     }
 
+    /// Marks a running request as stalled, until it stops. Returns `false` if it was marked already.
+    pub(crate) fn stall(&mut self, handle: Handle) -> bool {
+        assert_eq!(self.at(handle).state, State::Running, "only a running request can stall");
+        self.stalled.insert(handle)
+    }
+
+    pub(crate) fn is_stalled(&self, handle: Handle) -> bool {
+        self.stalled.contains(&handle)
+    }
+
     /// Takes a request from its mover. The request is then detached: neither waiting nor running.
     pub(crate) fn stop(&mut self, handle: Handle) {
+        self.stalled.remove(&handle);
         for fid in self.other_fids(handle) {
             remove_from(&mut self.running_by_data_fid, fid, handle);
         }

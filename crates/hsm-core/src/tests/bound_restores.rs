@@ -171,7 +171,7 @@ fn bound_restores_are_handled_after_a_daemon_restart() {
     let mut s = Session::new(short_grace());
     s.join(1, ours("m0", None));
     let notes = records(&s);
-    assert_eq!(notes.len(), 1);
+    assert_eq!(notes.iter().map(|(name, _)| name).collect::<Vec<_>>(), ["movable/m0", "writer/m0"]);
     let mut s = Session::new(short_grace());
     recovered(&mut s, "m0");
     s.event(Event::RecoveredNotes(notes.clone()));
@@ -180,8 +180,8 @@ fn bound_restores_are_handled_after_a_daemon_restart() {
     s.pass(31);
     assert_eq!(cookies(&s.confirm_recovered(1), 2), [1]);
     assert!(
-        s.store.contains(&StoreOp::Note { name: notes[0].0.clone(), value: None }),
-        "the record must be deleted together with the mover"
+        notes.into_iter().all(|(name, _)| s.store.contains(&StoreOp::Note { name, value: None })),
+        "the records must be deleted together with the mover"
     );
 }
 

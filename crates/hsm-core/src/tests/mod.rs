@@ -16,6 +16,7 @@ mod golden;
 mod holds;
 mod hosts;
 mod keepalive;
+mod late_writes;
 mod limits;
 mod listed;
 mod mdt;

@@ -39,8 +39,8 @@ fn a_silent_mover_is_reported_and_gets_no_work_until_it_renews() {
 }
 
 #[test]
-fn an_expired_lease_moves_the_requests_and_removes_only_if_they_are_recoverable() {
-    for (keeps_removed_copies, moved) in [(false, vec![1, 3]), (true, vec![1, 2, 3])] {
+fn an_expired_lease_moves_archives_and_removes_only_if_old_copies_are_recoverable() {
+    for (keeps_removed_copies, moved) in [(false, vec![1]), (true, vec![1, 2, 3])] {
         let mut s = working();
         s.message(
             1,

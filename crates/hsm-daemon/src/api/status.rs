@@ -10,7 +10,7 @@ use coordinatool_hsm_api::{
 use coordinatool_hsm_core::alerts::{self, Facts};
 use coordinatool_hsm_core::missing::MissingCopies;
 use coordinatool_hsm_core::paused::PausedArchive as CorePaused;
-use coordinatool_hsm_core::{OverdueRestores, UnresponsiveMover};
+use coordinatool_hsm_core::{OverdueRestores, StalledMover, UnresponsiveMover};
 use coordinatool_http::envelope::success;
 use coordinatool_http::revision;
 use coordinatool_http::revision::Revised;
@@ -38,6 +38,7 @@ struct AlertInputs {
     /// The id and the address of each refused mover.
     refused_movers: Vec<(String, String)>,
     unresponsive_movers: Vec<UnresponsiveMover>,
+    stalled_movers: Vec<StalledMover>,
     over_recall_limit: u64,
     overdue_restores: OverdueRestores,
 }
@@ -91,6 +92,7 @@ fn snapshot(shell: &Shell) -> (ApiStatus, AlertInputs) {
                 .map(|refused| (refused.id, refused.peer))
                 .collect(),
             unresponsive_movers: core.unresponsive_movers(),
+            stalled_movers: core.stalled_movers(),
             over_recall_limit: core.recalls(now).over_limit,
             overdue_restores: core.overdue_restores(),
         };
@@ -191,7 +193,10 @@ fn queue_alerts(status: &ApiStatus, inputs: &AlertInputs, obstacles: &[(Severity
     });
 
     found.extend(status.holds.iter().flatten().map(|hold| hold.hsm_alert(status.now)));
-    found.extend(inputs.unresponsive_movers.iter().map(alerts::unresponsive_mover));
+    found.extend(inputs.stalled_movers.iter().map(alerts::stalled_mover));
+    let is_not_stalled =
+        |mover: &&UnresponsiveMover| inputs.stalled_movers.iter().all(|other| other.id != mover.id);
+    found.extend(inputs.unresponsive_movers.iter().filter(is_not_stalled).map(alerts::unresponsive_mover));
     found.extend(alerts::recall_limit(inputs.over_recall_limit));
     found.extend(alerts::overdue_restores(&inputs.overdue_restores));
     found.extend(alerts::from_store(&status.store));

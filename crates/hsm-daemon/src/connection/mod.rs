@@ -130,6 +130,11 @@ impl Connection {
         }
     }
 
+    /// Returns whether the peer has closed the connection, and all its messages have been read.
+    pub fn was_closed_by_peer(&self) -> bool {
+        self.transport.was_closed_by_peer()
+    }
+
     /// Returns whether all output has been sent.
     pub fn all_sent(&self) -> bool {
         self.outbox.borrow().is_empty() && !self.transport.holds_output()

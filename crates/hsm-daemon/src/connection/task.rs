@@ -112,6 +112,12 @@ pub async fn serve(
     };
     let Err(cause) = task.run().await;
 
+    // A write can fail before a read has seen that the peer has closed the connection. Messages that are not
+    // handled yet could say that the peer keeps running.
+    if !task.may_have_message && task.deferred_message.is_none() && task.flush_deadline.is_none() {
+        let _ = connection.transport.try_read(&mut [0]);
+    }
+
     connection.transport.close();
     let label = connection.label.borrow().clone();
     match cause {

@@ -313,6 +313,9 @@ impl Shell {
         {
             let mut inner = self.inner.borrow_mut();
             if let Some(connection) = inner.connections.remove(&conn) {
+                if !connection.was_closed_by_peer() {
+                    inner.core.peer_may_be_running(conn);
+                }
                 let cursors: Vec<_> = connection.outbox.borrow().statuses().collect();
                 for cursor in cursors {
                     inner.core.status_drop(cursor);

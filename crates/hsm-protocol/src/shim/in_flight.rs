@@ -6,7 +6,7 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 
 use super::event::MoverCompletion;
-use crate::action::{ActionItem, RequestKey};
+use crate::action::{Action, ActionItem, RequestKey};
 
 /// A request that the daemon dispatched to this mover and that has not completed.
 #[derive(Debug)]
@@ -14,6 +14,8 @@ struct HeldRequest {
     item: ActionItem,
     stage: Stage,
     idle: IdleTimeouts,
+    /// The acknowledgement of a cancel, which is sent when the request ends.
+    postponed_cancel: Option<MoverCompletion>,
 }
 
 /// Counts how many `begin_timeout` periods a request has waited since the copytool's last activity.
@@ -73,7 +75,12 @@ impl InFlight {
         if is_new {
             self.requests.insert(
                 item.key(),
-                HeldRequest { item: item.clone(), stage: Stage::Waiting, idle: IdleTimeouts::default() },
+                HeldRequest {
+                    item: item.clone(),
+                    stage: Stage::Waiting,
+                    idle: IdleTimeouts::default(),
+                    postponed_cancel: None,
+                },
             );
         }
         is_new
@@ -117,12 +124,27 @@ impl InFlight {
     /// Queues a completion for sending to the daemon.
     pub(super) fn queue_completion(&mut self, completion: MoverCompletion, report: MdtReport) {
         self.activity_count += 1;
-        let item = if completion.cancel {
-            None
-        } else {
-            self.requests.remove(&completion.key).map(|request| request.item)
-        };
+        let mut item = None;
+        if !completion.cancel
+            && let Some(request) = self.requests.remove(&completion.key)
+        {
+            if let Some(cancel) = request.postponed_cancel {
+                self.queue_completion(cancel, MdtReport::Sent);
+            }
+            item = Some(request.item);
+        }
         self.completions.push_back(PendingCompletion { completion, report, item });
+    }
+
+    /// Keeps the acknowledgement of a cancel until its request ends, if that is an ARCHIVE that has begun. Returns
+    /// whether it did.
+    pub(super) fn postpone_cancel_of_archive(&mut self, cancel: MoverCompletion) -> bool {
+        let Some(request) = self.requests.get_mut(&cancel.key) else { return false };
+        let is_archiving = request.item.action == Action::Archive && request.stage == Stage::Begun;
+        if is_archiving {
+            request.postponed_cancel = Some(cancel);
+        }
+        is_archiving
     }
 
     /// Removes a request and returns its item. No completion is queued for the request.
@@ -174,6 +196,10 @@ impl InFlight {
     /// Returns whether the copytool holds this request.
     pub(super) fn holds(&self, key: &RequestKey) -> bool {
         self.requests.contains_key(key)
+    }
+
+    pub(super) fn has_archive_or_remove(&self) -> bool {
+        self.requests.values().any(|request| request.item.action != Action::Restore)
     }
 
     /// Returns whether the copytool holds this request and has not begun it.

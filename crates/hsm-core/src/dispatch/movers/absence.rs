@@ -116,6 +116,7 @@ impl Dispatch {
     pub(crate) fn forget_mover(&mut self, mover: MoverId, effects: &mut Effects) {
         self.movers.timers.clear(&MoverTimer::Grace(mover));
         self.movers.forget_movable(mover, effects);
+        self.movers.forget_late_writer(mover, effects);
         let entry = self.movers.entries.at(mover);
         let id = entry.id.clone();
         let host = entry.host;

@@ -5,7 +5,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
-use coordinatool_hsm_protocol::message::Reply;
+use coordinatool_hsm_protocol::message::{RECONNECT_NOTICE, Reply};
 
 use super::{Movers, Peer};
 use crate::context::Context;
@@ -42,16 +42,23 @@ impl Movers {
         serial: u64,
         effects: &mut Effects,
     ) {
+        if serial == RECONNECT_NOTICE {
+            return self.may_outlive_connection(conn);
+        }
+
         let lease_ms = self.grant_lease(cx, mover);
         effects.reply(conn, Reply::Lease { serial, lease_ms });
     }
 
     /// Returns whether a mover's requests should get keepalives. A connected mover qualifies unless its lease
-    /// has expired. A disconnected mover always qualifies, because its requests are requeued when its grace
-    /// period ends.
+    /// has expired. A disconnected mover qualifies during its grace period. Stalled requests get none, because
+    /// they would use up the MDT's `max_requests` without a time limit.
     pub(crate) fn is_alive(&self, mover: MoverId, now: Mono) -> bool {
         let mover = self.entries.at(mover);
-        !mover.is_connected() || mover.lease_until.is_none_or(|until| until > now)
+        if !mover.is_connected() {
+            return !mover.is_stalled;
+        }
+        mover.lease_until.is_none_or(|until| until > now)
     }
 
     /// Records in the store whether another mover can take over the restores of this mover, so that the

@@ -7,6 +7,7 @@ mod absence;
 mod cancels;
 mod copy_search;
 mod hosts;
+mod late_writes;
 mod leases;
 mod paused_archives;
 mod policy;
@@ -27,6 +28,8 @@ use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::message::Ehlo;
 use hosts::Host;
+use late_writes::LateWriters;
+pub use late_writes::StalledMover;
 use paused_archives::Pauses;
 pub(crate) use paused_archives::{ArchiveHealth, is_archive_error};
 use policy::Policies;
@@ -66,6 +69,7 @@ pub(crate) struct Movers {
     /// The names of the movers that use this project's client library. Their restores can be moved to other
     /// movers.
     movable: BTreeSet<Arc<str>>,
+    late_writers: LateWriters,
     /// Movers whose requests are being requeued in slices.
     losing_requests: BTreeSet<MoverId>,
     cancels: FxHashMap<Handle, Cancel>,
@@ -96,6 +100,8 @@ pub(crate) enum MoverTimerResult {
     GraceEnded(MoverId),
     /// This connected mover has stopped renewing its lease. No further result follows for this timer.
     Unresponsive(MoverId),
+    /// The lease of this unresponsive mover has expired. No further result follows for this timer.
+    LeaseExpired(MoverId),
 }
 
 /// The timers of the movers. Timers with equal deadlines fire in the order of the variants.
@@ -200,11 +206,7 @@ impl Movers {
             MoverTimer::Grace(mover) => return Some(MoverTimerResult::GraceEnded(mover)),
             MoverTimer::Probe(host) => self.probe_ended(cx, host, effects),
             MoverTimer::Archives => self.allow_due_trials(cx),
-            MoverTimer::Silence(mover) => {
-                if self.silence_timer_expired(cx, mover) {
-                    return Some(MoverTimerResult::Unresponsive(mover));
-                }
-            }
+            MoverTimer::Silence(mover) => return Some(self.silence_timer_expired(cx, mover)),
             MoverTimer::Policy => return self.policy_timer_expired(cx),
         }
         None
@@ -213,7 +215,9 @@ impl Movers {
     /// Loads a store record about a paused archive or a mover's library. Returns `false` for any other
     /// record.
     pub(crate) fn recover(&mut self, cx: &Context, name: &str, value: &str) -> bool {
-        self.recovered_pause(cx, name, value) || self.recovered_movable(name)
+        self.recovered_pause(cx, name, value)
+            || self.recovered_movable(name)
+            || self.recovered_late_writer(name)
     }
 
     /// Stores the quarantines and archive pauses that changed in this step.

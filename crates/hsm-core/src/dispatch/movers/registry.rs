@@ -51,6 +51,8 @@ pub(crate) struct Mover {
     /// When the mover's lease expires, if it has one.
     pub lease_until: Option<Mono>,
     pub(super) liveness: Liveness,
+    /// The mover's lease has expired, and it keeps its ARCHIVEs and REMOVEs. See `late_writes.rs`.
+    pub(super) is_stalled: bool,
     /// The mover's running requests, in the order in which they were dispatched or claimed.
     pub active: List,
     /// Running requests whose sequence number is at most this value must be requeued.

@@ -187,6 +187,7 @@ impl Movers {
         entry.conn = Some(conn);
         // The mover may have been restarted with other limits.
         entry.recv = None;
+        entry.is_stalled = false;
         tracing::info!(mover = %entry.id, "mover reconnected");
     }
 
@@ -221,6 +222,7 @@ impl Movers {
     ) {
         let AcceptedEhlo { peer: Peer { conn, mover }, refused, .. } = accepted;
         self.mark_for_requeue(mover, before);
+        self.review_late_writer(cx, mover, effects);
         let lease_ms = self.grant_lease(cx, mover);
 
         // Only a mover with this project's client library understands these fields.

@@ -1,8 +1,8 @@
 //! Movers that stay connected but stop renewing their lease, for example because their process is frozen.
 //!
 //! Such a mover gets no more work once it has missed a renewal, and loses its requests when the lease
-//! expires. Its connection stays open until the mover sends again, because an open connection shows that the
-//! process can still resume.
+//! expires, except those that `late_writes.rs` leaves with it. Its connection stays open until the mover sends
+//! again, because an open connection shows that the process can still resume.
 //!
 //! A mover that has lost requests in this way is called *evicted*. This is unrelated to Lustre's eviction of
 //! a client.
@@ -10,10 +10,11 @@
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::Kind;
 
-use super::{MoverTimer, Movers, MoversView, Peer};
+use super::{MoverTimer, MoverTimerResult, Movers, MoversView, Peer};
 use crate::context::Context;
+use crate::dispatch::Dispatch;
 use crate::effect::{Effect, Effects};
-use crate::ids::{Handle, MoverId};
+use crate::ids::MoverId;
 
 /// Whether a connected mover renews its lease.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
@@ -44,12 +45,11 @@ impl Movers {
         self.timers.set(MoverTimer::Silence(mover), lease_until - cx.lease() / 3);
     }
 
-    /// Handles [`MoverTimer::Silence`]. Returns whether the mover has just become unresponsive.
-    pub(super) fn silence_timer_expired(&mut self, cx: &mut Context, mover: MoverId) -> bool {
+    /// Handles [`MoverTimer::Silence`].
+    pub(super) fn silence_timer_expired(&mut self, cx: &Context, mover: MoverId) -> MoverTimerResult {
         let entry = self.entries.at_mut(mover);
         if entry.liveness != Liveness::Responsive {
-            self.evict(cx, mover);
-            return false;
+            return MoverTimerResult::LeaseExpired(mover);
         }
         tracing::warn!(
             mover = %entry.id,
@@ -61,43 +61,7 @@ impl Movers {
         // read.
         let earliest = cx.now.mono + cx.lease() / 3;
         self.timers.set(MoverTimer::Silence(mover), earliest.max(entry.lease_until.unwrap_or(earliest)));
-        true
-    }
-
-    /// Handles a mover whose lease has expired, by marking its requests for requeuing.
-    ///
-    /// The mover keeps its REMOVEs, unless it has reported that it moves removed copies to a trash. If any
-    /// request is taken from the mover, the daemon closes the connection at the mover's next message.
-    fn evict(&mut self, cx: &mut Context, mover: MoverId) {
-        let entry = self.entries.at(mover);
-        let sequence_at_eviction = cx.table.sequence();
-
-        // The mover may have frozen just before deleting a copy. If another mover completed the REMOVE, the
-        // file could be archived again and released. On resuming, the frozen mover would delete the new copy,
-        // which has the same name and is the file's only data. A mover that moves removed copies to a trash
-        // cannot cause that loss.
-        let mut kept: Vec<Handle> = Vec::new();
-        if !entry.report.as_ref().is_some_and(|report| report.keeps_removed_copies) {
-            let active = cx.table.list_from(entry.active.head);
-            kept.extend(active.filter(|&handle| cx.table.at(handle).kind == Kind::Remove));
-        }
-        let taken = entry.load() - kept.len() as u64;
-        if taken == 0 {
-            return;
-        }
-
-        tracing::warn!(
-            mover = %entry.id, requests = taken,
-            "mover's lease has expired; requeuing its requests"
-        );
-
-        // `mark_for_requeue` marks all of the mover's requests up to a sequence number. The REMOVEs in `kept`
-        // must stay with the mover, so give them higher sequence numbers first.
-        for handle in kept {
-            self.confirm_still_running(cx, handle, mover);
-        }
-        self.entries.at_mut(mover).liveness = Liveness::Evicted;
-        self.mark_for_requeue(mover, sequence_at_eviction);
+        MoverTimerResult::Unresponsive(mover)
     }
 
     /// Handles a lease renewal. If the mover had missed a renewal, marks it as responsive again and returns
@@ -109,6 +73,7 @@ impl Movers {
         }
         tracing::warn!(mover = %entry.id, "mover responds again");
         entry.liveness = Liveness::Responsive;
+        entry.is_stalled = false;
         true
     }
 
@@ -122,8 +87,32 @@ impl Movers {
         if entry.liveness == Liveness::Evicted {
             entry.liveness = Liveness::Closing;
             effects.visible.push(Effect::Close { conn, reason: "the mover's lease had expired" });
+            self.may_outlive_connection(conn);
         }
-        entry.liveness == Liveness::Closing
+        self.entries.at(mover).liveness == Liveness::Closing
+    }
+}
+
+impl Dispatch {
+    /// Handles a connected mover whose lease has expired, by marking its requests for requeuing.
+    ///
+    /// A mover that can make a late write keeps its ARCHIVEs and REMOVEs. If any request is taken from the mover,
+    /// the daemon closes the connection at the mover's next message.
+    pub(crate) fn evict(&mut self, cx: &mut Context, mover: MoverId) {
+        let sequence_at_eviction = cx.table.sequence();
+        let stalled = if self.movers.can_write_late(cx, mover) { self.stall_writes(cx, mover) } else { 0 };
+        let entry = self.movers.entries.at_mut(mover);
+        let taken = entry.load() - stalled;
+        if taken == 0 {
+            return;
+        }
+
+        tracing::warn!(
+            mover = %entry.id, requests = taken,
+            "mover's lease has expired; requeuing its requests"
+        );
+        entry.liveness = Liveness::Evicted;
+        self.movers.mark_for_requeue(mover, sequence_at_eviction);
     }
 }
 

@@ -83,9 +83,18 @@ impl Shim {
 
     /// Queues a completion for sending to the daemon, after it has been reported to the MDT.
     pub(super) fn completed(&mut self, completion: MoverCompletion, effects: &mut Vec<Effect>) {
-        self.in_flight.queue_completion(completion, MdtReport::Sent);
-
         let confirms_cancel = completion.cancel && completion.status != CANCEL_UNSUPPORTED;
+
+        // A copytool can acknowledge a cancel while its copy continues. The daemon would then let another mover
+        // archive the file, and this copy could overwrite the newer one. A daemon that grants no lease may be the C
+        // daemon, which does not order the requests of a file anyway.
+        let is_postponed = confirms_cancel
+            && self.lease.until().is_some()
+            && self.in_flight.postpone_cancel_of_archive(completion);
+        if !is_postponed {
+            self.in_flight.queue_completion(completion, MdtReport::Sent);
+        }
+
         if confirms_cancel {
             self.cancel_acknowledged(completion.key, effects);
         }

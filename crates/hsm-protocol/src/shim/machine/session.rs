@@ -11,7 +11,7 @@ use coordinatool_base::time::Mono;
 use super::{CANCEL_UNSUPPORTED, Deferrals, Shim, log};
 use crate::action::ActionItem;
 use crate::errno::EREMOTE;
-use crate::message::{Ehlo, EhloReply, Features};
+use crate::message::{Ehlo, EhloReply, Features, RECONNECT_NOTICE};
 use crate::shim::config::ShimConfig;
 use crate::shim::epochs::StaleEpoch;
 use crate::shim::event::{Effect, Level, MoverCompletion};
@@ -301,8 +301,21 @@ impl Shim {
 
     pub(super) fn close_connection(&mut self, now: Mono, reason: &str, effects: &mut Vec<Effect>) {
         if let Some(conn) = self.link.conn() {
+            self.announce_reconnect(conn, effects);
             effects.push(Effect::Close { conn });
             self.connection_ended(now, reason, effects);
+        }
+    }
+
+    /// Tells the daemon that this mover keeps running, if it may be writing to the archive. The daemon would
+    /// otherwise give its ARCHIVEs and REMOVEs to another mover, should this one freeze before it has reconnected.
+    fn announce_reconnect(&self, conn: u64, effects: &mut Vec<Effect>) {
+        let has_sent_ehlo = matches!(self.link.state, State::Handshake { .. } | State::Ready { .. });
+        // A daemon that grants no lease may be the C daemon, which does not know the message.
+        if has_sent_ehlo && self.lease.until().is_some() && self.in_flight.has_archive_or_remove() {
+            let mut bytes = Vec::new();
+            client::write_lease(RECONNECT_NOTICE, &mut bytes);
+            effects.push(Effect::Send { conn, bytes });
         }
     }
 

@@ -185,3 +185,15 @@ fn a_withheld_error_is_marked_for_the_daemon() {
         status: ENOENT
     })));
 }
+
+#[test]
+fn the_daemon_learns_of_a_cancelled_archive_only_when_its_copy_has_stopped() {
+    let mut fixture = Fixture::ready(ShimConfig::default(), Duration::from_secs(60));
+    fixture.run(&[1]);
+    fixture.feed(Event::Ended(MoverCompletion { cancel: true, ..end(1, ECANCELED) }));
+    assert_eq!(fixture.dones(), []);
+    assert_eq!(fixture.reconnect(Duration::from_secs(60), Vec::new()), [1]);
+
+    fixture.feed(Event::Ended(end(1, ENOENT)));
+    assert_eq!(fixture.dones(), [(1, ECANCELED), (1, ENOENT)]);
+}

@@ -92,3 +92,17 @@ fn a_tiny_lease_does_not_keep_the_mover_busy() {
     let fixture = Fixture::ready(ShimConfig::default(), Duration::from_millis(i64::MAX as u64));
     assert!(fixture.shim.lease_until().is_some());
 }
+
+#[test]
+fn a_mover_that_is_archiving_announces_that_it_outlives_its_connection() {
+    let notice = Message::Lease { serial: crate::message::RECONNECT_NOTICE };
+    for (lease, running, is_announced) in [(60, &[1, 2][..], true), (60, &[1], false), (0, &[1, 2], false)] {
+        let mut fixture = Fixture::ready(ShimConfig::default(), Duration::from_secs(lease));
+        fixture.run(running);
+        fixture.feed(Event::Abandoned { key: key(1) });
+        fixture.wait(Duration::from_millis(500));
+
+        assert_eq!(fixture.shim.conn(), None);
+        assert_eq!(fixture.sent().last() == Some(&notice), is_announced, "{lease} {running:?}");
+    }
+}
