@@ -6,4 +6,5 @@
 pub mod failover;
 pub mod hsm;
 mod listing;
+mod model_file;
 mod stale_pipe;

@@ -34,6 +34,9 @@ coordinatool_sim_common::checks! {
 
     /// No request runs on two movers at the same time.
     OneMoverPerRequest: Common,
+    /// No archive or remove begins while a copytool with our library can still change the file's copy, even without
+    /// a lease.
+    OneWriterPerFile: Common,
     /// A remove that has finished does not run again.
     FinishedRemoveIsNotRepeated: Common,
     /// A request that runs twice is one of the cases that the manual lists.

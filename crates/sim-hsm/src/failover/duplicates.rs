@@ -169,6 +169,25 @@ impl Checker {
         Ok(())
     }
 
+    /// Handles an ARCHIVE or REMOVE that begins while a copytool can still write for another request, or another
+    /// attempt, of that file. Fails unless redis has lost the earlier assignment, or has two masters.
+    pub fn writes_twice(&self, one: &Dispatch, other: &Dispatch) -> Step {
+        let (first, second) = if one.at <= other.at { (one, other) } else { (other, one) };
+        let is_assignment_lost = self.terms[second.term.0].overwritten.contains(&first.key)
+            || self.loss_between(first, second).is_some()
+            || !self.rivals(first, second).is_empty();
+        if Exemption::WriterLostByRedis.count_if(is_assignment_lost)
+            || Exemption::FurtherDuplicate.count_if(self.excused.contains(&one.key))
+        {
+            return Ok(());
+        }
+
+        Err(Check::OneWriterPerFile.violated(format!(
+            "mover{} begins {} for term {}, while mover{} can still write for {} of term {}",
+            other.mover, other.key, other.term.0, one.mover, one.key, one.term.0
+        )))
+    }
+
     /// Returns the rival terms of the dispatch `second`. A rival used a different redis master than `second`,
     /// and had the mover of `first` as a client. It was also still active when the master of `second` had
     /// granted its first lease.

@@ -15,6 +15,9 @@ coordinatool_sim_common::exemptions! {
     RemoveTwiceWithoutMdt: Excused,
     /// A request runs twice, because its first mover has missed the term that dispatched it again.
     TwiceAfterLateClaim: Excused,
+    /// An archive or remove begins while a copytool can still change the file's copy, because redis may have lost
+    /// that copytool's assignment, or has two masters.
+    WriterLostByRedis: Excused,
     /// A request runs twice that has already done so for one of the reasons above.
     FurtherDuplicate: Excused,
     /// A remove that has run twice is submitted to the MDT again.

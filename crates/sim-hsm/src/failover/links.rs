@@ -270,6 +270,12 @@ impl World {
             return Ok(());
         }
         self.checker.disconnected(self.now, term.id, link.mover);
+
+        // The active daemon cannot tell whether the mover or the standby has closed a forwarded connection.
+        let is_closed_by_peer = link.forwarded.is_some() || !link.closed_by_daemon;
+        if !is_closed_by_peer || !link.to_daemon.is_empty() {
+            term.core.peer_may_be_running(ConnId(id.0));
+        }
         term.working_movers.disconnected(self.now, link.mover, id, &self.scenario);
         self.feed(node, Event::Disconnected { conn: ConnId(id.0) })
     }

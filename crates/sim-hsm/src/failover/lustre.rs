@@ -22,6 +22,7 @@ use super::term::{Phase, TermTask};
 use super::world::{START_WALL, Step, Task, World};
 use crate::hsm::{answer_of, end_of, mdt_call};
 use crate::listing::reconcile_steps;
+use crate::model_file::ModelFile;
 use crate::stale_pipe::StalePipe;
 
 /// The id of the users' Lustre client. The client of each daemon uses the daemon's node number as its id.
@@ -90,6 +91,11 @@ impl World {
         let result = fs.call(time(self.now), client, &Cred::root(), call, effects);
         self.deliver_lists();
         result.unwrap_or_else(|| unreachable!("the simulator makes no blocking calls"))
+    }
+
+    /// Returns a file for the movers' checks.
+    pub(crate) fn movers_file(&mut self, fid: Fid) -> ModelFile<'_> {
+        ModelFile::new(&mut self.lustre.fs, &mut self.lustre.effects, time(self.now), MOVERS, fid)
     }
 
     pub fn tick_mdt(&mut self) {

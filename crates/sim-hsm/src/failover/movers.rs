@@ -20,7 +20,7 @@ use super::lustre::MOVERS;
 use super::redis::Queue;
 use super::scenario::{FSNAME, MILLI, Scenario};
 use super::world::{Step, Task, TermId, World};
-use crate::hsm::{end_of, start_of};
+use crate::hsm::{end_of, native_report, start_of};
 
 pub struct Mover {
     pub shim: Shim,
@@ -34,6 +34,9 @@ pub struct Mover {
     pub cut_until: Vec<u64>,
     attempts: BTreeMap<RequestKey, Attempt>,
     last_attempt: u64,
+    /// The ARCHIVEs and REMOVEs of a copytool with our library, each with the time of its write to the archive.
+    /// Neither a revocation nor an expired lease prevents that write.
+    writes: Vec<(Dispatch, u64)>,
     /// The term that sent the latest data.
     sender: Option<TermId>,
     decoder: Decoder,
@@ -73,6 +76,7 @@ impl Mover {
             cut_until: vec![0; scenario.daemons],
             attempts: BTreeMap::new(),
             last_attempt: 0,
+            writes: Vec::new(),
             sender: None,
             decoder: Decoder::new(Limits::default()),
         }
@@ -105,6 +109,7 @@ impl World {
         state.incarnation += 1;
         state.shim = new_shim(mover);
         state.attempts.clear();
+        state.writes.clear();
     }
 
     fn close_connection(&mut self, mover: usize) {
@@ -134,6 +139,11 @@ impl World {
             self.report.claims += earlier.count() as u64;
             self.checker.mover_accepted(mover, term)?;
             self.check_running(mover)?;
+            if self.scenario.has_native_movers
+                && let Some(report) = self.movers[mover].shim.report(&native_report())
+            {
+                self.shim_effect(mover, report)?;
+            }
         } else {
             self.report.rejected_epochs += u64::from(self.checker.is_outdated_for(mover, term));
         }
@@ -214,14 +224,46 @@ impl World {
         if item.action == Action::Remove {
             self.checker.check_not_completed(&dispatch, &mut self.report)?;
         }
+        if item.action != Action::Restore {
+            self.check_only_writer(&dispatch)?;
+        }
+
+        let has_our_library = self.movers[mover].only_host.is_none();
+        if item.action == Action::Remove && has_our_library {
+            let status = self.movers_file(item.fid).prevent_release();
+            if status != 0 {
+                // The MDT may have completed the request already.
+                let _ = self.call(MOVERS, Call::CopyEnd(end_of(&item, item.fid, status, 0)));
+                let completion =
+                    MoverCompletion { key, dfid: item.dfid, status, unheard: false, cancel: false };
+                return self.shim(mover, Event::Ended(completion));
+            }
+        }
+
+        let duration = self.rng.below(self.scenario.longest_copy);
         let state = &mut self.movers[mover];
+        if item.action != Action::Restore && has_our_library && !self.scenario.has_native_movers {
+            state.writes.retain(|(_, at)| *at > self.now);
+            state.writes.push((dispatch, self.now + duration));
+        }
         state.last_attempt += 1;
         let attempt = state.last_attempt;
         state.attempts.insert(key, Attempt { number: attempt, item, dispatch });
-        let duration = self.rng.below(self.scenario.longest_copy);
         self.after(duration, Task::Copied { mover, key, attempt });
         self.check_running(mover)?;
         self.shim(mover, Event::Begun { key })
+    }
+
+    /// Checks that no copytool can still overwrite or remove the copy of a file whose ARCHIVE or REMOVE begins.
+    fn check_only_writer(&self, dispatch: &Dispatch) -> Step {
+        let writes = self.movers.iter().flat_map(|mover| &mover.writes);
+        for (other, _) in writes.filter(|(_, at)| *at > self.now) {
+            Check::OneWriterPerFile.reached();
+            if other.key.fid == dispatch.key.fid {
+                self.checker.writes_twice(other, dispatch)?;
+            }
+        }
+        Ok(())
     }
 
     /// Checks whether another mover runs one of this mover's requests.
@@ -258,7 +300,9 @@ impl World {
         if item.action == Action::Remove {
             self.checker.check_not_completed(&dispatch, &mut self.report)?;
         }
-        let status = self.complete_at_mdt(&item);
+        let is_confirmed =
+            is_c || item.action == Action::Restore || self.movers_file(item.fid).confirm_request() == 0;
+        let status = if is_confirmed { self.complete_at_mdt(&item) } else { ENOENT };
         self.note(format_args!("mover{mover}: completes {key} with status {status}"));
         self.checker.completed(dispatch);
         self.shim(

@@ -24,6 +24,8 @@ pub struct Scenario {
     pub daemons: usize,
     /// For each mover with the C library, the only host that it knows.
     pub movers: Vec<Option<usize>>,
+    /// Whether the movers without the C library are `coordinatool-mover`, and not copytools with our library.
+    pub has_native_movers: bool,
     pub files: usize,
     /// Whether Lustre is mounted with `flock`.
     pub has_epoch_locks: bool,
@@ -69,6 +71,7 @@ impl Scenario {
             lustre,
             daemons: daemons as usize,
             movers: (0..rng.between(2, 3)).map(|_| mover(&mut rng)).collect(),
+            has_native_movers: !has_c_movers && Rng::stream(seed, "native movers").one_in(2),
             files: rng.between(2, 5) as usize,
             has_epoch_locks: !rng.one_in(8),
             lease,

@@ -51,7 +51,7 @@ coordinatool_sim_common::checks! {
 
     /// No REMOVE is dispatched for a file that has been released for a while.
     NoRemoveOfReleasedFile: Common,
-    /// A mover does not remove the only copy of a file.
+    /// No ARCHIVE or REMOVE destroys the only copy of a released file.
     OnlyCopyIsKept: Common,
     /// A mover with our library removes no copy after it has acknowledged the cancel.
     NoRemoveAfterCancel: Common,

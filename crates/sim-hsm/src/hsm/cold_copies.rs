@@ -1,5 +1,5 @@
-//! Simulates copies in cold storage, and checks the daily limit of their recalls. The movers follow
-//! `crates/mover/src/worker`, except for those with the C library, whose archive recalls by itself.
+//! Simulates copies in cold storage, and checks the daily limit of their recalls. All movers of such a run are
+//! `coordinatool-mover`, and follow `crates/mover/src/worker`.
 //!
 //! This module has its own random number stream.
 
@@ -15,7 +15,7 @@ use lustre_sim::mdt::Call;
 use super::scenario::{SECOND, Scenario};
 use super::tasks::Continuation;
 use super::world::World;
-use super::{Check, Exemption};
+use super::{Check, Exemption, native_report};
 
 const DAY: i64 = 86_400 * SECOND as i64;
 const MAX_COPY_BYTES: u64 = 3;
@@ -95,7 +95,7 @@ impl World {
         let content = *self.backend.get(&item.fid)?;
         let ready_at = cold.ready_at.get(&content);
         let is_recalled = ready_at.is_some_and(|&at| at <= self.now);
-        if item.action != Action::Restore || self.movers[mover].plan.c_library || is_recalled {
+        if item.action != Action::Restore || !self.movers[mover].plan.is_native || is_recalled {
             return None;
         }
 
@@ -151,7 +151,7 @@ impl World {
             return Ok(());
         }
 
-        let report = MoverReport { cold_restores: shim.take_deferrals(), ..MoverReport::default() };
+        let report = MoverReport { cold_restores: shim.take_deferrals(), ..native_report() };
         match shim.report(&report) {
             Some(effect) => self.shim_effect(mover, effect),
             None => Err(GeneralCheck::NoUnexpectedError

@@ -2,8 +2,8 @@
 
 use coordinatool_base::error::Context;
 use coordinatool_hsm_protocol::action::{Action, ActionItem};
-use coordinatool_hsm_protocol::errno::NO_COPY;
 use coordinatool_hsm_protocol::shim::{Effect, Event, MoverCompletion};
+use coordinatool_mover_link::completion;
 use coordinatool_sim_common::network::End;
 use coordinatool_sim_common::violation::Result;
 use libc::{EALREADY, EBUSY, ECANCELED, EIO, ENOENT, ENOSPC, ENOSYS};
@@ -12,7 +12,7 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::abi::{HP_FLAG_COMPLETED, HS_ARCHIVED, HS_DIRTY};
 use lustreapi_sys::hal::ActionList;
 
-use super::mover::{Attempt, Mover};
+use super::mover::{Attempt, Mover, Stage};
 use super::quirks::as_c;
 use super::scenario::OnCancel;
 use super::tasks::{Continuation, Task};
@@ -113,6 +113,9 @@ impl World {
             // Sometimes the whole node crashes, so that the daemon detects the broken connection only later.
             let half_open = self.rng.one_in(4);
             let delay = if half_open { self.rng.below(30_000_000_000) } else { self.rng.below(1_000_000) };
+            if !half_open && !self.net.is_cut(link) {
+                self.closed_by_mover.insert(link);
+            }
             self.net.cut(self.now, link, 0, delay);
         }
         if !children {
@@ -133,6 +136,7 @@ impl World {
         for effect in effects {
             self.shim_effect(mover, effect)?;
         }
+        self.send_first_report(mover)?;
         self.send_deferrals(mover)?;
 
         // The copytool is blocked in recv: it accepts each available list and requests more work.
@@ -182,6 +186,9 @@ impl World {
             }
             Effect::Close { conn } => {
                 if let Some(link) = state.links.remove(&conn) {
+                    if !self.net.is_cut(link) {
+                        self.closed_by_mover.insert(link);
+                    }
                     self.net.close(self.now, link, End::Peer);
                 }
             }
@@ -262,6 +269,9 @@ impl World {
                 data_version: 0,
                 error: 0,
                 readable: false,
+                stage: Stage::Checked,
+                received_at: self.now,
+                has_file_lease: false,
             };
             let action = attempt.item.action;
             state.attempts.insert(number, attempt);
@@ -286,8 +296,15 @@ impl World {
         let now = self.clock().mono;
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number).cloned() else { return Ok(()) };
+        match attempt.stage {
+            Stage::Checked => {}
+            Stage::Writing { .. } => return self.write_step(mover, number, &attempt),
+            Stage::Ending { since } => return self.end_write(mover, number, since),
+        }
+
         let incarnation = state.incarnation;
         let client = state.client;
+        let c_library = state.plan.c_library;
         let may_continue = state.may_continue(now, &attempt);
         if !may_continue {
             self.report.lease_lapsed += u64::from(!attempt.dead && !state.lease_holds(now));
@@ -299,6 +316,16 @@ impl World {
         }
         let item = &attempt.item;
         if !attempt.begun {
+            if item.action == Action::Remove && !c_library {
+                if !self.is_up(item.fid) {
+                    self.step_later(mover, number);
+                    return Ok(());
+                }
+                if self.guard_remove(mover, number, item.fid) != 0 {
+                    return self.end(mover, number);
+                }
+            }
+
             // A paused mover may read a request from an earlier daemon process that the current process has
             // no record of. Skip the checks in that case.
             if !Exemption::WorkOfLostAssignment.count_if(attempt.boot < self.known_since()) {
@@ -327,7 +354,6 @@ impl World {
         }
         if attempt.steps > 1 {
             let progress = state.plan.progress;
-            let c_library = state.plan.c_library;
             self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.steps -= 1);
             if progress && item.action != Action::Remove {
                 // Our library reports restore progress under the file's own FID, so that the MDT does not
@@ -345,15 +371,41 @@ impl World {
             }
             return Ok(());
         }
-        let c_library = state.plan.c_library;
         if item.action == Action::Archive && !attempt.readable && self.blocks_archive(item.fid) {
             let read = Call::Access { fid: item.fid };
             self.call(client, read, Continuation::Readable { mover, incarnation, attempt: number });
             return Ok(());
         }
 
+        if self.defer_if_cold(mover, number, item)? {
+            return Ok(());
+        }
+
+        // The copytool reads the file now, and writes the copy in its next step. Nothing stops a mover with the C
+        // library at all, so the two steps would make no difference there.
+        if item.action == Action::Archive && !c_library {
+            let stage = Stage::Writing { content: self.contents.get(&item.fid).copied() };
+            self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.stage = stage);
+            self.plan_step(mover, number);
+            return Ok(());
+        }
+
+        self.move_data(mover, number, &attempt)?;
+        self.end(mover, number)
+    }
+
+    /// Reads or changes the archive, unless a fault prevents that, and stores the result in the attempt.
+    pub(super) fn move_data(&mut self, mover: usize, number: u64, attempt: &Attempt) -> Result {
+        let item = &attempt.item;
+        let c_library = self.movers[mover].plan.c_library;
+        if item.action != Action::Restore {
+            self.record_if_assignment_is_lost(attempt);
+        }
+
         if item.action == Action::Remove {
-            if !c_library {
+            if c_library {
+                self.record_unstoppable_write(item.fid, Exemption::FileLostToCLibrary);
+            } else {
                 Check::NoRemoveAfterCancel.reached();
             }
             if attempt.cancel_acked
@@ -367,39 +419,38 @@ impl World {
             }
         }
 
-        if self.defer_if_cold(mover, number, item)? {
-            return Ok(());
-        }
-
         let error = match self.write_errno(mover, item) {
             0 if self.copy_fails(mover) => EIO,
             0 => match self.read_errno(mover, item) {
-                0 => self.copy(&attempt)?,
+                0 => self.copy(attempt)?,
                 errno => errno,
             },
             errno => errno,
         };
         self.movers[mover].attempts.entry(number).and_modify(|attempt| attempt.error = error);
-        self.end(mover, number)
+        Ok(())
     }
 
     /// Executes the last step of a copy, which moves the data. Returns an errno, or 0.
     pub(super) fn copy(&mut self, attempt: &Attempt) -> Result<i32> {
         let fid = attempt.item.fid;
         Ok(match attempt.item.action {
-            Action::Archive => match self.contents.get(&fid).copied() {
-                Some(content) => {
-                    self.backend.insert(fid, content);
-                    self.removed.remove(&fid);
-                    self.record_copy_written(attempt.item.key());
-                    0
+            Action::Archive => {
+                let content = match attempt.stage {
+                    Stage::Writing { content } => content,
+                    Stage::Checked | Stage::Ending { .. } => self.contents.get(&fid).copied(),
+                };
+                if content.is_none() {
+                    return Ok(EIO);
                 }
-                None => EIO,
-            },
+                self.replace_copy(&attempt.item, content)?;
+                self.record_copy_written(attempt.item.key());
+                0
+            }
 
             // The data goes to the volatile file. It reaches the released file when the MDT accepts the
             // completion.
-            Action::Restore => match (self.backend.get(&fid).copied(), attempt.volatile) {
+            Action::Restore => match (self.restorable_copy(fid), attempt.volatile) {
                 (Some(content), Some(volatile)) => {
                     self.contents.insert(volatile, content);
                     0
@@ -409,7 +460,7 @@ impl World {
 
             Action::Remove => {
                 self.check_remove(&attempt.item)?;
-                if self.backend.remove(&fid).is_none() {
+                if self.replace_copy(&attempt.item, None)?.is_none() {
                     return Ok(ENOENT);
                 }
                 0
@@ -471,7 +522,7 @@ impl World {
     }
 
     /// Sends the completion of an action to the MDT.
-    fn end(&mut self, mover: usize, number: u64) -> Result {
+    pub(super) fn end(&mut self, mover: usize, number: u64) -> Result {
         let state = &self.movers[mover];
         let Some(attempt) = state.attempts.get(&number) else { return Ok(()) };
         if self.withholds_error(mover, &attempt.item, attempt.error) {
@@ -495,22 +546,17 @@ impl World {
         let client = state.client;
         let c_library = state.plan.c_library;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
-        if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Continuation::Ignore);
-        }
+        self.close_files(client, &attempt);
         if attempt.dead {
             // The daemon revoked the request while the completion was in transit, so the result is not
             // reported to it.
             return Ok(());
         }
 
-        // A mover may complete an ARCHIVE or REMOVE with an error. If the MDT rejects that completion, our
-        // library reports ENOENT to the daemon.
-        let refused =
-            errno != 0 && !c_library && attempt.item.action != Action::Restore && attempt.error != ECANCELED;
+        let action = attempt.item.action.hsma();
         let status = match attempt.error {
+            error if !c_library => completion::status_of(action, error, -errno),
             0 => errno,
-            _ if refused => ENOENT,
             error => error,
         };
         self.note(format_args!("mover{mover}: completed {} with status {status}", attempt.item.key()));
@@ -533,9 +579,7 @@ impl World {
 
         // C movers cannot report that the MDT rejected the completion.
         let refused = attempt.error == 0 && status != 0;
-        let is_forgotten_restore =
-            attempt.item.action == Action::Restore && NO_COPY.contains(&status) && errno == ENOENT;
-        let unheard = (refused || is_forgotten_restore) && !c_library;
+        let unheard = !c_library && completion::is_unheard(action, attempt.error, -errno);
         if refused && c_library {
             self.unreported_refusals.insert(key);
         }
@@ -544,15 +588,13 @@ impl World {
 
     /// Abandons an attempt that may no longer continue. Its descriptors are closed, and nothing is reported
     /// to the MDT.
-    fn abandon(&mut self, mover: usize, number: u64) -> Result {
+    pub(super) fn abandon(&mut self, mover: usize, number: u64) -> Result {
         let state = &mut self.movers[mover];
         let client = state.client;
         let Some(attempt) = state.attempts.remove(&number) else { return Ok(()) };
         self.report.fenced += 1;
         self.note(format_args!("mover{mover}: abandons {}", attempt.item.key()));
-        if let Some(volatile) = attempt.volatile {
-            self.call(client, Call::Close { fid: volatile }, Continuation::Ignore);
-        }
+        self.close_files(client, &attempt);
         if attempt.dead {
             return Ok(());
         }

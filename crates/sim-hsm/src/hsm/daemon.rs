@@ -234,7 +234,13 @@ impl Daemon {
         self.feed(now, Event::Connected { conn: conn_id(link), peer })
     }
 
-    /// Handles a closed or broken connection.
+    /// Handles the end of a connection that its peer has not closed.
+    pub fn lost(&mut self, now: Now, link: LinkId) -> Result {
+        self.core.peer_may_be_running(conn_id(link));
+        self.gone(now, link)
+    }
+
+    /// Handles a connection that its peer has closed.
     pub fn gone(&mut self, now: Now, link: LinkId) -> Result {
         let Some(conn) = self.conns.remove(&link) else { return Ok(()) };
         for cursor in conn.outbox.statuses() {

@@ -8,6 +8,7 @@ use lustre_sim::mdt::{LedgerEntry, mdt_index_of};
 use lustreapi_sys::Fid;
 use lustreapi_sys::abi::HS_DIRTY;
 
+use super::mover::Attempt;
 use super::scenario::SECOND;
 use super::tasks::Continuation;
 use super::world::World;
@@ -88,23 +89,96 @@ impl World {
         if released { self.released_at.get(&fid).copied() } else { None }
     }
 
-    /// Checks that a mover does not remove the only copy of a file.
-    ///
-    /// A release between the daemon's state query and the removal is tolerated. Only Lustre could prevent it,
-    /// and Lustre does not check pending requests on release.
-    pub(super) fn check_remove(&mut self, item: &ActionItem) -> Result {
-        Check::OnlyCopyIsKept.reached();
-        if let Some(since) = self.released_since(item.fid) {
-            let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
-            if since + MAX_FILE_STATE_AGE_NS < dispatched {
-                return Err(
-                    Check::OnlyCopyIsKept.violated(format!("REMOVE {} destroys the only copy", item.key()))
-                );
-            }
-            self.lost_to_a_release(item.fid);
+    /// Checks that a mover does not run a REMOVE that was dispatched long after the release of its file.
+    pub(super) fn check_remove(&self, item: &ActionItem) -> Result {
+        let dispatched = self.dispatched_at.get(&item.key()).copied().unwrap_or(0);
+        if self.released_since(item.fid).is_some_and(|since| since + MAX_FILE_STATE_AGE_NS < dispatched) {
+            return Err(
+                Check::OnlyCopyIsKept.violated(format!("REMOVE {} destroys the only copy", item.key()))
+            );
         }
-        self.removed.insert(item.fid);
         Ok(())
+    }
+
+    /// Writes or removes a file's copy, and checks that a released file keeps its data. Returns the old copy.
+    pub(super) fn replace_copy(&mut self, item: &ActionItem, content: Option<u64>) -> Result<Option<u64>> {
+        let fid = item.fid;
+        let old = match content {
+            Some(content) => self.backend.insert(fid, content),
+            None => self.backend.remove(&fid),
+        };
+        if let Some(old) = old
+            && self.scenario.movers.iter().all(|mover| mover.is_native)
+        {
+            self.trash.insert((fid, old));
+        }
+
+        Check::OnlyCopyIsKept.reached();
+        if self.has_lost_data(fid) && !self.excuse_loss(fid) {
+            return Err(Check::OnlyCopyIsKept.violated(format!(
+                "{} {} destroys the only copy",
+                item.action,
+                item.key()
+            )));
+        }
+        Ok(old)
+    }
+
+    /// Checks and records that the MDT drops a file's data.
+    pub(super) fn check_release(&mut self, fid: Fid) -> Result {
+        let content = self.contents.remove(&fid);
+        self.released_at.insert(fid, self.now);
+        self.released.extend(content.map(|content| (fid, content)));
+
+        Check::ReleasedContentIsArchived.reached();
+        if content.is_some() && !self.has_lost_data(fid) {
+            self.unstoppable_writes.remove(&fid);
+        } else if !self.excuse_loss(fid) {
+            let copy = self.backend.get(&fid);
+            return Err(Check::ReleasedContentIsArchived.violated(format!(
+                "{fid} is released with contents {content:?} while the archive holds {copy:?}"
+            )));
+        }
+        Ok(())
+    }
+
+    /// Returns the copy that a restore reads. `coordinatool-mover` finds the right one in its trash, which the
+    /// archive simulator checks.
+    pub(super) fn restorable_copy(&self, fid: Fid) -> Option<u64> {
+        let in_trash = self.released.get(&fid).filter(|&&content| self.trash.contains(&(fid, content)));
+        in_trash.or(self.backend.get(&fid)).copied()
+    }
+
+    fn has_lost_data(&self, fid: Fid) -> bool {
+        self.released.get(&fid).is_some_and(|&content| self.restorable_copy(fid) != Some(content))
+    }
+
+    /// Records that a process which no daemon can stop changes a file's copy.
+    pub(super) fn record_unstoppable_write(&mut self, fid: Fid, kind: Exemption) {
+        self.unstoppable_writes.insert(fid, kind);
+    }
+
+    /// Records the write or the completion of an attempt if the daemon has lost its record of that attempt.
+    pub(super) fn record_if_assignment_is_lost(&mut self, attempt: &Attempt) {
+        let has_trash = self.scenario.movers.iter().all(|mover| mover.is_native);
+        if attempt.boot < self.known_since() && !has_trash {
+            self.record_unstoppable_write(attempt.item.fid, Exemption::FileLostWithAssignment);
+        }
+    }
+
+    /// Accepts the loss of a released file if a process that no daemon can stop has changed its copy. Returns
+    /// whether it did.
+    fn excuse_loss(&mut self, fid: Fid) -> bool {
+        let Some(exemption) = self.unstoppable_writes.get(&fid).copied() else { return false };
+        self.note(format_args!("{fid} is lost: {exemption:?}"));
+        exemption.count();
+        self.report.lost_files += 1;
+
+        // From now on, the file counts as empty, and its restore finds no copy.
+        self.released.remove(&fid);
+        self.backend.remove(&fid);
+        self.retire(fid);
+        true
     }
 
     /// Checks a completion that the daemon sends itself. It may report success only for a REMOVE that a mover
@@ -235,14 +309,6 @@ impl World {
 
         Err(Check::RestoredContentIsRight
             .violated(format!("{fid} was restored with contents {restored:?} instead of {expected:?}")))
-    }
-
-    /// Records the loss of a file that a user released while its archive copy was being removed.
-    pub(super) fn lost_to_a_release(&mut self, fid: Fid) {
-        self.note(format_args!("{fid} is lost: it was released while its copy was removed"));
-        Exemption::FileLostToRelease.count();
-        self.report.lost_to_releases += 1;
-        self.retire(fid);
     }
 
     fn retire(&mut self, fid: Fid) {

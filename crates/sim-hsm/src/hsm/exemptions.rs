@@ -84,8 +84,12 @@ coordinatool_sim_common::exemptions! {
 
     /// A REMOVE is dispatched for a file that was released less than ten seconds ago.
     RemoveSoonAfterRelease: Excused,
-    /// A file is lost, because it was released while its copy was removed.
-    FileLostToRelease: Excused,
+    /// A file is lost, because it was released while a mover with the C library removed its copy.
+    FileLostToCLibrary: Excused,
+    /// A file is lost, because the child of a dead copytool has changed its copy.
+    FileLostToOrphanedChild: Excused,
+    /// A file is lost, because a copytool has changed its copy after the store had lost the assignment.
+    FileLostWithAssignment: Excused,
     /// A mover with the C library removes a copy after it has acknowledged the cancel.
     CLibraryRemovesAfterCancel: Excused,
     /// The completion of a mover with the C library makes a released file dirty, so that it cannot be

@@ -8,10 +8,10 @@ use lustreapi_sys::Fid;
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
+use super::Exemption;
 use super::scenario::SECOND;
 use super::tasks::{Continuation, Task};
 use super::world::{DAEMON, World};
-use super::{Check, Exemption};
 use crate::stale_pipe::StalePipe;
 
 impl World {
@@ -98,22 +98,7 @@ impl World {
             }
             mdt::Effect::Shutdown { .. } => {}
             mdt::Effect::SwapLayouts { fid, volatile } => self.check_restore(fid, volatile)?,
-            mdt::Effect::DropData { fid } => {
-                let content = self.contents.remove(&fid);
-                let copy = self.backend.get(&fid).copied();
-                Check::ReleasedContentIsArchived.reached();
-                if copy.is_none() && self.removed.contains(&fid) {
-                    self.lost_to_a_release(fid);
-                } else if content.is_none() || content != copy {
-                    return Err(Check::ReleasedContentIsArchived.violated(format!(
-                        "{fid} is released with contents {content:?} while the archive holds {copy:?}"
-                    )));
-                }
-                self.released_at.insert(fid, self.now);
-                if let Some(content) = content {
-                    self.released.insert(fid, content);
-                }
-            }
+            mdt::Effect::DropData { fid } => self.check_release(fid)?,
             mdt::Effect::Destroyed { fid } => {
                 self.contents.remove(&fid);
                 self.released.remove(&fid);

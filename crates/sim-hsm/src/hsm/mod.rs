@@ -32,6 +32,7 @@ mod tasks;
 mod timeouts;
 mod users;
 mod world;
+mod writes;
 
 pub(crate) use checks::Check;
 use coordinatool_sim_common::coverage::Coverage;
@@ -42,6 +43,7 @@ pub(crate) use copytool::{end_of, start_of};
 pub(crate) use exemptions::Exemption;
 pub use report::Report;
 pub(crate) use service::{answer_of, mdt_call};
+pub(crate) use writes::native_report;
 
 pub const HSM: Simulator<Report> = Simulator {
     name: "hsm",

@@ -31,6 +31,19 @@ pub struct Mover {
     pub connection_boot: u64,
     /// The process is paused until this time. Its connections stay open.
     pub paused_until: u64,
+    /// The last connection on which the mover has sent its first report.
+    pub reported_conn: Option<u64>,
+}
+
+/// Whether the library can still stop an attempt.
+#[derive(Debug, Clone, Copy)]
+pub enum Stage {
+    /// The library checks the lease before each step.
+    Checked,
+    /// The attempt will change the archive without a further check. An ARCHIVE has read `content`.
+    Writing { content: Option<u64> },
+    /// The write has ended at this time, and its result is not reported yet.
+    Ending { since: u64 },
 }
 
 /// One thread of the copytool.
@@ -61,6 +74,11 @@ pub struct Attempt {
     pub error: i32,
     /// For an archive: the file's data is in Lustre, so reading it does not block on a restore.
     pub readable: bool,
+    pub stage: Stage,
+    /// When the copytool received the request.
+    pub received_at: u64,
+    /// For a remove: the library has the file open, with a Lustre file lease.
+    pub has_file_lease: bool,
 }
 
 impl Mover {
@@ -76,6 +94,7 @@ impl Mover {
             last_attempt: 0,
             connection_boot: 0,
             paused_until: 0,
+            reported_conn: None,
         }
     }
 
@@ -104,6 +123,7 @@ impl Mover {
     pub fn crash(&mut self) {
         self.incarnation += 1;
         self.paused_until = 0;
+        self.reported_conn = None;
         self.shim = None;
         self.links.clear();
         self.attempts.clear();

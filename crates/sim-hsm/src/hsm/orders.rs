@@ -93,7 +93,8 @@ impl World {
 
         // Choose a mover and some requests. The command below uses one or the other.
         let movers = self.movers.len() as u64;
-        let mover = format!("mover{}", self.order_rng.below(movers));
+        let number = self.order_rng.below(movers) as usize;
+        let mover = format!("mover{number}");
         let select = match self.order_rng.below(5) {
             0 => Select { mover: Some(mover.clone()), ..Select::default() },
             1 => Select { action: Some(Action::Archive), running: Some(true), ..Select::default() },
@@ -114,7 +115,10 @@ impl World {
         let order = match self.order_rng.below(10) {
             0..=2 => OperatorCommand::Drain { mover, on: true },
             3..=4 => OperatorCommand::Drain { mover, on: false },
-            5 => OperatorCommand::Release { mover },
+            5 => {
+                self.kill_if_stalled(number)?;
+                OperatorCommand::Release { mover }
+            }
             6 => OperatorCommand::Retry { select: failed },
             7 => OperatorCommand::Forget { select: failed },
             8 => OperatorCommand::Cancel { select, preview: true, examples: 3 },
@@ -125,6 +129,17 @@ impl World {
             }
         };
         self.order(order)
+    }
+
+    /// Kills a disconnected copytool that has stalled requests. Its alert demands that before `ctool mover
+    /// unquarantine`.
+    fn kill_if_stalled(&mut self, mover: usize) -> Result {
+        let stalled = self.daemon.as_ref().map(|daemon| daemon.core.stalled_movers()).unwrap_or_default();
+        if !stalled.iter().any(|stalled| stalled.id == self.movers[mover].plan.id && !stalled.is_connected) {
+            return Ok(());
+        }
+        self.report.confirmed_stops += 1;
+        self.crash_mover(mover)
     }
 
     /// Records the requests that an operator's cancel may select.
@@ -146,7 +161,7 @@ impl World {
         }
     }
 
-    fn order(&mut self, order: OperatorCommand) -> Result {
+    pub(super) fn order(&mut self, order: OperatorCommand) -> Result {
         let clock = self.clock();
         let Some(daemon) = &mut self.daemon else { return Ok(()) };
         self.report.orders += 1;

@@ -96,6 +96,9 @@ impl World {
         let blocked = item.action == Action::Archive && self.blocks_archive(item.fid);
         if now < until && !restores_nowhere && !blocked {
             Exemption::WorkOfOrphanedChild.count();
+            if item.action != Action::Restore {
+                self.record_unstoppable_write(item.fid, Exemption::FileLostToOrphanedChild);
+            }
             if attempt.error == 0 {
                 attempt.error = self.copy(&attempt)?;
             }
@@ -112,8 +115,9 @@ impl World {
             self.call(client, Call::CopyEnd(end), Continuation::OrphanEnded { key: item.key(), failed });
         }
 
-        if let Some(fid) = volatile {
-            // Close the volatile file late enough that the completion reaches the MDT first.
+        let open_file = if attempt.has_file_lease { Some(item.fid) } else { volatile };
+        if let Some(fid) = open_file {
+            // Close the file late enough that the completion reaches the MDT first.
             self.after(
                 super::scenario::SECOND,
                 Task::Call { client, call: Call::Close { fid }, then: Continuation::Ignore },

@@ -106,11 +106,27 @@ impl World {
         }
     }
 
-    /// Pauses a random mover. Its connections stay open, and its kernel still acknowledges TCP data.
+    /// Pauses a random mover. In most cases its connections stay open, and its kernel still acknowledges TCP data.
     pub(super) fn pause_mover(&mut self) {
         let mover = self.quirk_rng.below(self.movers.len() as u64) as usize;
         let time = self.quirk_rng.between(1, 120) * SECOND;
         self.stop_mover(mover, time);
+        if !self.movers[mover].plan.c_library && self.eviction_rng.one_in(3) {
+            self.silence_host(mover);
+        }
+    }
+
+    /// Cuts off the host of a paused mover. Its connections time out, and Lustre evicts it, which ends its file
+    /// leases.
+    pub(super) fn silence_host(&mut self, mover: usize) {
+        let state = &self.movers[mover];
+        let client = state.client;
+        self.report.silent_hosts += u64::from(!state.attempts.is_empty());
+        for link in state.links.values().copied().collect::<Vec<_>>() {
+            self.after(0, Task::Cut { link });
+        }
+        self.note(format_args!("mover{mover}: its host goes silent"));
+        self.mdt_event(mdt::FsEvent::Evict { client, mdt: None });
     }
 
     /// Pauses a mover for `time` nanoseconds.

@@ -42,8 +42,19 @@ report! {
     statuses: "status queries", true;
     /// REMOVEs that the daemon rejected because the file had been released.
     refused_removes: "removes rejected for a released file", true;
-    /// Files that were released while their archive copy was being removed.
-    lost_to_releases: "files lost to a release during a remove", false;
+    /// REMOVEs that a mover did not begin, because the file had been released since the dispatch.
+    removes_refused_by_mover: "removes refused by a mover", true;
+    /// Changes to the archive after the mover's lease had expired, or its request was revoked.
+    late_writes: "late writes to the archive", true;
+    /// Successes that a mover did not report, because the MDT had no request for the file.
+    unconfirmed_successes: "successes that the MDT did not confirm", true;
+    distrusted_copies: "copies distrusted by the library", true;
+    /// Movers that lost their connection and their Lustre client while they were paused with running requests.
+    silent_hosts: "mover hosts that went silent with work", true;
+    /// Copytools with stalled requests that an operator killed, and whose stop the operator then confirmed.
+    confirmed_stops: "stops confirmed by operators", true;
+    /// Released files whose data is lost in one of the excused cases.
+    lost_files: "files lost", false;
     /// Released files that became unrestorable because an archive failed on a mover with the C library.
     locked_by_lustre: "files unrestorable after a C mover's error", false;
     /// ARCHIVEs that the daemon did not repeat.

@@ -60,6 +60,8 @@ pub struct MoverPlan {
     /// Whether the mover uses the C library, which has no lease and reports restore progress under the
     /// volatile file's FID.
     pub c_library: bool,
+    /// Whether the mover is `coordinatool-mover`, which moves replaced and removed copies to a trash.
+    pub is_native: bool,
     /// Whether the copytool reports progress.
     pub progress: bool,
     /// Whether the copytool silently drops the request for an unlinked file, as lhsmtool_posix does when it
@@ -148,6 +150,7 @@ impl Scenario {
         super::orphans::generate(seed, &mut scenario.movers);
         super::quirks::generate(seed, &mut scenario);
         super::archives::generate(seed, &mut scenario);
+        super::writes::generate(seed, &mut scenario);
         scenario
     }
 
@@ -197,6 +200,7 @@ impl MoverPlan {
                 .pick(&[OnCancel::Ignore, OnCancel::Acknowledge, OnCancel::Unsupported])
                 .unwrap_or(&OnCancel::Ignore),
             c_library,
+            is_native: false,
             progress: !rng.one_in(3),
             // With the C library, the copytool must not drop requests silently. The library would never
             // detect that, and the request would occupy a slot permanently.

@@ -5,8 +5,8 @@
 
 use std::time::Duration;
 
-use coordinatool_hsm_core::HsmConfig;
 use coordinatool_hsm_core::config::Limit;
+use coordinatool_hsm_core::{HsmConfig, OperatorCommand};
 use coordinatool_sim_common::lustre_version::LustreVersion;
 use lustre_sim::mdt::{Action, Call, FsEvent, LedgerEntry, NewFile, RecordStatus, UserRequest};
 use lustreapi_sys::Fid;
@@ -14,6 +14,7 @@ use lustreapi_sys::abi::HS_ARCHIVED;
 
 use super::Check;
 use super::checker::key_of;
+use super::mover::{Attempt, Stage};
 use super::orders::OrderPlan;
 use super::redis::Loss;
 use super::scenario::{MILLI, MoverPlan, OnCancel, SECOND, Scenario};
@@ -30,6 +31,7 @@ fn quiet_site() -> Scenario {
         limits: [None; 3],
         cancels: OnCancel::Ignore,
         c_library: false,
+        is_native: false,
         progress: true,
         silent_on_missing: false,
         hangs: false,
@@ -341,6 +343,92 @@ fn an_archive_whose_record_is_lost_in_a_crash_does_not_complete_the_restore_with
         assert!(!world.fs.file(released).unwrap().released(), "{is_running}");
         world.run().unwrap();
     }
+}
+
+/// Returns a site with two movers and short leases. The first mover needs up to two seconds for a step, and gets
+/// the requests while the second one is paused.
+fn site_with_short_leases(is_native: bool) -> Scenario {
+    let mut site = quiet_site();
+    site.config.lease = Duration::from_secs(5);
+    site.config.client_grace = Duration::from_secs(5);
+    site.movers[0].is_native = is_native;
+    site.movers.push(MoverPlan { id: "mover1".to_owned(), ..site.movers[0].clone() });
+    site.movers[0].step = 2 * SECOND;
+    site
+}
+
+impl World {
+    /// Submits a request, and waits until the first mover is about to change the archive for it.
+    fn run_on_first_mover_until_write(&mut self, action: Action, fid: Fid) {
+        self.stop_mover(1, 15 * SECOND);
+        self.wait(10 * SECOND);
+        self.request(UserRequest::new(action, [fid], b""));
+        let is_writing = |attempt: &Attempt| matches!(attempt.stage, Stage::Writing { .. });
+        self.wait_until(|world| world.movers[0].attempts.values().any(is_writing));
+    }
+
+    /// Tries for a minute to give a file new content, to archive it and to release it. Returns whether it is
+    /// released.
+    fn try_to_release_new_content(&mut self, fid: Fid) -> bool {
+        self.user_call(Call::Write { fid, version: None }, Continuation::Wrote { fid });
+        for _ in 0..3 {
+            self.request(UserRequest::new(Action::Archive, [fid], b""));
+            self.wait(20 * SECOND);
+        }
+        self.user_call(Call::Release { fid }, Continuation::Ignore);
+        self.fs.file(fid).unwrap().released()
+    }
+}
+
+#[test]
+fn a_mover_that_resumes_late_destroys_no_data() {
+    let faults: [fn(&mut World); 3] = [
+        |_| {},
+        |world| world.silence_host(0),
+        |world| {
+            world.silence_host(0);
+            world.end_daemon(false).unwrap();
+        },
+    ];
+    for is_native in [false, true] {
+        for action in [Action::Archive, Action::Remove] {
+            for fault in faults {
+                let mut world = World::started(site_with_short_leases(is_native));
+                let fid =
+                    if action == Action::Remove { world.create_archived_file() } else { world.create_file() };
+                world.run_on_first_mover_until_write(action, fid);
+                world.stop_mover(0, 200 * SECOND);
+                fault(&mut world);
+                world.wait(30 * SECOND);
+
+                // Only a mover with a trash loses its request.
+                let is_released = world.try_to_release_new_content(fid);
+                let report = world.run().unwrap();
+                assert_eq!(
+                    (is_released, report.late_writes, report.lost_files),
+                    (is_native, 1, 0),
+                    "{action:?}"
+                );
+            }
+        }
+    }
+}
+
+#[test]
+fn an_archive_that_continues_after_its_cancel_destroys_no_data() {
+    let mut site = site_with_short_leases(false);
+    site.movers[0].cancels = OnCancel::Acknowledge;
+    site.movers[0].step = 3000 * SECOND;
+    let mut world = World::started(site);
+    let fid = world.create_file();
+    world.run_on_first_mover_until_write(Action::Archive, fid);
+    world.order(OperatorCommand::Drain { mover: "mover0".to_owned(), on: true }).unwrap();
+    world.request(UserRequest::new(Action::Cancel, [fid], b""));
+    world.wait_until(|world| world.movers[0].attempts.values().any(|attempt| attempt.cancel_acked));
+
+    let is_released = world.try_to_release_new_content(fid);
+    assert!(world.movers[0].attempts.len() == 1, "the cancelled copy must still be running");
+    assert_eq!((world.run().unwrap().lost_files, is_released), (0, false));
 }
 
 #[test]

@@ -90,7 +90,7 @@ impl World {
             Output::Send(link, bytes) => self.net.send(self.now, link, End::Daemon, &bytes),
             Output::Close(link) => {
                 self.net.close(self.now, link, End::Daemon);
-                self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
+                self.with_daemon(|daemon, clock| daemon.lost(clock, link))?;
             }
             Output::Effect(Effect::Probe { conn }) => {
                 let delay = self.rng.below(3 * SECOND);

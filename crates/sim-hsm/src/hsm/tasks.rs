@@ -249,7 +249,7 @@ impl World {
                 if self.daemon.as_ref().is_some_and(|daemon| daemon.has_connection(link))
                     && self.net.is_cut(link)
                 {
-                    self.with_daemon(|daemon, clock| daemon.gone(clock, link))?;
+                    self.with_daemon(|daemon, clock| daemon.lost(clock, link))?;
                     self.note(format_args!("daemon: the peer of {link:?} is dead"));
                 }
             }
@@ -282,6 +282,7 @@ impl World {
             Task::StopMovers { mdt } => self.stop_movers_of(mdt),
             Task::Cut { link } => {
                 let notice = self.quirk_rng.below(SECOND / 10);
+                self.closed_by_mover.remove(&link);
                 self.report.late_pieces += self.net.cut(self.now, link, notice, notice);
             }
             Task::Found { boot, event } => return self.notify_daemon(boot, event),
@@ -300,7 +301,7 @@ impl World {
     }
 
     /// Returns whether a file's MDT is up.
-    fn is_up(&self, fid: Fid) -> bool {
+    pub(super) fn is_up(&self, fid: Fid) -> bool {
         let index = mdt::mdt_index_of(fid).unwrap_or(0) as usize;
         self.fs.mdts().get(index).is_none_or(|mdt| mdt.is_up())
     }

@@ -50,6 +50,8 @@ pub(super) struct World {
     pub net: Network,
     /// The process at the client end of each connection.
     pub link_owner: BTreeMap<LinkId, Owner>,
+    /// The connections whose end reaches the daemon as a close by the peer, and not as a timeout.
+    pub closed_by_mover: BTreeSet<LinkId>,
     pub fs: FileSystem,
     pub fs_effects: Vec<mdt::Effect>,
     pub calls: u64,
@@ -98,8 +100,9 @@ pub(super) struct World {
     pub released_at: BTreeMap<Fid, u64>,
     /// The time of the last dispatch of each request.
     pub dispatched_at: BTreeMap<RequestKey, u64>,
-    /// Files whose archive copy a mover has removed.
-    pub removed: BTreeSet<Fid>,
+    /// The files whose copy a process that no daemon can stop has changed since their last release, each with the
+    /// kind of that process.
+    pub unstoppable_writes: BTreeMap<Fid, Exemption>,
     /// Released files that Lustre marked dirty after a mover's completion.
     pub locked: BTreeSet<Fid>,
     /// The archive faults of this run.
@@ -113,6 +116,8 @@ pub(super) struct World {
     pub cold_storage: Option<ColdStorage>,
     /// The contents of each file's archive copy.
     pub backend: BTreeMap<Fid, u64>,
+    /// The copies that `coordinatool-mover` has replaced or removed.
+    pub trash: BTreeSet<(Fid, u64)>,
     /// Restores that the MDT has bound to a mover's volatile file. The daemon has lost its record of which
     /// mover has each of these restores.
     pub bound_unknown: BTreeSet<RequestKey>,
@@ -191,6 +196,7 @@ impl World {
             schedule: BTreeMap::new(),
             tasks: 0,
             link_owner: BTreeMap::new(),
+            closed_by_mover: BTreeSet::new(),
             fs,
             fs_effects: Vec::new(),
             calls: 0,
@@ -218,10 +224,11 @@ impl World {
             released: BTreeMap::new(),
             released_at: BTreeMap::new(),
             dispatched_at: BTreeMap::new(),
-            removed: BTreeSet::new(),
+            unstoppable_writes: BTreeMap::new(),
             locked: BTreeSet::new(),
             missed_copies: BTreeSet::new(),
             backend: BTreeMap::new(),
+            trash: BTreeSet::new(),
             bound_unknown: BTreeSet::new(),
             forgotten: BTreeSet::new(),
             excused_requests: BTreeMap::new(),
@@ -437,7 +444,8 @@ impl World {
             }
             (End::Daemon, Arrival::Broken) => {
                 self.note(format_args!("daemon: {link:?} is closed"));
-                self.with_daemon(|daemon, clock| daemon.gone(clock, link))
+                let end = if self.closed_by_mover.remove(&link) { Daemon::gone } else { Daemon::lost };
+                self.with_daemon(|daemon, clock| end(daemon, clock, link))
             }
 
             (End::Peer, arrival) => match self.link_owner.get(&link).copied() {
