@@ -170,13 +170,17 @@ impl Checker {
     }
 
     /// Handles an ARCHIVE or REMOVE that begins while a copytool can still write for another request, or another
-    /// attempt, of that file. Fails unless redis has lost the earlier assignment, or has two masters.
+    /// attempt, of that file. Fails unless redis has lost the earlier assignment or has two masters, or the
+    /// earlier request went to a mover with the C library, which has no lease to stop it.
     pub fn writes_twice(&self, one: &Dispatch, other: &Dispatch) -> Step {
         let (first, second) = if one.at <= other.at { (one, other) } else { (other, one) };
         let is_assignment_lost = self.terms[second.term.0].overwritten.contains(&first.key)
             || self.loss_between(first, second).is_some()
             || !self.rivals(first, second).is_empty();
+        let is_late_on_c_mover =
+            self.scenario.movers[first.mover].is_some() && self.outlasted_grace(first, second);
         if Exemption::WriterLostByRedis.count_if(is_assignment_lost)
+            || Exemption::TwiceOnCMover.count_if(is_late_on_c_mover)
             || Exemption::FurtherDuplicate.count_if(self.excused.contains(&one.key))
         {
             return Ok(());

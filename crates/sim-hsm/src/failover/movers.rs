@@ -152,6 +152,8 @@ impl World {
 
     /// Passes an event to a mover's state machine and executes the effects.
     pub fn shim(&mut self, mover: usize, event: Event<'_>) -> Step {
+        self.return_expired_removes(mover)?;
+
         let mut effects = Vec::new();
         self.movers[mover].shim.handle(Mono(self.now), event, &mut effects);
         for effect in effects {
@@ -163,6 +165,24 @@ impl World {
                 self.begin(mover, item)?;
             }
             self.shim(mover, Event::WorkWanted)?;
+        }
+        Ok(())
+    }
+
+    /// `coordinatool-mover` gives its REMOVEs back as soon as its lease has expired, so that it does not claim them
+    /// from the next daemon (`stop_requests_if_lease_expired`).
+    fn return_expired_removes(&mut self, mover: usize) -> Step {
+        let state = &mut self.movers[mover];
+        if !self.scenario.has_native_movers || state.has_lease(self.now) {
+            return Ok(());
+        }
+
+        let removes = state.attempts.values().filter(|attempt| attempt.item.action == Action::Remove);
+        let keys: Vec<RequestKey> = removes.map(|attempt| attempt.item.key()).collect();
+        state.attempts.retain(|key, _| !keys.contains(key));
+        for key in keys {
+            self.report.abandoned += 1;
+            self.shim(mover, Event::Abandoned { key })?;
         }
         Ok(())
     }
