@@ -212,8 +212,11 @@ pub fn current_among(xattrs: &[(&str, Vec<u8>)], fid: Fid) -> Option<Version> {
 }
 
 fn unparsable(fid: Fid, number: u64) -> Error {
-    let message =
-        format!("the xattr {} of {fid} is damaged, or needs a newer coordinatool", xattr_name(number));
+    let message = format!(
+        "the xattr {} of {fid} is damaged, or needs a newer coordinatool; if all movers are up to date, remove it \
+             with `setfattr -x`",
+        xattr_name(number)
+    );
     Error::Lustre { errno: libc::EPROTO, message }
 }
 

@@ -108,13 +108,13 @@ impl<V: Volume> Posix<V> {
                 continue;
             }
 
-            // Not every copy has these files.
+            // Not every copy has these files. Without room for their names, they stay behind: the data has moved, so a
+            // repeated remove would find no copy and fail.
             for part in [RECORD, LAYOUT] {
-                if_exists(rename_or_link(
-                    &self.volume,
-                    &with_suffix(path, part),
-                    &with_suffix(&entry, part),
-                ))?;
+                match rename_or_link(&self.volume, &with_suffix(path, part), &with_suffix(&entry, part)) {
+                    Err(error) if is_lack_of_space(&error) => {}
+                    result => drop(if_exists(result)?),
+                }
             }
             if_exists(self.sync_parents(&entry))?;
             return Ok(Some(entry));
