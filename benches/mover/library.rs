@@ -12,7 +12,6 @@ use coordinatool_archive::posix::{self, Posix};
 use coordinatool_archive::{
     Adopt, Attributes, Control, Destination, Fid, Generation, Metadata, NewCopy, Purpose, Version,
 };
-use coordinatool_archive_s3::S3;
 
 const SEQUENCE: u64 = 0x2_0000_0401;
 /// The size of a layout with one stripe.

@@ -18,7 +18,6 @@ use coordinatool_archive::model::ModelFileSystem;
 use coordinatool_archive::{
     Adopt, Archive, Control, Destination, Expected, Fid, FileSystemId, Limits, Metadata, Result, Version,
 };
-use coordinatool_archive_s3::S3;
 use harness::s3::{Product, Proxy, S3Server};
 use harness::{Random, TestDirectory};
 
