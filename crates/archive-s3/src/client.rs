@@ -23,7 +23,7 @@ use crate::settings::{OldVersions, Settings, SettingsError};
 use crate::tls::TlsError;
 use crate::versions::{self, Versions};
 use crate::{credentials, metadata, tls};
-use coordinatool_archive::bucket::{Key, Listed};
+use coordinatool_archive::bucket::Listed;
 
 /// The delay before the second retry. The first retry has no delay, because the first failure is usually
 /// caused by an idle connection that the server has closed.
@@ -120,14 +120,6 @@ impl Client {
         let tls = tls::client_config(settings.ca.as_deref())?;
         let credentials = credentials::provider(&settings, &tls)?;
         Ok(Self { settings, tls, credentials, idle_sessions: Mutex::default() })
-    }
-
-    /// Returns the key of the copy with this `s3://` URL.
-    pub(crate) fn key_at(&self, location: &str) -> Result<Key> {
-        location.strip_prefix(&self.settings.location("")).and_then(Key::parse).ok_or_else(|| Error::Other {
-            errno: libc::EINVAL,
-            message: format!("{location} is not in {}", self.settings.name()),
-        })
     }
 
     /// Runs `work`, and repeats it with exponential back-off after a transient failure, until the time limit

@@ -107,7 +107,7 @@ impl ColdStorage for Client {
     }
 
     fn recall(&self, location: &str) -> Result<()> {
-        let key = self.key_at(location)?;
+        let key = Key::at(location, &self.settings.location(""))?;
         let name = key.to_string();
         let object = self.head(&name)?;
         recall_object(self, &name, &object)?;

@@ -210,6 +210,13 @@ pub struct CopyInfo {
 }
 
 impl CopyInfo {
+    /// Returns the record, if a mover that stores references has written it and no other tool has rewritten the copy.
+    pub(crate) fn own_record(&self) -> Option<Version> {
+        let version = self.version?;
+        let is_own = version.generation.is_from_mover_with_references() && !self.mtime_was_reset;
+        if is_own { Some(version) } else { None }
+    }
+
     /// Returns whether our mover has written the copy, although it has no record. Where records are separate files,
     /// every interrupted move of a copy can leave it without one.
     pub(crate) fn has_lost_record(&self) -> bool {

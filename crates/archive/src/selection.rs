@@ -307,10 +307,7 @@ impl Rules<'_> {
     /// outdated, or if nothing can show which of the two is current.
     fn compare(&self, copy: &CopyInfo, other: &CopyInfo) -> Result<Usable> {
         // Our movers wrote both copies, so the restore only needs to verify the reference's checksum.
-        let is_ours = |copy: &CopyInfo| {
-            let is_recorded = copy.version.is_some_and(|own| own.generation.is_from_mover_with_references());
-            copy.has_mover_mtime_mark || (is_recorded && !copy.mtime_was_reset)
-        };
+        let is_ours = |copy: &CopyInfo| copy.has_mover_mtime_mark || copy.own_record().is_some();
         if self.reference.is_some() && is_ours(copy) && is_ours(other) {
             return Ok(Usable::Yes);
         }

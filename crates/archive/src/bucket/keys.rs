@@ -2,7 +2,9 @@
 
 use std::fmt;
 
-use crate::{Checksum, Fid, Generation};
+use rustix::io::Errno;
+
+use crate::{Checksum, Error, Fid, Generation, Result};
 
 /// Distinguishes an archive from a mistyped prefix or a recreated bucket.
 pub const MARKER: &str = "coordinatool-archive";
@@ -55,6 +57,13 @@ impl Key {
     /// Returns the key of the empty object that marks this copy as that of an earlier file with the same FID.
     pub fn displaced_mark(self) -> String {
         self.side_object(DISPLACED)
+    }
+
+    /// Returns the key of the copy at `location`. `prefix` is the URL with which all locations of the bucket start.
+    pub fn at(location: &str, prefix: &str) -> Result<Self> {
+        location.strip_prefix(prefix).and_then(Self::parse).ok_or_else(|| {
+            Error::other(Errno::INVAL, format!("{location} is not in {}", prefix.trim_end_matches('/')))
+        })
     }
 
     pub fn parse(text: &str) -> Option<Self> {

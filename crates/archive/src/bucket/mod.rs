@@ -13,7 +13,6 @@ use std::path::PathBuf;
 use std::time::Duration;
 
 use parking_lot::Mutex;
-use rustix::io::Errno;
 
 pub use self::keys::Key;
 use self::keys::{COPIES, HANDED_OVER, MARKER, OWNER};
@@ -119,8 +118,7 @@ impl<O: Objects> Bucket<O> {
     }
 
     fn key_of(&self, copy: &CopyInfo) -> Result<Key> {
-        let key = copy.location.strip_prefix(&self.objects.location("")).and_then(Key::parse);
-        key.ok_or_else(|| Error::other(Errno::INVAL, format!("{} is not in {}", copy.location, self.name)))
+        Key::at(&copy.location, &self.objects.location(""))
     }
 
     /// Deletes a copy with its side objects, and then its entry in the trash.

@@ -50,9 +50,7 @@ struct OwnCopy<'a> {
 
 impl<'a> OwnCopy<'a> {
     fn new(copy: &'a CopyInfo, place: Place) -> Option<Self> {
-        let version = copy.version?;
-        let is_own = version.generation.is_from_mover_with_references() && !copy.mtime_was_reset;
-        if is_own { Some(Self { copy, place, version }) } else { None }
+        Some(Self { copy, place, version: copy.own_record()? })
     }
 
     /// An imported file and a file that was never written have the data version 0.
