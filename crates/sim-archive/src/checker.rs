@@ -316,14 +316,10 @@ impl World {
     /// too.
     pub fn note_rebind(&mut self, source: &Source, new: Fid) {
         let Checker { destroyed, tampered, without_records, archived_by_other_tools, .. } = &mut self.checker;
-        for files in [tampered, &mut *without_records, archived_by_other_tools] {
+        for files in [tampered, without_records, archived_by_other_tools] {
             if files.contains(&source.fid) {
                 files.insert(new);
             }
-        }
-
-        if !source.has_record {
-            without_records.insert(new);
         }
 
         for index in (0..self.storages.len()).filter(|index| !source.destinations.contains(index)) {

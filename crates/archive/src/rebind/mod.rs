@@ -300,10 +300,19 @@ impl Archive {
         Ok(false)
     }
 
-    /// Reads a copy if it has no record.
+    /// Reads a copy if it has no record. It reads twice, because the checksum can become the new file's reference. A
+    /// wrong one would make every restore fail.
     fn read_checksum_if_unrecorded(&self, found: &mut FoundCopy, control: &Control) -> Result<()> {
         if found.version.is_none() {
-            let checksum = self.destinations()[found.destination_index].read(&found.copy, None, control)?;
+            let read = || self.destinations()[found.destination_index].read(&found.copy, None, control);
+            let checksum = read()?;
+            if read()? != checksum {
+                return Err(Error::Unavailable(format!(
+                    "two reads of the copy {} have returned different data; check the storage, and try again",
+                    found.copy.location
+                )));
+            }
+
             let (size, mtime) = (found.copy.attributes.size, found.copy.attributes.mtime);
             found.version = Some(Version { generation: Generation(0), size, checksum, mtime });
         }
