@@ -217,8 +217,7 @@ impl CopyInfo {
         if is_own { Some(version) } else { None }
     }
 
-    /// Returns whether our mover has written the copy, although it has no record. Where records are separate files,
-    /// every interrupted move of a copy can leave it without one.
+    /// Returns whether our mover has written the copy, although it has no record. A backup tool can drop it.
     pub(crate) fn has_lost_record(&self) -> bool {
         self.version.is_none() && self.has_mover_mtime_mark
     }

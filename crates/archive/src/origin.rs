@@ -46,7 +46,11 @@ impl Origin {
 
         Self::parse(&value).map(Some).ok_or_else(|| Error::Lustre {
             errno: libc::EPROTO,
-            message: format!("the xattr {} of {fid} is damaged, or needs a newer coordinatool", Self::XATTR),
+            message: format!(
+                "the xattr {} of {fid} is damaged, or needs a newer coordinatool; if it is damaged, delete it with \
+                 `setfattr -x`, and repeat `ctool recover`",
+                Self::XATTR
+            ),
         })
     }
 

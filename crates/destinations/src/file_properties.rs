@@ -105,8 +105,13 @@ pub fn xattrs(file: &File) -> Result<Vec<(OsString, Vec<u8>)>> {
 
 pub fn stamp(file: &File, fid: Fid) -> Result<Option<Stamp>> {
     match attributes::extended(file, Stamp::XATTR).or_cannot("read the file's stamp")? {
-        Some(value) => Stamp::decode(fid, &value)
-            .map_err(|error| Error::Lustre { errno: libc::EPROTO, message: error.to_string() }),
+        Some(value) => Stamp::decode(fid, &value).map_err(|error| Error::Lustre {
+            errno: libc::EPROTO,
+            message: format!(
+                "{error}; if the xattr {} of {fid} is damaged, delete it with `setfattr -x`",
+                Stamp::XATTR
+            ),
+        }),
         None => Ok(None),
     }
 }

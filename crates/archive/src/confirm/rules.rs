@@ -111,9 +111,13 @@ fn is_from_other_tool(copy: &CopyInfo, expected: &Expected) -> bool {
 /// Returns whether Lustre's attributes of a file point to `copy` rather than to the file's reference. That is too
 /// weak for a restore, but the copy must not be deleted.
 pub(crate) fn is_contested(copy: &CopyInfo, expected: &Expected) -> bool {
-    let (Some(own), Some(reference), Some(inode)) = (copy.version, expected.reference, expected.inode) else {
-        return false;
+    let (Some(reference), Some(inode)) = (expected.reference, expected.inode) else { return false };
+    let Some(own) = copy.version else {
+        // Without a generation, only the mtime shows that a copy may be later than a reference that was set back.
+        let Attributes { size, mtime, .. } = copy.attributes;
+        return copy.has_lost_record() && expected.size == Some(size) && mtime > reference.mtime;
     };
+
     let fits_file =
         |version: Version| (expected.size, expected.mtime) == (Some(version.size), Some(version.mtime));
     let has_archived_version = copy.data_version.is_some() && copy.data_version == inode.archived_version;

@@ -13,7 +13,7 @@ use std::path::{Path, PathBuf};
 
 use rustix::io::Errno;
 
-use super::inspect::{DamagedRecord, inspect};
+use super::inspect::DamagedRecord;
 use super::record::{self, Identity, Record};
 use super::trash::Bin;
 use super::tree::{self, DATA, LAYOUT, OWNER_READ, RECORD, if_exists, with_suffix};
@@ -206,10 +206,9 @@ impl<'a, V: Volume> Attempt<'a, V> {
         self.posix.create_parents(path)?;
         let is_replacement = self.set_aside(path, version, metadata, OldName::KeepUntilReplaced)?;
 
-        // Move the data first, and then the checksum record. In the opposite order, a crash during a repair
-        // could leave the old, damaged data without its own record. A restore would treat that data as
-        // another tool's copy, and would not verify it.
-        for part in [LAYOUT, DATA, RECORD].into_iter().filter(|part| self.staged_parts.contains(part)) {
+        // The data moves last, because the next attempt would delete a record that is still staged. Until then, the
+        // earlier copy's record is in the trash.
+        for part in [LAYOUT, RECORD, DATA].into_iter().filter(|part| self.staged_parts.contains(part)) {
             let staged = self.staged(NEW, part);
             let visible = with_suffix(path, part);
             // Linux runs one rename between directories at a time, which is slow over a network. A link is
@@ -236,7 +235,7 @@ impl<'a, V: Volume> Attempt<'a, V> {
         metadata: &Metadata,
         old_name: OldName,
     ) -> io::Result<bool> {
-        let earlier_version = match inspect(&self.posix.volume, self.fid, path, DamagedRecord::Ignore) {
+        let earlier_version = match self.posix.inspect_copy(self.fid, path, DamagedRecord::Ignore) {
             Ok(None) => return Ok(false),
             Ok(Some(copy)) => copy.version,
             // An unreadable copy is set aside too. If the whole archive has a fault, moving the copy fails

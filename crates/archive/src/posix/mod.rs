@@ -7,11 +7,14 @@ mod attempt;
 mod catalog_files;
 mod disk;
 mod inspect;
+mod marker;
 pub mod record;
 mod shadow;
+mod stray_records;
 mod sync;
 mod trash;
 mod tree;
+mod upgrade;
 mod volume;
 
 use std::collections::{BTreeMap, HashMap};
@@ -20,7 +23,7 @@ use std::fs::File;
 use std::io;
 use std::path::{Path, PathBuf};
 use std::sync::Arc;
-use std::sync::atomic::{AtomicBool, Ordering};
+use std::sync::atomic::AtomicBool;
 use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
@@ -30,7 +33,7 @@ pub use self::disk::Disk;
 use self::inspect::{DamagedRecord, inspect, read_part};
 use self::trash::Bin;
 pub use self::tree::{Format, InvalidFormat};
-use self::tree::{LAYOUT, PARTS, RECORD, if_exists, with_suffix};
+use self::tree::{LAYOUT, RECORD, if_exists, with_suffix};
 pub use self::volume::{NewFile, Stat, Volume};
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS};
 use crate::{
@@ -43,23 +46,15 @@ use crate::{
 pub const MARKER: &str = ".coordinatool";
 /// The file in [`MARKER`] that is used to test writes. The content of the file is irrelevant.
 const WRITE_TEST_FILE: &str = "write-test";
-/// The file in [`MARKER`] that holds the name of the Lustre file system.
-const NAME_FILE: &str = "file-system";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
 /// An empty file in [`MARKER`]. See [`Destination::is_handed_over`].
 const HANDED_OVER_FILE: &str = "handed-over";
-/// An empty directory in the marker. If it exists, movers without a configured format write v2, and otherwise
-/// v1.
-const V2_FLAG: &str = "format-v2";
 /// The number of staging directories. It is part of the format, because all movers must stage a FID in the
 /// same directory.
 const STAGING_DIRECTORIES: u32 = 16;
 /// `XATTR_SIZE_MAX` of Linux.
 const MAX_LAYOUT_BYTES: usize = 65_536;
-/// Only the first line of the files with the name and the id counts.
-const MAX_OWNER_BYTES: usize = 1024;
-const UPGRADE_BATCH_SIZE: usize = 10_000;
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub struct Options {
@@ -110,13 +105,6 @@ struct Shared {
     failures_by_operation: Mutex<HashMap<&'static str, u64>>,
 }
 
-/// Whether the directory `.coordinatool` of an archive records the name of our file system.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum RecordedName {
-    Ours,
-    Missing,
-}
-
 impl Posix {
     pub fn new(root: &Path, options: Options) -> Self {
         Self::on_volume(Disk::new(options), root, options)
@@ -159,73 +147,6 @@ impl<V: Volume> Posix<V> {
         self.options.format.or(*self.shared.recorded_format.lock()).unwrap_or_default()
     }
 
-    fn record_format(&self, format: Format) -> io::Result<()> {
-        let flag = self.root.join(MARKER).join(V2_FLAG);
-        match format {
-            Format::V1 => self.volume.rmdir(&flag)?,
-            Format::V2 => tree::create_directory(&self.volume, &flag)?,
-        }
-        self.sync_parents(&flag)
-    }
-
-    /// Reads what every later call needs to know about a root with a marker.
-    fn load_properties(&self) -> io::Result<()> {
-        self.volume.examine(&self.root)?;
-
-        let is_v2 = if_exists(self.volume.stat(&self.root.join(MARKER).join(V2_FLAG)))?.is_some();
-        *self.shared.recorded_format.lock() = Some(if is_v2 { Format::V2 } else { Format::V1 });
-        Ok(())
-    }
-
-    /// An empty root looks like the mount point of an archive that is not mounted. A root without the marker
-    /// therefore counts as available only if it has copies, or with `Adopt::EvenIfEmpty`.
-    ///
-    /// Unless `adopt` is `Never`, this then creates the marker and records the file system's name in it.
-    fn probe_without_marker(&self, adopt: Adopt) -> Result<()> {
-        // The listing treats a missing root as empty, so check the root first.
-        self.volume.open_directory(&self.root).map_err(|cause| self.unavailable(cause))?;
-        let first_copy =
-            tree::list(&self.volume, &self.root, None, 1).map_err(|cause| self.unavailable(cause))?;
-        let is_empty = first_copy.is_empty();
-        if is_empty && adopt != Adopt::EvenIfEmpty {
-            let cause = format!(
-                "it has neither copies nor the marker {MARKER}; mount the archive. If the archive is new, \
-                 run `coordinatool-mover --adopt` with the mover's usual options"
-            );
-            return Err(self.unavailable(cause));
-        }
-        if adopt == Adopt::Never {
-            return Ok(());
-        }
-
-        let Err(error) = self.create_marker(is_empty) else { return self.check_or_record_name() };
-
-        // The marker could not be created. Only warn if the archive is available without it, because a full
-        // or read-only archive can still serve restores.
-        if self.probe(Adopt::Never).is_ok() {
-            self.warn_on_error("create the marker", "the archive", Err(error));
-            return Ok(());
-        }
-        Err(Error::destination(format_args!("create {}", self.root.join(MARKER).display()), error))
-    }
-
-    fn unavailable(&self, cause: impl std::fmt::Display) -> Error {
-        Error::Unavailable(format!("the archive {} is unavailable: {cause}", self.name))
-    }
-
-    fn create_marker(&self, is_empty: bool) -> io::Result<()> {
-        let marker = self.root.join(MARKER);
-        tree::create_directory(&self.volume, &marker)?;
-        self.sync_parents(&marker)?;
-
-        // Prefer the format v2 for an empty archive. v1 needs six new directories for each copy, and v2 needs
-        // at most one.
-        if is_empty && self.options.format != Some(Format::V1) {
-            self.record_format(Format::V2)?;
-        }
-        self.load_properties()
-    }
-
     /// Makes `source`, a file on the archive's file system, the copy of `fid` through a hard link.
     pub fn import(&self, source: &Path, fid: Fid) -> Result<()> {
         // Reject a copy whose length differs from its checksum record. The imported file gets the length of
@@ -259,105 +180,6 @@ impl<V: Volume> Posix<V> {
         self.sync_parents(path)
     }
 
-    /// Moves all copies to the configured format, and returns the number moved. No mover may be running.
-    pub fn upgrade(&self) -> Result<u64> {
-        let mut moved = 0;
-        let mut fids = self.list(None, UPGRADE_BATCH_SIZE)?;
-        while let Some(&last) = fids.last() {
-            // List the next batch before moving this one, because moving `last` changes its position in the
-            // listing.
-            let next = self.list(Some(last), UPGRADE_BATCH_SIZE)?;
-            for fid in std::mem::replace(&mut fids, next) {
-                if self.move_to_configured_format(fid)? {
-                    moved += 1;
-                }
-            }
-        }
-
-        // Ignore "not found". The format is recorded in the marker directory, and the archive of another tool
-        // has no such directory.
-        if_exists(self.record_format(self.format()))
-            .map_err(|error| Error::destination(format_args!("record the format of {}", self.name), error))?;
-        Ok(moved)
-    }
-
-    /// Returns whether the copy was in the other format.
-    fn move_to_configured_format(&self, fid: Fid) -> Result<bool> {
-        let [new, old] = self.paths(fid);
-        // Move the copy even if its checksum record is damaged. The file's reference can still be used to
-        // verify the data.
-        let copy = self.current_copy(fid, DamagedRecord::Ignore)?;
-        if copy.is_none_or(|copy| self.path_of(&copy) != old) {
-            return Ok(false);
-        }
-        self.move_copy(&old, &new).map_err(self.failure("move the copy of", fid))?;
-
-        // Remove the parent directories that are now empty. Stop at the first directory that cannot be
-        // removed.
-        for directory in tree::parents(&self.root, &old) {
-            if directory == self.root || self.volume.rmdir(directory).is_err() {
-                break;
-            }
-        }
-        Ok(true)
-    }
-
-    /// Fails if the archive records the name of another Lustre file system.
-    fn check_name(&self) -> Result<()> {
-        let Some(fsname) = &self.fsname else { return Ok(()) };
-        if self.shared.name_is_verified.load(Ordering::Relaxed) {
-            return Ok(());
-        }
-        self.verify_name(fsname).map(drop)
-    }
-
-    /// Like [`Self::check_name`], but reads the name again, and records ours if the root has none.
-    fn check_or_record_name(&self) -> Result<()> {
-        let Some(fsname) = &self.fsname else { return Ok(()) };
-        if self.verify_name(fsname)? == RecordedName::Ours {
-            return Ok(());
-        }
-
-        let file = self.volume.append(&self.name_path());
-        let written = file.and_then(|mut file| file.write(format!("{fsname}\n").as_bytes()));
-        // Only warn if the write fails, because a full or read-only archive can still serve restores.
-        self.warn_on_error("record the name", fsname, written);
-
-        // Check again, because another mover may have appended another name at the same time. Only the first
-        // line of the file counts.
-        self.check_name()
-    }
-
-    fn verify_name(&self, fsname: &str) -> Result<RecordedName> {
-        let path = self.name_path();
-        let owner = self.first_word_in(&path)?;
-        let owner = owner.as_deref();
-        self.shared.name_is_verified.store(owner == Some(fsname), Ordering::Relaxed);
-
-        match owner {
-            None => Ok(RecordedName::Missing),
-            Some(owner) if owner == fsname => Ok(RecordedName::Ours),
-            Some(owner) => Err(Error::Unavailable(format!(
-                "the archive {} belongs to the file system {owner}; give {fsname} its own directory, or \
-                 delete {} if {fsname} replaces {owner}",
-                self.name,
-                path.display()
-            ))),
-        }
-    }
-
-    /// Returns `None` if the file is missing or empty.
-    fn first_word_in(&self, path: &Path) -> Result<Option<String>> {
-        let bytes = if_exists(self.volume.read(path, MAX_OWNER_BYTES))
-            .map_err(|error| Error::destination(format_args!("read {}", path.display()), error))?
-            .unwrap_or_default();
-        Ok(String::from_utf8_lossy(&bytes).split_whitespace().next().map(str::to_owned))
-    }
-
-    fn name_path(&self) -> PathBuf {
-        self.root.join(MARKER).join(NAME_FILE)
-    }
-
     /// Returns the copy's path in each of the two formats. The path in the format of new copies comes first.
     fn paths(&self, fid: Fid) -> [PathBuf; 2] {
         let format = self.format();
@@ -366,7 +188,7 @@ impl<V: Volume> Posix<V> {
 
     fn current_copy(&self, fid: Fid, damaged_record: DamagedRecord) -> Result<Option<CopyInfo>> {
         self.check_name()?;
-        let inspect_both = || self.paths(fid).map(|path| inspect(&self.volume, fid, &path, damaged_record));
+        let inspect_both = || self.paths(fid).map(|path| self.inspect_copy(fid, &path, damaged_record));
         let mut found = inspect_both();
         if matches!(found, [Ok(None), Ok(None)]) && self.forget_missing_names(fid) {
             found = inspect_both();
@@ -472,20 +294,6 @@ impl<V: Volume> Posix<V> {
 
     fn sync_parents(&self, path: &Path) -> io::Result<()> {
         self.volume.sync_parents(&self.root, path)
-    }
-
-    /// The data moves last, so that repeating an interrupted move completes it.
-    fn move_copy(&self, old: &Path, new: &Path) -> io::Result<()> {
-        self.create_parents(new)?;
-        // Sync the new directories before moving the copy. Otherwise a power loss could leave the copy in an
-        // unreachable directory.
-        self.sync_parents(new)?;
-        for part in PARTS {
-            if_exists(self.volume.rename(&with_suffix(old, part), &with_suffix(new, part)))?;
-        }
-        self.volume.stat(new)?;
-        self.sync_parents(new)?;
-        self.sync_parents(old)
     }
 
     fn failure(&self, operation: &str, fid: Fid) -> impl Fn(io::Error) -> Error {

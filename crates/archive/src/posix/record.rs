@@ -61,6 +61,12 @@ impl Record {
         }
     }
 
+    /// Returns whether the record was written for this very file. [`Identity::describes`] is too lenient to choose
+    /// among the records of several copies, which can have the same mtime.
+    pub(super) fn names_inode_of(&self, data: &Stat) -> bool {
+        self.identity == Some(Identity::of(data))
+    }
+
     fn from_fields(fields: &[&str]) -> Option<Self> {
         let [size, checksum, generation, mtime, rest @ ..] = fields else { return None };
         let version = Version {

@@ -6,7 +6,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 use std::time::{Duration, SystemTime};
 
-use super::inspect::{DamagedRecord, inspect, without_record};
+use super::inspect::{DamagedRecord, without_record};
 use super::tree::{self, DATA, LAYOUT, PARTS, RECORD, if_exists, with_suffix};
 use super::{MARKER, Posix, Volume};
 use crate::selection::may_hold;
@@ -28,6 +28,13 @@ pub(super) enum Bin {
     Trash,
     /// Holds the copies of earlier files with the same FID. Only an administrator deletes these copies.
     Displaced,
+}
+
+/// The data, the record or the layout of an entry in a [`Bin`].
+pub(super) struct BinFile {
+    pub path: PathBuf,
+    /// `SECONDS_RANDOM`, and the suffix of the part.
+    pub name: String,
 }
 
 impl<V: Volume> Posix<V> {
@@ -91,6 +98,14 @@ impl<V: Volume> Posix<V> {
         path: &Path,
         rename_or_link: fn(&V, &Path, &Path) -> io::Result<()>,
     ) -> io::Result<Option<PathBuf>> {
+        // Not every copy has a record file and a layout. Without room for their names, they stay behind, because the
+        // copy must be removable from a full archive.
+        let add_if_possible =
+            |part| match rename_or_link(&self.volume, &with_suffix(path, part), &with_suffix(&entry, part)) {
+                Err(error) if is_lack_of_space(&error) => Ok(()),
+                result => if_exists(result).map(drop),
+            };
+
         // Another mover may delete the entry's parent directory while that directory is empty. Adding the
         // entry then fails with `NotFound`, and is tried again.
         for _ in 0..MAX_DIRECTORY_ATTEMPTS {
@@ -99,23 +114,17 @@ impl<V: Volume> Posix<V> {
             }
 
             // Sync the directory before adding the copy. Otherwise a power loss could leave the copy in an
-            // unreachable directory.
+            // unreachable directory. The record goes first, because the next copy at `path` would overwrite it.
             let added = tree::create_parents(&self.volume, &self.root.join(MARKER), &entry)
                 .and_then(|_| self.sync_parents(&entry))
+                .and_then(|()| add_if_possible(RECORD))
                 .and_then(|()| rename_or_link(&self.volume, path, &entry));
             let was_directory_deleted = if_exists(added)?.is_none();
             if was_directory_deleted {
                 continue;
             }
 
-            // Not every copy has these files. Without room for their names, they stay behind: the data has moved, so a
-            // repeated remove would find no copy and fail.
-            for part in [RECORD, LAYOUT] {
-                match rename_or_link(&self.volume, &with_suffix(path, part), &with_suffix(&entry, part)) {
-                    Err(error) if is_lack_of_space(&error) => {}
-                    result => drop(if_exists(result)?),
-                }
-            }
+            add_if_possible(LAYOUT)?;
             if_exists(self.sync_parents(&entry))?;
             return Ok(Some(entry));
         }
@@ -155,22 +164,30 @@ impl<V: Volume> Posix<V> {
         Ok(if is_in_trash { None } else { Some(displaced) })
     }
 
-    pub(super) fn entries(&self, bin: Bin, fid: Fid) -> Result<Vec<Trashed>> {
-        let mut copies = self.entries_in(&self.file_directory(bin, fid), "", fid)?;
+    pub(super) fn files_in(&self, bin: Bin, fid: Fid) -> io::Result<Vec<BinFile>> {
+        let mut places = vec![(self.file_directory(bin, fid), String::new())];
         if bin == Bin::Trash {
-            copies.extend(self.entries_in(&self.root.join(MARKER), &overflow_prefix(fid), fid)?);
+            places.push((self.root.join(MARKER), overflow_prefix(fid)));
         }
-        Ok(copies)
+
+        let mut files = Vec::new();
+        for (directory, prefix) in places {
+            for full_name in tree::names(&self.volume, &directory)? {
+                let Some(name) = full_name.strip_prefix(&prefix) else { continue };
+                files.push(BinFile { path: directory.join(&full_name), name: name.to_owned() });
+            }
+        }
+        Ok(files)
     }
 
-    /// Returns the entries in a directory whose names start with `prefix`.
-    fn entries_in(&self, directory: &Path, prefix: &str, fid: Fid) -> Result<Vec<Trashed>> {
+    pub(super) fn entries(&self, bin: Bin, fid: Fid) -> Result<Vec<Trashed>> {
         let mut copies = Vec::new();
-        for name in tree::names(&self.volume, directory).map_err(self.failure("list the trash of", fid))? {
-            let Some(since) = name.strip_prefix(prefix).and_then(time_of_entry) else { continue };
-            let path = directory.join(name);
+        for BinFile { path, name } in
+            self.files_in(bin, fid).map_err(self.failure("list the trash of", fid))?
+        {
+            let Some(since) = time_of_entry(&name) else { continue };
 
-            let copy = match inspect(&self.volume, fid, &path, DamagedRecord::Ignore) {
+            let copy = match self.inspect_copy(fid, &path, DamagedRecord::Ignore) {
                 // The entry is not a regular file. List it anyway, because otherwise it would stay in the
                 // trash forever.
                 Err(Error::Damaged(_)) => {
@@ -225,11 +242,12 @@ impl<V: Volume> Posix<V> {
     }
 
     pub(super) fn delete_entry(&self, copy: &CopyInfo) -> io::Result<()> {
-        // Delete the data file last, because a listing finds the entry by that file.
+        // Delete the layout first, because a listing finds the entry by its data file.
         let entry = self.path_of(copy);
-        for part in PARTS {
+        for part in [LAYOUT, DATA] {
             if_exists(self.volume.unlink(&with_suffix(&entry, part)))?;
         }
+        self.delete_unused_records(copy.fid)?;
 
         // This fails while the file has other entries.
         let _ = self.volume.rmdir(&self.file_directory(Bin::Trash, copy.fid));
@@ -282,7 +300,7 @@ fn lacks_hard_links(error: &io::Error) -> bool {
 
 /// Returns the time in the name `SECONDS_RANDOM` of an entry's data file. Returns `None` for other names,
 /// such as those of the entry's layout and checksum record.
-fn time_of_entry(name: &str) -> Option<SystemTime> {
+pub(super) fn time_of_entry(name: &str) -> Option<SystemTime> {
     let (seconds, random) = name.split_once('_')?;
     u64::from_str_radix(random, 16).ok()?;
     SystemTime::UNIX_EPOCH.checked_add(Duration::from_secs(seconds.parse().ok()?))

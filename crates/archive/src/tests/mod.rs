@@ -45,6 +45,7 @@ mod rebinds;
 mod references;
 mod reset_xattrs;
 mod room;
+mod stray_records;
 mod trash;
 mod two_copies;
 

@@ -1,0 +1,68 @@
+//! Interrupted moves in a directory without xattrs, which separate a copy from its record.
+
+use super::*;
+
+fn site() -> Site {
+    Site::with(1, Format::V2, false)
+}
+
+fn record_of(data: &Path) -> PathBuf {
+    PathBuf::from(format!("{}.sum", data.display()))
+}
+
+fn entry(site: &Site) -> Trashed {
+    site.roots[0].trashed(FID).unwrap().remove(0)
+}
+
+fn trash_directory(site: &Site) -> PathBuf {
+    site.root(0).join(format!("{MARKER}/trash/02/{}", FID.file_name()))
+}
+
+#[test]
+fn a_copy_keeps_its_version_if_only_its_record_has_reached_the_trash() {
+    let site = site();
+    let version = site.store(b"data");
+    site.archive.remove(FID).unwrap();
+    let removed = entry(&site).copy.location;
+    for part in ["", ".lov"] {
+        fs::rename(format!("{removed}{part}"), format!("{}{part}", site.copy(0).display())).unwrap();
+    }
+    assert_eq!(site.roots[0].stat(FID).unwrap().unwrap().version, Some(version));
+
+    // The next copy takes its place, and the record stays under another name than the data.
+    site.store(b"next");
+    let trashed = entry(&site);
+    assert!(!record_of(Path::new(&trashed.copy.location)).exists());
+    assert_eq!(trashed.copy.version, Some(version));
+
+    site.roots[0].delete(&trashed).unwrap();
+    assert!(!trash_directory(&site).exists());
+}
+
+#[test]
+fn a_record_is_not_deleted_with_the_data_beside_it_while_its_own_data_exists() {
+    let site = site();
+    site.store(b"first");
+    let second = site.store(b"other");
+    let first = entry(&site);
+    fs::rename(record_of(&site.copy(0)), record_of(Path::new(&first.copy.location))).unwrap();
+
+    site.roots[0].delete(&first).unwrap();
+    assert_eq!(site.roots[0].stat(FID).unwrap().unwrap().version, Some(second));
+}
+
+#[test]
+fn a_copy_without_a_record_stays_in_the_trash_if_it_may_be_later_than_the_reference() {
+    for (mtime_of_reference, kept) in [(MTIME - 1, &["other"][..]), (MTIME + 1, &[])] {
+        let site = site();
+        site.store(b"other");
+        let reference = Version { mtime: mtime_of_reference, ..site.store(b"right") };
+        fs::remove_file(record_of(Path::new(&entry(&site).copy.location))).unwrap();
+
+        let inode = InodeState { ctime: i64::MAX, archived_version: None, is_released: true };
+        let file = Expected { reference: Some(reference), mtime: Some(0), inode: Some(inode), ..sized(5) };
+        site.files.put(FID, CopyState::Current, file);
+        site.empty_trash();
+        assert_eq!(site.trash(), kept);
+    }
+}
