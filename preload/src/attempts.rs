@@ -8,7 +8,7 @@ use std::sync::atomic::{AtomicI32, AtomicPtr, AtomicU32, AtomicU64, AtomicUsize,
 
 use coordinatool_base::time::Mono;
 use coordinatool_hsm_protocol::action::RequestKey;
-use lustreapi_sys::Fid;
+use lustreapi_sys::{Fid, abi};
 
 use crate::handle::Handle;
 
@@ -65,6 +65,12 @@ fn store(field: &[AtomicU64; 2], fid: Fid) {
 fn load(field: &[AtomicU64; 2]) -> Fid {
     let low = field[1].load(Ordering::Relaxed);
     Fid::new(field[0].load(Ordering::Relaxed), (low >> 32) as u32, low as u32)
+}
+
+impl Attempt {
+    pub(crate) fn writes_to_archive(&self) -> bool {
+        [abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&self.action)
+    }
 }
 
 impl Node {
@@ -187,9 +193,7 @@ pub(crate) fn inherited() -> impl Iterator<Item = Attempt> {
 /// Returns the running attempt for a request, ignoring attempts that only acknowledge a cancel.
 pub(crate) fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt> {
     all().map(|(_, attempt)| attempt).find(|attempt| {
-        attempt.key == *key
-            && attempt.action != lustreapi_sys::abi::HSMA_CANCEL
-            && ptr::eq(attempt.handle, handle)
+        attempt.key == *key && attempt.action != abi::HSMA_CANCEL && ptr::eq(attempt.handle, handle)
     })
 }
 
@@ -197,7 +201,7 @@ pub(crate) fn find_running(handle: &Handle, key: &RequestKey) -> Option<Attempt>
 /// copy is never freed.
 pub(crate) fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: bool) {
     for (node, attempt) in all() {
-        let acknowledges = attempt.action == lustreapi_sys::abi::HSMA_CANCEL;
+        let acknowledges = attempt.action == abi::HSMA_CANCEL;
         if attempt.key == *key && acknowledges == cancel && ptr::eq(attempt.handle, handle) {
             node.hcp.store(FREE, Ordering::Release);
         }
@@ -207,4 +211,9 @@ pub(crate) fn remove_ended_in_child(handle: &Handle, key: &RequestKey, cancel: b
 /// Returns whether this copytool has any running attempt in this process.
 pub(crate) fn any(handle: &Handle) -> bool {
     all().any(|(_, attempt)| ptr::eq(attempt.handle, handle))
+}
+
+/// Returns whether this copytool runs an ARCHIVE or a REMOVE in this process.
+pub(crate) fn any_write(handle: &Handle) -> bool {
+    all().any(|(_, attempt)| ptr::eq(attempt.handle, handle) && attempt.writes_to_archive())
 }

@@ -132,7 +132,7 @@ pub(crate) fn confirm_request(attempt: &Attempt) -> io::Result<()> {
 ///
 /// `hcp` must be the live action handle of `attempt`.
 pub(crate) unsafe fn after_unreported_success(attempt: &Attempt, hcp: *const Hcp) {
-    if ![abi::HSMA_ARCHIVE, abi::HSMA_REMOVE].contains(&attempt.action) {
+    if !attempt.writes_to_archive() {
         return;
     }
     let result = match open(attempt) {

@@ -478,6 +478,9 @@ impl Handle {
     }
 
     /// Unregisters the copytool. It neither allocates nor blocks, so it may be called from a signal handler.
+    ///
+    /// The daemon takes the end of the connection for the end of the copytool's writes to the archive. While a thread
+    /// or a child may still write, the connection therefore stays open. The kernel closes it when they have exited.
     pub(crate) fn unregister(&'static self) {
         if self.unregistered.swap(true, Ordering::SeqCst) {
             return;
@@ -485,8 +488,13 @@ impl Handle {
         // A child that inherited the signal handler must not shut down its parent's connection.
         if self.shared.owner() == clock::pid() {
             self.shared.close();
+            let may_still_write = attempts::any_write(self) || self.shared.has_child_written();
             if self.fds.socket.is_ours() {
-                net::shutdown(self.fds.socket.get());
+                if may_still_write {
+                    net::discard_input(self.fds.socket.get());
+                } else {
+                    net::shutdown(self.fds.socket.get());
+                }
             }
         }
         self.wake();
@@ -496,13 +504,16 @@ impl Handle {
         }
     }
 
-    /// Closes all descriptors. A child with running attempts keeps the record pipe, so that it can still
-    /// report to its parent.
+    /// Closes all descriptors, but keeps the socket until the last ARCHIVE or REMOVE has ended. A child with running
+    /// attempts keeps the record pipe, so that it can still report to its parent.
     fn close(&'static self) {
         let Descriptors { mnt, by_fid, epoll, timer, wake, records_reader, records_writer, socket } =
             &self.fds;
-        for descriptor in [socket, timer, epoll, wake, mnt, by_fid] {
+        for descriptor in [timer, epoll, wake, mnt, by_fid] {
             descriptor.close();
+        }
+        if !attempts::any_write(self) {
+            socket.close();
         }
         self.update_head();
         if self.shared.owner() == clock::pid() || !attempts::any(self) {

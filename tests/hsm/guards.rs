@@ -142,6 +142,36 @@ fn the_archive_of_a_frozen_copytool_moves_on_when_the_copytool_is_killed() {
     assert_eq!(stall_alert(&bed), None);
 }
 
+/// Stops a copytool with SIGTERM while its archive request hangs in a thread or a child.
+fn archive_outlives_the_registration(name: &str, argument: &str) {
+    let bed = Testbed::start(name);
+    let _daemon = Daemon::start(&bed, &short_lease());
+    let gate = Gate::closed_for_all(&bed, "1");
+    let settings = MoverSettings::new(&bed, "a", 1).argument("--no-progress").argument(argument);
+    let mut hung = settings.behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    files.archive(&Request::archive(1));
+    wait_step(&bed, &hung, "begun", "ARCHIVE", 1);
+
+    hung.signal(Signal::TERM);
+    let other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    bed.wait("the request stalls or moves on", || stall_alert(&bed).is_some() || files.archived() == 1);
+    assert_eq!(steps(&other, "begun", "ARCHIVE").len(), 0);
+
+    hung.kill_all();
+    files.wait_archived();
+}
+
+#[test]
+fn a_copytool_that_unregisters_keeps_its_archive_until_it_has_exited() {
+    archive_outlives_the_registration("guard-unregister", "--linger");
+}
+
+#[test]
+fn a_copytool_that_has_exited_keeps_its_archive_until_its_child_has_exited() {
+    archive_outlives_the_registration("guard-orphan", "--fork-per-action");
+}
+
 /// Freezes a copytool during the remove of an archived file, and ends its connection by restarting the daemon.
 fn freeze_during_remove<'bed>(
     bed: &'bed Testbed,
@@ -289,4 +319,20 @@ fn a_restore_that_outlasts_the_timeout_raises_an_alert_whether_it_runs_or_waits(
     daemon.lock(0);
     bed.wait("the alert has cleared", || bed.alerts("restore_overdue").is_empty());
     assert_eq!(read(&bed, &files, 1).unwrap(), "foo.1\n");
+}
+
+#[test]
+fn a_hung_restore_fails_as_with_lustre_alone_if_running_requests_get_no_keepalives() {
+    let bed = TestbedSettings::new("guard-no-keepalive").parameter("active_request_timeout=4").start();
+    let settings = Settings::new().line("request_timeout_sec 4").line("keepalive_running_max_sec 1");
+    let _daemon = Daemon::start(&bed, &settings);
+    let gate = Gate::open_for_all(&bed, "1");
+    let _mover = MoverSettings::new(&bed, "a", 1).argument("--no-progress").behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..1);
+    archived(&files);
+    files.release();
+
+    gate.close();
+    read(&bed, &files, 0).unwrap_err();
+    assert_ne!(files.states()[0] & HS_RELEASED, 0);
 }

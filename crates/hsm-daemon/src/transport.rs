@@ -2,6 +2,7 @@
 
 use std::cell::{Cell, RefCell};
 use std::io::{self, Read, Write};
+use std::net::IpAddr;
 use std::time::Duration;
 
 use rustls::ServerConnection;
@@ -22,6 +23,8 @@ pub struct Transport {
 #[derive(Debug)]
 struct Socket {
     stream: Stream,
+    /// What a reset of this connection shows.
+    end_by_reset: StreamEnd,
     /// The first sign that the connection has ended.
     end: Cell<Option<StreamEnd>>,
 }
@@ -34,8 +37,7 @@ enum Stream {
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum StreamEnd {
-    /// A read has reached the end of the input. A process that exits with unread data resets its connection
-    /// instead of closing it, so a reset counts too.
+    /// A read has reached the end of the input.
     ClosedByPeer,
     /// The connection has timed out, or has failed otherwise. The kernel reports the error only once, and later
     /// reads return EOF.
@@ -52,9 +54,23 @@ struct Tls {
     peer_closed: bool,
 }
 
+/// A process that exits with unread data resets its connections instead of closing them. But a firewall between two
+/// hosts can send a reset too, while the process lives on.
+fn end_by_reset(peer: IpAddr, own: IpAddr) -> StreamEnd {
+    let is_same_host = peer == own || peer.to_canonical().is_loopback();
+    if is_same_host { StreamEnd::ClosedByPeer } else { StreamEnd::Failed }
+}
+
 impl Socket {
     fn new(stream: Stream) -> Self {
-        Self { stream, end: Cell::new(None) }
+        let end_by_reset = match &stream {
+            Stream::Unix(_) => StreamEnd::ClosedByPeer,
+            Stream::Tcp(tcp) => match (tcp.peer_addr(), tcp.local_addr()) {
+                (Ok(peer), Ok(own)) => end_by_reset(peer.ip(), own.ip()),
+                _ => StreamEnd::Failed,
+            },
+        };
+        Self { stream, end_by_reset, end: Cell::new(None) }
     }
 
     fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -66,10 +82,7 @@ impl Socket {
             Ok(0) => self.record_end(StreamEnd::ClosedByPeer),
             Ok(count) if *count < buffer.len() => self.clear_readiness(),
             Ok(_) => {}
-            Err(error) if error.kind() == io::ErrorKind::ConnectionReset => {
-                self.record_end(StreamEnd::ClosedByPeer);
-            }
-            Err(error) => self.record_if_failure(error),
+            Err(error) => self.record_error(error),
         }
         result
     }
@@ -89,14 +102,17 @@ impl Socket {
             Stream::Tcp(stream) => stream.try_write(bytes),
             Stream::Unix(stream) => stream.try_write(bytes),
         };
-        result.inspect_err(|error| self.record_if_failure(error))
+        result.inspect_err(|error| self.record_error(error))
     }
 
-    /// Records an error, unless it is temporary or the peer has caused it by closing the connection.
-    fn record_if_failure(&self, error: &io::Error) {
-        use io::ErrorKind::{BrokenPipe, ConnectionReset, Interrupted, WouldBlock};
-        if !matches!(error.kind(), WouldBlock | Interrupted | ConnectionReset | BrokenPipe) {
-            self.record_end(StreamEnd::Failed);
+    /// Records what an error of a read or a write shows about the end of the connection.
+    fn record_error(&self, error: &io::Error) {
+        match error.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => {}
+            // The peer had closed the connection before the write, which the next read finds.
+            io::ErrorKind::BrokenPipe => {}
+            io::ErrorKind::ConnectionReset => self.record_end(self.end_by_reset),
+            _ => self.record_end(StreamEnd::Failed),
         }
     }
 
@@ -169,7 +185,7 @@ impl Transport {
         self.tls.as_ref().is_some_and(|tls| tls.borrow().session.wants_write())
     }
 
-    /// Returns whether a read has found that the peer has closed or reset the connection. A timeout does not count.
+    /// Returns whether the peer has closed the connection. A timeout does not count, nor a reset from another host.
     pub fn was_closed_by_peer(&self) -> bool {
         self.socket.end.get() == Some(StreamEnd::ClosedByPeer)
     }
@@ -266,5 +282,38 @@ impl Transport {
         socket.set_tcp_nodelay(true)?;
         socket.set_tcp_user_timeout(Some(dead_after))?;
         socket.set_tcp_keepalive(&TcpKeepalive::new().with_time(idle).with_interval(interval).with_retries(3))
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    /// Returns whether a reset counts as the peer's exit, on a connection that seems to come from `peer`.
+    async fn is_reset_an_exit(peer: &str, is_write_first: bool) -> bool {
+        let listener = tokio::net::TcpListener::bind("127.0.0.1:0").await.unwrap();
+        let client = TcpStream::connect(listener.local_addr().unwrap()).await.unwrap();
+        let mut transport = Transport::plain(listener.accept().await.unwrap().0);
+        transport.socket.end_by_reset = end_by_reset(peer.parse().unwrap(), "192.0.2.1".parse().unwrap());
+
+        SockRef::from(&client).set_linger(Some(Duration::ZERO)).unwrap();
+        drop(client);
+        transport.readable().await.unwrap();
+        // The kernel reports the reset to the first call only. A read after a write finds an ordinary EOF.
+        if is_write_first {
+            transport.writable().await.unwrap();
+            transport.try_write(b"x").unwrap_err();
+        }
+        let _ = transport.try_read(&mut [0]);
+        transport.was_closed_by_peer()
+    }
+
+    #[tokio::test]
+    async fn only_a_reset_from_the_same_host_shows_that_the_peer_has_exited() {
+        for (peer, is_exit) in [("192.0.2.2", false), ("192.0.2.1", true), ("::ffff:127.0.0.2", true)] {
+            for is_write_first in [false, true] {
+                assert_eq!(is_reset_an_exit(peer, is_write_first).await, is_exit, "{peer}, {is_write_first}");
+            }
+        }
     }
 }

@@ -45,8 +45,9 @@ fn run(options: Options) -> io::Result<()> {
     let root = OwnedFd::from(std::fs::File::open(&options.mount)?);
     let copytool = Copytool::register(&options.mount, &options.archives, options.nonblock)?;
     for signal in [libc::SIGINT, libc::SIGTERM] {
-        let handler: extern "C" fn(libc::c_int) = llapi::unregister_and_exit;
-        // SAFETY: the handler only unregisters and calls `_exit`, as the handlers of real copytools do.
+        let handler: extern "C" fn(libc::c_int) =
+            if options.linger { unregister_only } else { llapi::unregister_and_exit };
+        // SAFETY: the handler only unregisters and may call `_exit`, as the handlers of real copytools do.
         unsafe { libc::signal(signal, handler as libc::sighandler_t) };
     }
     log(&format!("registered on {} ({fsname})", options.mount.display()));
@@ -54,7 +55,14 @@ fn run(options: Options) -> io::Result<()> {
     let queue = Workers::start(&context)?;
     let result = receive(&context, &fsname, &queue);
     llapi::unregister();
+    if context.options.linger {
+        std::thread::sleep(std::time::Duration::MAX);
+    }
     result
+}
+
+extern "C" fn unregister_only(_signal: libc::c_int) {
+    llapi::unregister();
 }
 
 /// Receives and dispatches action lists until the Lustre client is unmounted.

@@ -39,6 +39,9 @@ pub struct Options {
     /// Run each action in a child process, which also reports its completion.
     #[arg(long)]
     pub fork_per_action: bool,
+    /// Keep running after unregistering, like a copytool that waits for a hung thread.
+    #[arg(long)]
+    pub linger: bool,
     /// Acknowledge each CANCEL by reporting it as completed, as lhsmtool_cmd does.
     #[arg(long)]
     pub ack_cancel: bool,
