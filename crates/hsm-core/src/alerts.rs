@@ -96,7 +96,7 @@ fn missing_copies(facts: &Facts<'_>) -> Option<HsmAlert> {
     let more = if unnamed > 0 { format!(" and {unnamed} more") } else { String::new() };
     let text = format!(
         "DATA LOST: the archive has no copy of {}: {}{more} (a damaged or doubtful copy counts as \
-         missing; the mover's log has the cause)",
+         missing, but may still be usable; the mover's log has the cause and what to do)",
         plural(count, "released file"),
         files.join(", ")
     );

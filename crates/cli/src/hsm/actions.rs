@@ -285,6 +285,7 @@ fn state_after(verb: &str, running: Option<u64>) -> String {
         ("drain", Some(running)) => format!("is draining; it is still running {}", count(running, "request")),
         ("drain", None) => "is not connected; it will get no requests when it connects".to_owned(),
         ("undrain", _) => "is no longer drained".to_owned(),
+        (_, None) => "is not connected, and no longer quarantined or waited for".to_owned(),
         _ => "is no longer quarantined".to_owned(),
     }
 }

@@ -356,6 +356,12 @@ impl fmt::Display for Text<'_> {
             Reason::Running { mover, since } => {
                 write!(f, "mover {mover} has been running the request for {}", self.ago(*since))
             }
+            Reason::MoverAway { mover, since, until } if *until < self.now => write!(
+                f,
+                "mover {mover} has been disconnected for {}; it keeps its archive and remove requests until it is \
+                 known to have stopped",
+                self.ago(*since)
+            ),
             Reason::MoverAway { mover, since, until } => write!(
                 f,
                 "mover {mover} has been disconnected for {}; it keeps its requests for another {}",

@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet, VecDeque};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
-use coordinatool_hsm_protocol::action::RequestKey;
+use coordinatool_hsm_protocol::action::{Kind, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 
 use super::MdtTimer;
@@ -299,6 +299,13 @@ impl Mdt {
                 if self.keepalive.has_run_too_long(request) || !is_mover_alive(request.mover) {
                     return false;
                 }
+            }
+
+            // Otherwise the requests behind a stalled one would keep the MDT's slots from restores for good.
+            State::WaitsForFile
+                if request.kind != Kind::Restore && cx.table.has_stalled_request(request.fid) =>
+            {
+                return false;
             }
 
             State::Queued

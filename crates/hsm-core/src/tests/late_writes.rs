@@ -178,3 +178,20 @@ fn stalled_requests_get_no_keepalives() {
     s.pass(LONG);
     assert_eq!((stalled_requests(&s), s.core.counters().keepalives), (1, sent_in_grace_period));
 }
+
+#[test]
+fn a_request_behind_a_stalled_one_gets_no_keepalives() {
+    let mut s = Session::new(HsmConfig { request_timeout: Duration::from_secs(3600), ..config() });
+    s.join(1, ours("tape", None));
+    s.runs(remove(3, ""));
+    time_out(&mut s);
+    s.pass(LONG);
+    s.alive(3, 0);
+
+    let sent_in_grace_period = s.core.counters().keepalives;
+    s.mover(2, "m1");
+    s.lustre(vec![item(Action::Archive, 3, 13, "")]);
+    assert_eq!(s.work(2, ANY), [0; 0]);
+    s.pass(LONG);
+    assert_eq!(s.core.counters().keepalives, sent_in_grace_period);
+}

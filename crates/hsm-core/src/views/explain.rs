@@ -10,7 +10,7 @@ use coordinatool_hsm_protocol::message::{Lock, Recv};
 use super::Inspector;
 use super::reason::Reason;
 use super::{Explanation, Find, Position};
-use crate::dispatch::movers::{MoverTimer, Quarantine};
+use crate::dispatch::movers::Quarantine;
 use crate::dispatch::{ClassKey, DispatchTimer, TapeState};
 use crate::ids::{Handle, Id, MoverId, TagId, TapeId};
 use crate::table::{CANCELLING, HostFilter, REDELIVERED, Request, STORED, State};
@@ -166,8 +166,7 @@ impl Inspector<'_> {
 
     fn away(&self, mover: MoverId) -> Reason {
         let entry = self.movers.at(mover);
-        let until =
-            self.wall_time(self.movers.timers().at(&MoverTimer::Grace(mover))).unwrap_or(self.cx.now.wall);
+        let until = self.movers.grace_end(self.cx, mover, self.cx.now);
         Reason::MoverAway { mover: entry.id.to_string(), since: entry.disconnected_at, until }
     }
 

@@ -11,7 +11,7 @@ use coordinatool_hsm_protocol::action::Kind;
 use super::Inspector;
 use super::mover_views::{Load, MoverView, OwnerLoad, TagLoad, Top};
 use crate::collections::{RATE_WINDOW, Window};
-use crate::dispatch::movers::{MoverTimer, Policy, Quarantine};
+use crate::dispatch::movers::{Policy, Quarantine};
 use crate::dispatch::{Owner, TagKey};
 use crate::ids::{ClassId, Handle, HostId, Id, MoverId, TagId};
 use crate::table::HostFilter;
@@ -315,7 +315,6 @@ impl Inspector<'_> {
     fn mover_view(&self, mover: MoverId, now: Now) -> MoverView {
         let entry = self.movers.at(mover);
         let policy = self.movers.policy(mover);
-        let grace_end = self.movers.timers().at(&MoverTimer::Grace(mover)).unwrap_or(now.mono);
         let slots = self.queues.capacities.at(mover).slots.iter();
         let slots = slots.map(|slot| slot.tag.is_some().then(|| self.label(slot.tag).into())).collect();
 
@@ -329,7 +328,8 @@ impl Inspector<'_> {
             anonymous: entry.host.is_none(),
             is_mover: entry.is_mover,
             connected: entry.is_connected(),
-            away: (!entry.is_connected()).then(|| (entry.disconnected_at, now.wall_at(grace_end))),
+            away: (!entry.is_connected())
+                .then(|| (entry.disconnected_at, self.movers.grace_end(self.cx, mover, now))),
             waiting: entry.waiting.is_some(),
             archive_ids: entry.archive_ids.clone(),
             running: entry.running,

@@ -248,7 +248,10 @@ impl Totals {
                 self.unprotected,
                 "unprotected: no good copy; run `ctool file archive --force` before the file is released",
             ),
-            (self.lost, "LOST: released without a good copy; recover the copy from a backup of the archive"),
+            (
+                self.lost,
+                "LOST: released without a usable copy; follow the advice for the file, or recover the copy from a backup",
+            ),
         ];
         for (number, meaning) in other_states {
             if number > 0 {

@@ -1,6 +1,6 @@
 //! Disconnected movers: their grace period, and the requeuing of their requests afterwards.
 
-use coordinatool_base::time::Mono;
+use coordinatool_base::time::{Mono, Now, Wall};
 
 use super::MoverTimer;
 use super::Movers;
@@ -40,6 +40,17 @@ impl Movers {
     pub(crate) fn renew_grace(&mut self, cx: &Context, mover: MoverId) {
         self.entries.at_mut(mover).disconnected_at = cx.now.wall;
         self.timers.set(MoverTimer::Grace(mover), cx.now.mono + cx.config.client_grace);
+    }
+
+    /// Returns when the grace period of a disconnected mover ends, or has ended. The timer of a mover with stalled
+    /// requests runs on after that.
+    pub(crate) fn grace_end(&self, cx: &Context, mover: MoverId, now: Now) -> Wall {
+        let entry = self.entries.at(mover);
+        if entry.is_stalled {
+            let grace = i64::try_from(cx.config.client_grace.as_nanos()).unwrap_or(i64::MAX);
+            return now.wall.min(Wall(entry.disconnected_at.0.saturating_add(grace)));
+        }
+        self.timers.at(&MoverTimer::Grace(mover)).map_or(now.wall, |end| now.wall_at(end))
     }
 
     /// Replaces a disconnected mover with the connection that was waiting to use its id, if there is one.
