@@ -89,8 +89,11 @@ fn list(destination: &dyn Destination, fid: Fid, expected: &Expected) -> Result<
     known.extend(others.into_iter().map(at(Place::Aside)));
     known.extend(trashed.map(at(Place::Trash)));
 
-    for one in known.iter_mut().filter(|one| rules::may_be_later_without_record(one, expected)) {
-        one.read_checksum = Some(destination.read(&one.copy, None, &Control::default())?);
+    for index in 0..known.len() {
+        if rules::is_unrecorded_rival(&known[index], &known, expected) {
+            known[index].read_checksum =
+                Some(destination.read(&known[index].copy, None, &Control::default())?);
+        }
     }
     Ok(known)
 }

@@ -25,7 +25,7 @@ pub(super) enum Place {
 pub(super) struct KnownCopy {
     pub copy: CopyInfo,
     pub place: Place,
-    /// The checksum of the data. It is read only if [`may_be_later_without_record`] holds.
+    /// The checksum of the data. It is read only if [`is_unrecorded_rival`] holds.
     pub read_checksum: Option<Checksum>,
 }
 
@@ -174,7 +174,15 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
         return unclear(rebound);
     }
 
-    let Some(reference) = reference else { return choose_without_reference(&copies, expected.mtime, inode) };
+    let Some(reference) = reference else {
+        // The mtime alone must not choose a copy of unknown age over a recorded one.
+        if let Some(newest) = copies.last()
+            && known.iter().filter_map(|one| one.read_checksum).any(|read| read != newest.version.checksum)
+        {
+            return unclear(newest.copy);
+        }
+        return choose_without_reference(&copies, expected.mtime, inode);
+    };
 
     // A recorded copy with the same content is judged in its place.
     let is_recorded = |checksum| {
@@ -208,12 +216,21 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
     judge_reference(reference, &copies, expected.mtime, inode)
 }
 
-/// Returns whether a copy without a generation seems to be the file's, by an mtime that is later than the reference's.
-pub(super) fn may_be_later_without_record(one: &KnownCopy, expected: &Expected) -> bool {
-    let Some(reference) = expected.reference_unless_outdated() else { return false };
+/// Returns whether a copy that has lost its record seems to be the file's by its mtime, and so contradicts the
+/// reference. Without a reference, it can contradict the newest copy that has a record.
+pub(super) fn is_unrecorded_rival(one: &KnownCopy, known: &[KnownCopy], expected: &Expected) -> bool {
     let Attributes { size, mtime, .. } = one.copy.attributes;
-    let fits_file = size == reference.size && expected.mtime == Some(mtime);
-    one.place != Place::Aside && one.copy.has_lost_record() && fits_file && mtime > reference.mtime
+    if one.place == Place::Aside || !one.copy.has_lost_record() || expected.mtime != Some(mtime) {
+        return false;
+    }
+
+    if let Some(reference) = expected.reference_unless_outdated() {
+        return size == reference.size && mtime > reference.mtime;
+    }
+    let records = known.iter().filter_map(|other| other.copy.own_record());
+    let newest = records.filter(|record| record.size == size).max_by_key(|record| record.generation);
+    expected.size.is_none_or(|expected| expected == size)
+        && newest.is_some_and(|newest| newest.mtime != mtime)
 }
 
 /// Returns whether a restore seems to have made the reference from `copy`, which another tool has written. The

@@ -66,3 +66,23 @@ fn a_copy_without_a_record_stays_in_the_trash_if_it_may_be_later_than_the_refere
         assert_eq!(site.trash(), kept);
     }
 }
+
+#[test]
+fn without_a_reference_the_mtime_does_not_choose_an_unrecorded_copy_over_a_recorded_one() {
+    let site = site();
+    site.store(b"older");
+    fs::remove_file(record_of(&site.copy(0))).unwrap();
+    let file = file_with(b"right");
+    let mut later = metadata(&file);
+    later.attributes.mtime += 1;
+    site.archive.store(FID, &file, &later, &|| Ok(()), &Control::default()).unwrap();
+    site.archive.remove(FID).unwrap();
+
+    let inode = InodeState { ctime: i64::MAX, archived_version: None, is_released: true };
+    let set_back = Expected { inode: Some(inode), ..sized(5) };
+    site.files.put(FID, CopyState::Current, set_back);
+    site.empty_trash();
+    assert_eq!(site.trash(), ["older", "right"]);
+    assert!(matches!(site.restore(set_back), Err(Error::Missing(_))));
+    assert_eq!(site.restore(Expected { mtime: Some(MTIME + 1), ..set_back }).unwrap(), b"right");
+}
