@@ -33,6 +33,9 @@ coordinatool_sim_common::exemptions! {
     RemoveWithoutEpochLocks: Unchecked,
     /// The time for which a daemon is paused does not count toward the age of its test for higher epochs.
     PauseAfterEpochTest: Unchecked,
+    /// The restore of a mover with the C library fails. Lustre needs one call to end it and another to submit it again,
+    /// and between them the daemon and its redis master are both replaced.
+    BoundRestoreLostByRedis: Excused,
     /// In the end, the daemon still has a restore that has completed at the MDT.
     RestoreStaysQueued: Excused,
 }

@@ -16,7 +16,9 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_EXISTS};
 use lustreapi_sys::hal::ActionList;
 use lustreapi_sys::kuc::{self, Frame};
 
+use super::Exemption;
 use super::daemon::name_of;
+use super::redis::MasterId;
 use super::scenario::{FSNAME, MILLI, SECOND, Scenario};
 use super::term::{Phase, TermTask};
 use super::world::{START_WALL, Step, Task, World};
@@ -28,6 +30,9 @@ use crate::stale_pipe::StalePipe;
 /// The id of the users' Lustre client. The client of each daemon uses the daemon's node number as its id.
 const USERS: ClientId = ClientId(100);
 pub const MOVERS: ClientId = ClientId(101);
+
+/// The error with which a daemon fails a bound restore.
+const ETIMEDOUT: i32 = 110;
 
 pub struct Lustre {
     pub fs: FileSystem,
@@ -42,6 +47,9 @@ struct UserFile {
     fid: Fid,
     /// The user's last request, and the number of earlier entries in the ledger.
     request: Option<(Action, usize)>,
+    /// A daemon has failed that request as a restore that is bound to a mover with the C library. Only this redis
+    /// master is sure to know that the restore must be submitted again.
+    owes_resubmission: Option<MasterId>,
 }
 
 fn time(now: u64) -> Time {
@@ -82,7 +90,7 @@ impl World {
             let set = StateSet { set: u64::from(HS_EXISTS | HS_ARCHIVED), clear: 0, archive_id: Some(1) };
             assert!(self.call(USERS, Call::StateSet { fid, set }).is_ok(), "root may set a file's state");
         }
-        self.lustre.files.push(UserFile { fid, request: None });
+        self.lustre.files.push(UserFile { fid, request: None, owes_resubmission: None });
     }
 
     /// Makes a call that the MDT answers at once.
@@ -160,7 +168,9 @@ impl World {
 
     /// Carries out an effect of a coordinator other than a message. Calls block while the MDT is unreachable.
     pub fn call_for_term(&mut self, node: usize, effect: Effect) -> Step {
-        let Some(id) = self.nodes[node].term().map(|term| term.id) else { return Ok(()) };
+        let Some((id, master)) = self.nodes[node].term().map(|term| (term.id, term.master)) else {
+            return Ok(());
+        };
         let reachable_at = self.nodes[node].lustre_cut_until;
         if reachable_at > self.now {
             self.at(reachable_at, Task::Term(id, TermTask::Call(Box::new(effect))));
@@ -176,6 +186,13 @@ impl World {
             }
             Effect::EndAtLustre { item, errno } => {
                 let result = self.call(client_of(node), Call::CopyEnd(end_of(&item, item.fid, errno, 0)));
+                if let Some(file) = self.lustre.files.iter_mut().find(|file| file.fid == item.fid)
+                    && matches!(file.request, Some((Action::Restore, _)))
+                    && result.is_ok()
+                    && errno == ETIMEDOUT
+                {
+                    file.owes_resubmission = Some(master);
+                }
                 Event::LustreEnded {
                     key: item.key(),
                     errno: result.map_or_else(|errno| errno.0.into(), |_| 0),
@@ -262,6 +279,7 @@ impl World {
 
         self.note(format_args!("user: {action:?} {fid}"));
         self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
+        self.lustre.files[number].owes_resubmission = None;
         let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };
         let result = self.call(USERS, Call::Request(request));
         result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}").into())
@@ -277,9 +295,14 @@ impl World {
         })
     }
 
-    pub fn users_are_satisfied(&self) -> bool {
+    pub fn users_are_satisfied(&self, is_overdue: bool) -> bool {
+        let is_excused = |file: &UserFile| {
+            let is_store_lost =
+                file.owes_resubmission.is_some_and(|master| self.redis.current != Some(master));
+            Exemption::BoundRestoreLostByRedis.count_if(is_overdue && is_store_lost)
+        };
         self.lustre.fs.ledger().all(|entry| entry.status.is_final())
-            && self.lustre.files.iter().all(|file| self.is_satisfied(file))
+            && self.lustre.files.iter().all(|file| self.is_satisfied(file) || is_excused(file))
     }
 
     pub fn count_requests(&mut self) {

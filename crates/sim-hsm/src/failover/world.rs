@@ -296,7 +296,7 @@ impl World {
             && self.redis.current == Some(term.master)
             && self.redis.replaced.is_none()
             && self.movers.iter().all(is_served)
-            && self.users_are_satisfied()
+            && self.users_are_satisfied(is_overdue)
             && term
                 .queue
                 .requests
