@@ -343,9 +343,6 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         if rc == 0 {
             // SAFETY: the real begin succeeded, so it has stored an action handle in `*phcp`.
             attempts::insert(unsafe { *phcp } as usize, &attempt);
-            if attempt.writes_to_archive() && attempt.pid != handle.shared.owner() {
-                handle.shared.note_write_by_child();
-            }
             if attempt.action != abi::HSMA_CANCEL {
                 handle.send_record(&record(&attempt, Kind::Begun, 0));
             }

@@ -87,8 +87,6 @@ pub(crate) struct Shared {
     owner: AtomicI32,
     /// Nonzero once the owner process has unregistered.
     closed: AtomicU32,
-    /// Nonzero once a child has begun an ARCHIVE or a REMOVE.
-    child_has_written: AtomicU32,
     /// When the owner process last serviced the connection, in nanoseconds since boot.
     driven_at: AtomicU64,
     /// Lease expiry in nanoseconds since boot; 0 if there is no lease.
@@ -145,15 +143,6 @@ impl Shared {
     /// Returns whether the owner process has unregistered.
     pub(crate) fn is_closed(&self) -> bool {
         self.closed.load(Ordering::Acquire) != 0
-    }
-
-    pub(crate) fn note_write_by_child(&self) {
-        self.child_has_written.store(1, Ordering::Release);
-    }
-
-    /// Returns whether any child has ever begun an ARCHIVE or a REMOVE.
-    pub(crate) fn has_child_written(&self) -> bool {
-        self.child_has_written.load(Ordering::Acquire) != 0
     }
 
     /// Returns when the owner process last serviced the connection.

@@ -262,12 +262,6 @@ pub fn shutdown(fd: i32) {
     unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
 }
 
-/// Discards the data that has arrived on a TCP socket. Closing a socket with unread data resets the connection.
-pub fn discard_input(fd: i32) {
-    // SAFETY: with `MSG_TRUNC`, a TCP socket writes nothing to the buffer (tcp(7)).
-    unsafe { libc::recv(fd, ptr::null_mut(), i32::MAX as usize, libc::MSG_TRUNC | libc::MSG_DONTWAIT) };
-}
-
 pub fn close(fd: i32) {
     // SAFETY: callers pass a descriptor that this module opened, and do so only once.
     unsafe { libc::close(fd) };

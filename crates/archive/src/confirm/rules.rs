@@ -189,9 +189,16 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
         let mut versions = known.iter().filter_map(|one| one.copy.version).chain([reference]);
         versions.any(|version| version.checksum == checksum)
     };
-    if let Some(rival) =
-        known.iter().find(|one| one.read_checksum.is_some_and(|checksum| !is_recorded(checksum)))
-    {
+    // A successful archive request would have replaced the referenced version in both destinations.
+    let is_reference_current = known.iter().any(|one| {
+        let has_content = one.read_checksum.is_none_or(|checksum| checksum == reference.checksum);
+        one.place == Place::Current && may_hold(&one.copy, reference) && has_content
+    });
+    let is_rival = |one: &&KnownCopy| {
+        one.read_checksum.is_some_and(|checksum| !is_recorded(checksum))
+            && (!is_reference_current || is_later_by_mtime(&one.copy, reference, expected))
+    };
+    if let Some(rival) = known.iter().find(is_rival) {
         return unclear(&rival.copy);
     }
 
@@ -216,21 +223,35 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
     judge_reference(reference, &copies, expected.mtime, inode)
 }
 
-/// Returns whether a copy that has lost its record seems to be the file's by its mtime, and so contradicts the
-/// reference. Without a reference, it can contradict the newest copy that has a record.
+/// Returns whether a copy that has lost its record may be later than the reference. Without a reference, it can
+/// contradict the newest copy that has a record.
 pub(super) fn is_unrecorded_rival(one: &KnownCopy, known: &[KnownCopy], expected: &Expected) -> bool {
     let Attributes { size, mtime, .. } = one.copy.attributes;
-    if one.place == Place::Aside || !one.copy.has_lost_record() || expected.mtime != Some(mtime) {
+    if one.place == Place::Aside || !one.copy.has_lost_record() {
         return false;
     }
 
     if let Some(reference) = expected.reference_unless_outdated() {
-        return size == reference.size && mtime > reference.mtime;
+        // The current copy is normally the latest, whatever the mtimes are. It may also be damaged. That is the
+        // better guess if it has the reference's mtime, and no other copy would be restored in its place.
+        let has_substitute =
+            known.iter().any(|other| other.place == Place::Trash && may_hold(&other.copy, reference));
+        let is_current_rival = one.place == Place::Current && (mtime != reference.mtime || has_substitute);
+        return size == reference.size
+            && (is_current_rival || is_later_by_mtime(&one.copy, reference, expected));
+    }
+
+    if expected.mtime != Some(mtime) {
+        return false;
     }
     let records = known.iter().filter_map(|other| other.copy.own_record());
     let newest = records.filter(|record| record.size == size).max_by_key(|record| record.generation);
     expected.size.is_none_or(|expected| expected == size)
         && newest.is_some_and(|newest| newest.mtime != mtime)
+}
+
+fn is_later_by_mtime(copy: &CopyInfo, reference: Version, expected: &Expected) -> bool {
+    expected.mtime == Some(copy.attributes.mtime) && copy.attributes.mtime > reference.mtime
 }
 
 /// Returns whether a restore seems to have made the reference from `copy`, which another tool has written. The

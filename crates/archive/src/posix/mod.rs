@@ -492,7 +492,7 @@ impl<V: Volume> Destination for Posix<V> {
         self.remove(new)?;
 
         let failed = self.failure("rebind the copy of", copy.fid);
-        let is_linked = self.link_copy(&self.path_of(copy), &self.path(new)).map_err(failed)?;
+        let is_linked = self.link_copy(copy, &self.path(new)).map_err(failed)?;
         if is_linked { Ok(()) } else { self.copy_data_to_other_fid(copy, new, control) }
     }
 

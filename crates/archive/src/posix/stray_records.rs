@@ -8,7 +8,7 @@ use std::io;
 use std::path::{Path, PathBuf};
 
 use super::inspect::{DamagedRecord, inspect};
-use super::record::{self, Record};
+use super::record::{self, Record, RecordError};
 use super::trash::{Bin, time_of_entry};
 use super::tree::{RECORD, if_exists, with_suffix};
 use super::{Posix, Stat, Volume};
@@ -24,13 +24,14 @@ impl<V: Volume> Posix<V> {
     ) -> Result<Option<CopyInfo>> {
         let Some(mut copy) = inspect(&self.volume, fid, path, damaged_record)? else { return Ok(None) };
         if copy.has_lost_record() {
-            copy.version =
-                self.find_stray_record(fid, path).map_err(self.failure("find the record of", fid))?;
+            let stray = self.find_stray_record(fid, path).map_err(self.failure("find the record of", fid))?;
+            copy.version = stray.map(|(_, version)| version);
         }
         Ok(Some(copy))
     }
 
-    fn find_stray_record(&self, fid: Fid, data: &Path) -> io::Result<Option<Version>> {
+    /// Returns the path and the content of the record file that names the inode of `data`.
+    pub(super) fn find_stray_record(&self, fid: Fid, data: &Path) -> io::Result<Option<(PathBuf, Version)>> {
         let Some(data) = if_exists(self.volume.lstat(data))? else { return Ok(None) };
 
         let mut paths = self.paths(fid).map(|path| with_suffix(&path, RECORD)).to_vec();
@@ -42,7 +43,7 @@ impl<V: Volume> Posix<V> {
         for path in paths {
             if let Some(record) = self.read_record_file(&path)?.filter(|record| record.names_inode_of(&data))
             {
-                return Ok(Some(record.version));
+                return Ok(Some((path, record.version)));
             }
         }
         Ok(None)
@@ -86,9 +87,15 @@ impl<V: Volume> Posix<V> {
         Ok(found)
     }
 
-    /// Returns `None` if the file is missing or cannot be parsed.
+    /// Returns `None` if the file is missing or damaged.
     fn read_record_file(&self, path: &Path) -> io::Result<Option<Record>> {
         let bytes = if_exists(self.volume.read(path, record::MAX_BYTES))?;
-        Ok(bytes.and_then(|bytes| Record::parse(&bytes).ok()))
+        match bytes.as_deref().map(Record::parse) {
+            Some(Ok(record)) => Ok(Some(record)),
+            None | Some(Err(RecordError::Malformed)) => Ok(None),
+            Some(Err(RecordError::NewerFormat)) => {
+                Err(io::Error::other(format!("{} needs a newer coordinatool", path.display())))
+            }
+        }
     }
 }

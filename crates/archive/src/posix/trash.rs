@@ -254,8 +254,9 @@ impl<V: Volume> Posix<V> {
         Ok(())
     }
 
-    /// Gives the copy at `source` a second name. Returns `false` if the file system has no hard links.
-    pub(super) fn link_copy(&self, source: &Path, target: &Path) -> io::Result<bool> {
+    /// Gives a copy a second name. Returns `false` if the file system has no hard links.
+    pub(super) fn link_copy(&self, copy: &CopyInfo, target: &Path) -> io::Result<bool> {
+        let source = &self.path_of(copy);
         self.volume.sync_path(source)?;
         self.create_parents(target)?;
 
@@ -264,7 +265,13 @@ impl<V: Volume> Posix<V> {
             if part != DATA {
                 if_exists(self.volume.unlink(&link))?;
             }
-            match self.volume.link(&with_suffix(source, part), &link) {
+            let mut original = with_suffix(source, part);
+            if part == RECORD
+                && let Some((stray, _)) = self.find_stray_record(copy.fid, source)?
+            {
+                original = stray;
+            }
+            match self.volume.link(&original, &link) {
                 Err(error) if lacks_hard_links(&error) => return Ok(false),
                 Err(error) if part != DATA && error.kind() == io::ErrorKind::NotFound => {}
                 result => result?,

@@ -86,3 +86,28 @@ fn without_a_reference_the_mtime_does_not_choose_an_unrecorded_copy_over_a_recor
     assert!(matches!(site.restore(set_back), Err(Error::Missing(_))));
     assert_eq!(site.restore(Expected { mtime: Some(MTIME + 1), ..set_back }).unwrap(), b"right");
 }
+
+#[test]
+fn a_reference_that_was_set_back_does_not_overrule_a_current_copy_without_a_record() {
+    let site = site();
+    let old = site.store(b"older");
+    site.store(b"right");
+    fs::remove_file(record_of(&site.copy(0))).unwrap();
+
+    let inode = InodeState { ctime: i64::MAX, archived_version: None, is_released: true };
+    let file = Expected { inode: Some(inode), ..sized(5) };
+    assert!(matches!(site.restore(Expected { reference: Some(old), ..file }), Err(Error::Missing(_))));
+    assert_eq!(site.restore(file).unwrap(), b"right");
+}
+
+#[test]
+fn a_rebind_takes_a_stray_record_along() {
+    let site = site();
+    let version = site.store(b"data");
+    fs::create_dir_all(trash_directory(&site)).unwrap();
+    fs::rename(record_of(&site.copy(0)), trash_directory(&site).join("1_1.sum")).unwrap();
+
+    let (root, new) = (&site.roots[0], Fid::new(FID.seq, 7, 0));
+    root.duplicate(&root.stat(FID).unwrap().unwrap(), new, &Control::default()).unwrap();
+    assert_eq!(root.stat(new).unwrap().unwrap().version, Some(version));
+}
