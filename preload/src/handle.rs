@@ -479,8 +479,8 @@ impl Handle {
 
     /// Unregisters the copytool. It neither allocates nor blocks, so it may be called from a signal handler.
     ///
-    /// The daemon takes the end of the connection for the end of the copytool's writes to the archive. While a thread
-    /// or a child may still write, the connection therefore stays open. The kernel closes it when they have exited.
+    /// The connection is only half closed, so that the daemon sends no more work, but can still tell when the
+    /// threads and children that write to the archive have exited.
     pub(crate) fn unregister(&'static self) {
         if self.unregistered.swap(true, Ordering::SeqCst) {
             return;
@@ -488,13 +488,8 @@ impl Handle {
         // A child that inherited the signal handler must not shut down its parent's connection.
         if self.shared.owner() == clock::pid() {
             self.shared.close();
-            let may_still_write = attempts::any_write(self) || self.shared.has_child_written();
             if self.fds.socket.is_ours() {
-                if may_still_write {
-                    net::discard_input(self.fds.socket.get());
-                } else {
-                    net::shutdown(self.fds.socket.get());
-                }
+                net::end_output(self.fds.socket.get());
             }
         }
         self.wake();

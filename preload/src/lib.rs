@@ -305,9 +305,6 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
         // SAFETY: the caller passes a copytool handle.
         let Some(handle) = (unsafe { Handle::of(ct) }) else { return call_real() };
         let _call = handle.enter();
-        if handle.is_unregistered() {
-            return call_real();
-        }
 
         // SAFETY: the caller passes an item, which always includes the fixed-size header.
         let hai = unsafe { hai.read_unaligned() };
@@ -320,6 +317,10 @@ pub unsafe extern "C" fn llapi_hsm_action_begin(
             began_at: clock::now(),
             handle,
         };
+        if handle.is_unregistered() {
+            // The daemon gives the request to another mover. Lustre 2.12 would begin a REMOVE even so.
+            return if attempt.writes_to_archive() && !is_error { -libc::ESHUTDOWN } else { call_real() };
+        }
         if let Err(rc) = admit(&attempt) {
             return rc;
         }

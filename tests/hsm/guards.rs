@@ -172,6 +172,33 @@ fn a_copytool_that_has_exited_keeps_its_archive_until_its_child_has_exited() {
     archive_outlives_the_registration("guard-orphan", "--fork-per-action");
 }
 
+#[test]
+fn a_copytool_that_has_unregistered_gets_no_restore_and_begins_no_remove() {
+    let bed = Testbed::start("guard-unregistered-queue");
+    let daemon = Daemon::start(&bed, &Settings::new());
+    let gate = Gate::open_for_all(&bed, "1");
+    let settings = MoverSettings::new(&bed, "a", 1).argument("--threads=1").argument("--linger");
+    let mut leaving = settings.behind(&gate).start(&bed);
+    let files = FileSet::create(&bed, 0..3);
+    archived(&files.part(0..2));
+    files.part(0..1).release();
+
+    gate.close();
+    files.part(2..3).archive(&Request::archive(1));
+    wait_step(&bed, &leaving, "begun", "ARCHIVE", 3);
+    files.part(1..2).remove(&Request::default());
+    bed.wait("the remove is dispatched", || daemon.status()["running_remove"] == 1);
+    leaving.signal(Signal::TERM);
+    bed.wait("the daemon has noticed", || !bed.alerts("mover_away").is_empty());
+
+    let _other = MoverSettings::new(&bed, "b", 2).start(&bed);
+    assert_eq!(read(&bed, &files, 0).unwrap(), "foo.0\n");
+    gate.open();
+    bed.wait("the begin has failed with ESHUTDOWN", || leaving.log().contains("os error 108"));
+    assert_eq!(steps(&leaving, "begun", "REMOVE").len(), 0);
+    leaving.kill_all();
+}
+
 /// Freezes a copytool during the remove of an archived file, and ends its connection by restarting the daemon.
 fn freeze_during_remove<'bed>(
     bed: &'bed Testbed,

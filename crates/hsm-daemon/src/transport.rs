@@ -44,6 +44,26 @@ enum StreamEnd {
     Failed,
 }
 
+/// The socket of a peer that has closed its side of the connection.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum PeerSocket {
+    MayBeOpen,
+    /// No process has it open any more.
+    Gone,
+    /// The connection has failed, so it can show nothing more.
+    Unreachable,
+}
+
+impl PeerSocket {
+    fn after(error: &io::Error) -> Self {
+        match error.kind() {
+            io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Self::MayBeOpen,
+            io::ErrorKind::BrokenPipe | io::ErrorKind::ConnectionReset => Self::Gone,
+            _ => Self::Unreachable,
+        }
+    }
+}
+
 #[derive(Debug)]
 struct Tls {
     session: Box<ServerConnection>,
@@ -71,6 +91,13 @@ impl Socket {
             },
         };
         Self { stream, end_by_reset, end: Cell::new(None) }
+    }
+
+    fn raw(&self) -> SockRef<'_> {
+        match &self.stream {
+            Stream::Tcp(stream) => SockRef::from(stream),
+            Stream::Unix(stream) => SockRef::from(stream),
+        }
     }
 
     fn try_read(&self, buffer: &mut [u8]) -> io::Result<usize> {
@@ -188,6 +215,24 @@ impl Transport {
     /// Returns whether the peer has closed the connection. A timeout does not count, nor a reset from another host.
     pub fn was_closed_by_peer(&self) -> bool {
         self.socket.end.get() == Some(StreamEnd::ClosedByPeer)
+    }
+
+    /// Sends a blank to a peer that has closed its side of the connection, and no longer reads. Its kernel answers
+    /// with a reset as soon as no process has the socket open (RFC 2525, section 2.17), which
+    /// [`Self::closed_peer_state`] then finds.
+    pub(crate) fn probe_closed_peer(&self) -> PeerSocket {
+        match self.socket.raw().send_with_flags(b" ", libc::MSG_NOSIGNAL) {
+            Ok(_) => PeerSocket::MayBeOpen,
+            Err(error) => PeerSocket::after(&error),
+        }
+    }
+
+    pub(crate) fn closed_peer_state(&self) -> PeerSocket {
+        match self.socket.raw().take_error() {
+            Ok(None) => PeerSocket::MayBeOpen,
+            Ok(Some(error)) => PeerSocket::after(&error),
+            Err(_) => PeerSocket::Unreachable,
+        }
     }
 
     /// Reads the available data. Returns 0 at EOF.

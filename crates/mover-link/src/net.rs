@@ -262,6 +262,13 @@ pub fn shutdown(fd: i32) {
     unsafe { libc::shutdown(fd, libc::SHUT_RDWR) };
 }
 
+/// Sends the peer an end of input. Unlike after [`shutdown`], the socket answers further data with a reset only once
+/// every process has closed it.
+pub fn end_output(fd: i32) {
+    // SAFETY: `shutdown` accepts any number and has no effect on a non-socket.
+    unsafe { libc::shutdown(fd, libc::SHUT_WR) };
+}
+
 pub fn close(fd: i32) {
     // SAFETY: callers pass a descriptor that this module opened, and do so only once.
     unsafe { libc::close(fd) };

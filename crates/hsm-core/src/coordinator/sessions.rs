@@ -228,8 +228,22 @@ impl Coordinator {
         self.dispatch.movers.may_outlive_connection(conn);
     }
 
+    /// Reports that a peer has closed its side of the connection, as a copytool does when it unregisters or exits. Call
+    /// it before [`crate::Event::Disconnected`].
+    pub fn peer_has_closed(&mut self, conn: ConnId) {
+        self.dispatch.movers.await_exit(&self.cx, conn);
+    }
+
+    /// Returns whether the coordinator needs to know when the processes behind a closed connection have exited. A
+    /// second [`crate::Event::Disconnected`] reports that.
+    pub fn awaits_exit(&self, conn: ConnId) -> bool {
+        self.dispatch.movers.awaits_exit(conn)
+    }
+
     pub(super) fn disconnected(&mut self, conn: ConnId, effects: &mut Effects) {
-        let Some(mover) = self.dispatch.disconnect(&mut self.cx, conn) else { return };
+        let Some(mover) = self.dispatch.disconnect(&mut self.cx, conn) else {
+            return self.dispatch.movers.record_exit(&self.cx, conn, effects);
+        };
         self.dispatch.movers.judge_disconnect(&self.cx, conn, mover, effects);
         self.availability_changed |= self.dispatch.movers.at(mover).recv.is_some();
         self.review_quarantines();

@@ -195,3 +195,37 @@ fn a_request_behind_a_stalled_one_gets_no_keepalives() {
     s.pass(LONG);
     assert_eq!(s.core.counters().keepalives, sent_in_grace_period);
 }
+
+fn unregistered() -> Session {
+    let mut s = copytool_at_work();
+    s.core.peer_has_closed(ConnId(1));
+    s.disconnect(1);
+    assert!(s.core.awaits_exit(ConnId(1)));
+    s
+}
+
+#[test]
+fn a_copytool_that_has_closed_its_connection_keeps_its_writes_until_it_has_exited() {
+    let mut prompt = unregistered();
+    prompt.disconnect(1);
+    assert_eq!(cookies(&prompt.pass(LONG), 2), ALL);
+
+    let mut slow = unregistered();
+    assert_eq!(cookies(&slow.pass(LONG), 2), RESTORE_ONLY);
+    slow.recv(2, ANY);
+    let effects = [slow.disconnect(1), slow.pass(0)].concat();
+    assert_eq!((cookies(&effects, 2), records(&slow)), (vec![2, 3], vec![]));
+}
+
+#[test]
+fn the_exit_of_a_copytool_says_nothing_about_its_successor() {
+    let mut s = unregistered();
+    s.join(3, ours("tape", Some(vec![archive(3, "")])));
+    assert!(!s.core.awaits_exit(ConnId(1)));
+
+    s.disconnect(1);
+    s.core.peer_may_be_running(ConnId(3));
+    s.disconnect(3);
+    s.pass(LONG);
+    assert_eq!(stalled_requests(&s), 1);
+}

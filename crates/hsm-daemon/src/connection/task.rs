@@ -21,6 +21,7 @@ use super::{Address, Connection, PeerIdentity};
 use crate::inputs::{BufferShare, Inputs};
 use crate::names::Names;
 use crate::shell::{PeerMessage, Shell};
+use crate::transport::PeerSocket;
 
 /// Maximum number of one peer's messages handled in one turn, before yielding to other tasks.
 const MESSAGES_PER_TURN: usize = 64;
@@ -47,6 +48,9 @@ const STORE_POLL_INTERVAL: Duration = Duration::from_millis(50);
 
 /// Duration of a probe. The core also waits 3 s for its result.
 const PROBE_DURATION: Duration = Duration::from_secs(3);
+
+/// The longest time between two checks whether a copytool that has closed its connection has exited.
+const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
 /// The result of an attempt to send queued output.
 #[derive(Clone, Copy, PartialEq, Eq)]
@@ -125,6 +129,28 @@ pub async fn serve(
         CloseCause::Closed(reason) => tracing::debug!("Clients: closing {label}: {reason}"),
     }
     shell.disconnected(conn);
+
+    drop(task);
+    report_exit(&shell, &connection).await;
+}
+
+/// Tells the core when the processes of a copytool that has closed its connection are gone, if the core waits for that.
+async fn report_exit(shell: &Shell, connection: &Connection) {
+    if !shell.awaits_exit(connection.id) {
+        return;
+    }
+
+    let mut state = connection.transport.probe_closed_peer();
+    let mut delay = Duration::from_millis(1);
+    while state == PeerSocket::MayBeOpen && shell.awaits_exit(connection.id) {
+        tokio::time::sleep(delay).await;
+        delay = (delay * 2).min(EXIT_POLL_INTERVAL);
+        state = connection.transport.closed_peer_state();
+    }
+
+    if state == PeerSocket::Gone && shell.awaits_exit(connection.id) {
+        shell.handle(Event::Disconnected { conn: connection.id });
+    }
 }
 
 struct Task {

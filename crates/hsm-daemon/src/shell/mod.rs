@@ -313,7 +313,9 @@ impl Shell {
         {
             let mut inner = self.inner.borrow_mut();
             if let Some(connection) = inner.connections.remove(&conn) {
-                if !connection.was_closed_by_peer() {
+                if connection.was_closed_by_peer() {
+                    inner.core.peer_has_closed(conn);
+                } else {
                     inner.core.peer_may_be_running(conn);
                 }
                 let cursors: Vec<_> = connection.outbox.borrow().statuses().collect();
@@ -325,6 +327,11 @@ impl Shell {
         if !self.stopping.get() {
             self.handle(Event::Disconnected { conn });
         }
+    }
+
+    /// See [`Coordinator::awaits_exit`].
+    pub fn awaits_exit(&self, conn: ConnId) -> bool {
+        !self.stopping.get() && self.inner.borrow().core.awaits_exit(conn)
     }
 
     /// Appends the next part of a status response to `out`. Returns whether it was the last part.

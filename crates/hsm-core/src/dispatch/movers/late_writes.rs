@@ -8,14 +8,14 @@
 //! their files wait. These requests are *stalled*. They move on when one of three things shows that the copytool
 //! has stopped:
 //!
-//! - Its process has closed the connection by exiting.
+//! - It has closed the connection, and none of its processes has the socket open any more.
 //! - A mover with its id connects, and does not claim the requests.
 //! - An operator confirms it.
 //!
 //! A mover that moves replaced and removed copies to a trash cannot destroy a copy. A mover with the C
 //! coordinatool's library has no lease. Neither has stalled requests.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::sync::Arc;
 
 use coordinatool_hsm_protocol::action::Kind;
@@ -46,6 +46,8 @@ pub(super) struct LateWriters {
     names: BTreeSet<Arc<str>>,
     /// The connections whose end does not show that the peer has exited.
     outlived_connections: BTreeSet<ConnId>,
+    /// The connections that their movers have closed, but whose sockets may still be open there.
+    awaited_exits: BTreeMap<ConnId, MoverId>,
 }
 
 impl Movers {
@@ -65,6 +67,7 @@ impl Movers {
     /// Stores whether a mover can make a late write, so that the next daemon process knows it too. Called after
     /// the mover's `ehlo`, and after each of its reports.
     pub(crate) fn review_late_writer(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
+        self.late_writers.awaited_exits.retain(|_, awaited| *awaited != mover);
         if !self.can_write_late(cx, mover) {
             return self.forget_late_writer(mover, effects);
         }
@@ -76,6 +79,7 @@ impl Movers {
     }
 
     pub(super) fn forget_late_writer(&mut self, mover: MoverId, effects: &mut Effects) {
+        self.late_writers.awaited_exits.retain(|_, awaited| *awaited != mover);
         let entry = self.entries.at_mut(mover);
         entry.is_stalled = false;
         if entry.host.is_some() && self.late_writers.names.remove(&entry.id) {
@@ -97,6 +101,29 @@ impl Movers {
         }
     }
 
+    /// Returns whether the end of a mover's connection can show that the mover has exited.
+    fn can_show_exit(&self, cx: &Context, conn: ConnId, mover: MoverId) -> bool {
+        // A standby forwards the movers that know no other host. It also closes such a connection when the mover's
+        // host goes silent.
+        let may_be_forwarded = cx.leadership.is_some() && !self.entries.at(mover).features.other_hosts;
+        !may_be_forwarded && !self.late_writers.outlived_connections.contains(&conn)
+    }
+
+    /// Records that a peer has closed its side of the connection. If it runs ARCHIVEs or REMOVEs that could make a
+    /// late write, its exit is awaited.
+    pub(crate) fn await_exit(&mut self, cx: &Context, conn: ConnId) {
+        let Some(&mover) = self.conns.get(&conn) else { return };
+        let entry = self.entries.at(mover);
+        let has_writes = entry.load() > u64::from(entry.running[Kind::Restore.array_index()]);
+        if has_writes && self.may_still_write(mover) && self.can_show_exit(cx, conn, mover) {
+            self.late_writers.awaited_exits.insert(conn, mover);
+        }
+    }
+
+    pub(crate) fn awaits_exit(&self, conn: ConnId) -> bool {
+        self.late_writers.awaited_exits.contains_key(&conn)
+    }
+
     /// Decides whether the end of a mover's connection shows that the mover has exited.
     pub(crate) fn judge_disconnect(
         &mut self,
@@ -105,13 +132,19 @@ impl Movers {
         mover: MoverId,
         effects: &mut Effects,
     ) {
-        let may_be_running = self.late_writers.outlived_connections.remove(&conn);
-        // A standby forwards the movers that know no other host. It also closes such a connection when the mover's
-        // host goes silent.
-        let may_be_forwarded = cx.leadership.is_some() && !self.entries.at(mover).features.other_hosts;
-        if !may_be_running && !may_be_forwarded {
+        if self.can_show_exit(cx, conn, mover) && !self.awaits_exit(conn) {
             self.forget_late_writer(mover, effects);
         }
+        self.late_writers.outlived_connections.remove(&conn);
+    }
+
+    /// Records the exit that was awaited for a closed connection. Requests that have stalled meanwhile move on.
+    pub(crate) fn record_exit(&mut self, cx: &Context, conn: ConnId, effects: &mut Effects) {
+        let Some(&mover) = self.late_writers.awaited_exits.get(&conn) else { return };
+        if self.entries.at(mover).is_stalled {
+            self.timers.set(MoverTimer::Grace(mover), cx.now.mono);
+        }
+        self.forget_late_writer(mover, effects);
     }
 
     /// Accepts an operator's word that a disconnected mover with stalled requests has stopped, and ends its grace
