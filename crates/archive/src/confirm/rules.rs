@@ -181,12 +181,21 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
         {
             return unclear(newest.copy);
         }
-        return choose_without_reference(&copies, expected.mtime, inode);
+        return match (
+            choose_without_reference(&copies, expected.mtime, inode),
+            unrecorded_latest(known, &copies),
+        ) {
+            (_, Some(latest)) if expected.mtime == Some(latest.attributes.mtime) => Verdict::Unchanged,
+            (Verdict::Likely(_), Some(latest)) => unclear(latest),
+            (verdict, _) => verdict,
+        };
     };
 
-    // A recorded copy with the same content is judged in its place.
+    // A later recorded copy with the same content is judged in its place.
     let is_recorded = |checksum| {
-        let mut versions = known.iter().filter_map(|one| one.copy.version).chain([reference]);
+        let records = known.iter().filter_map(|one| one.copy.version);
+        let mut versions =
+            records.filter(|record| record.generation > reference.generation).chain([reference]);
         versions.any(|version| version.checksum == checksum)
     };
     // A successful archive request would have replaced the referenced version in both destinations.
@@ -223,8 +232,8 @@ pub(super) fn judge(mut known: Vec<KnownCopy>, expected: &Expected) -> Verdict {
     judge_reference(reference, &copies, expected.mtime, inode)
 }
 
-/// Returns whether a copy that has lost its record may be later than the reference. Without a reference, it can
-/// contradict the newest copy that has a record.
+/// Returns whether a copy that has lost its record may be later than the reference. Without a reference, such a
+/// copy in the trash can contradict the newest one that has a record.
 pub(super) fn is_unrecorded_rival(one: &KnownCopy, known: &[KnownCopy], expected: &Expected) -> bool {
     let Attributes { size, mtime, .. } = one.copy.attributes;
     if one.place == Place::Aside || !one.copy.has_lost_record() {
@@ -241,13 +250,20 @@ pub(super) fn is_unrecorded_rival(one: &KnownCopy, known: &[KnownCopy], expected
             && (is_current_rival || is_later_by_mtime(&one.copy, reference, expected));
     }
 
-    if expected.mtime != Some(mtime) {
+    if one.place == Place::Current || expected.mtime != Some(mtime) {
         return false;
     }
     let records = known.iter().filter_map(|other| other.copy.own_record());
     let newest = records.filter(|record| record.size == size).max_by_key(|record| record.generation);
     expected.size.is_none_or(|expected| expected == size)
         && newest.is_some_and(|newest| newest.mtime != mtime)
+}
+
+/// Returns a current copy that has lost its record, if it has replaced the newest of the recorded `copies`.
+fn unrecorded_latest<'a>(known: &'a [KnownCopy], copies: &[OwnCopy<'_>]) -> Option<&'a CopyInfo> {
+    let replaced = copies.last().filter(|newest| newest.place != Place::Current)?;
+    let mut current = known.iter().filter(|one| one.place == Place::Current).map(|one| &one.copy);
+    current.find(|copy| copy.has_lost_record() && copy.attributes.size == replaced.version.size)
 }
 
 fn is_later_by_mtime(copy: &CopyInfo, reference: Version, expected: &Expected) -> bool {
@@ -362,8 +378,13 @@ fn has_same_content(one: Version, other: Version) -> bool {
 }
 
 fn unclear(later: &CopyInfo) -> Verdict {
+    let caution = if later.version.is_none() {
+        "This copy has no checksum and may also be damaged, so check its content first. "
+    } else {
+        ""
+    };
     Verdict::Unclear(Error::Missing(format!(
-        "cannot tell whether the file has the version in {} or an earlier one. If a tool such as `rsync -X` \
+        "cannot tell whether the file has the version in {} or an earlier one. {caution}If a tool such as `rsync -X` \
          has reset the file's xattrs, this copy is right: remove the file's xattrs \
          trusted.coordinatool.copy.*, and run `touch -m -d @{}` on the file. If the MDT was restored from a \
          backup, move this copy out of the archive",

@@ -90,6 +90,7 @@ fn without_a_reference_the_mtime_does_not_choose_an_unrecorded_copy_over_a_recor
 #[test]
 fn a_reference_that_was_set_back_does_not_overrule_a_current_copy_without_a_record() {
     let site = site();
+    site.store(b"right");
     let old = site.store(b"older");
     site.store(b"right");
     fs::remove_file(record_of(&site.copy(0))).unwrap();
