@@ -303,7 +303,8 @@ impl Mdt {
 
             // Otherwise the requests behind a stalled one would keep the MDT's slots from restores for good.
             State::WaitsForFile
-                if request.kind != Kind::Restore && cx.table.has_stalled_request(request.fid) =>
+                if request.kind != Kind::Restore
+                    && cx.table.running_for(request.fid).any(|running| !is_mover_alive(running.mover)) =>
             {
                 return false;
             }

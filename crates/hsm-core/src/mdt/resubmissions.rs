@@ -1,7 +1,7 @@
 //! Handles the replies that lead to the resubmission of a request under investigation (`restarts.rs`): the
 //! entry in the MDT's log, and the result of the resubmission itself.
 
-use coordinatool_hsm_protocol::action::Action;
+use coordinatool_hsm_protocol::action::{Action, Kind};
 use coordinatool_hsm_protocol::errno::{EALREADY, ENOENT, TRANSIENT_ERRNOS};
 
 use super::lost_requests::InvestigationStage;
@@ -12,7 +12,7 @@ use crate::effect::Effects;
 use crate::errno::SUCCESS;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
-use crate::table::UNCONFIRMED_BY_MDT;
+use crate::table::{MAY_BE_DUPLICATE, UNCONFIRMED_BY_MDT};
 
 impl Mdt {
     /// Handles the reply to a query of the MDT's log for an unconfirmed request. The reply is the action that
@@ -127,6 +127,10 @@ impl Mdt {
             // run.
             _ if was_redelivered => {
                 tracing::info!(%key, "MDT still knows the original request; requeuing it");
+                // The delivery may be the late duplicate of one that has completed. The new request then suffices.
+                if errno == SUCCESS && cx.table.at(handle).kind != Kind::Restore {
+                    cx.table.set_flags(handle, MAY_BE_DUPLICATE);
+                }
                 Decision::RequeueAtFront(handle)
             }
 

@@ -37,10 +37,6 @@ impl Table {
         running.iter().any(|&other| kind != Kind::Restore || blocks_restore(other))
     }
 
-    pub(crate) fn has_stalled_request(&self, fid: Fid) -> bool {
-        self.running_by_file.get(&fid).into_iter().flatten().any(|&handle| self.is_stalled(handle))
-    }
-
     /// Returns whether a request must wait for a running or an older request for its file.
     pub(crate) fn must_wait_for_file(&self, handle: Handle) -> bool {
         let request = self.at(handle);
