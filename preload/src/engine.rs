@@ -278,6 +278,11 @@ impl Engine {
 
     fn close(&mut self, handle: &Handle) -> Option<u64> {
         let mut socket = self.socket.take()?;
+        // A send fails once the copytool has unregistered. The socket must stay open until its last write has ended.
+        if handle.is_unregistered() {
+            return Some(socket.conn);
+        }
+
         socket.notify_close();
         // Remove the socket explicitly: closing it is not enough while a forked child has it open. An error
         // cannot be handled.
@@ -315,6 +320,7 @@ impl Engine {
         match effect {
             Effect::Resolve if name_lookup == NameLookup::Allowed => self.resolve_names(),
             Effect::Resolve => self.has_deferred_lookup = true,
+            Effect::Connect { .. } if handle.is_unregistered() => {}
             Effect::Connect { conn, server } => self.connect(handle, conn, server),
 
             // An effect for a connection that has already been replaced is ignored.

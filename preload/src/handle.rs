@@ -374,7 +374,10 @@ impl Handle {
 
             // Never write to the descriptor if its number now refers to one of the copytool's files.
             if !self.fds.records_writer.is_ours() {
-                if self.is_unregistered() || self.shared.owner() != clock::pid() || !may_wait_again {
+                if self.is_unregistered() {
+                    return self.log_dropped_record(record, "the copytool has unregistered");
+                }
+                if self.shared.owner() != clock::pid() || !may_wait_again {
                     return self
                         .log_dropped_record(record, "the copytool closed the library's internal pipe");
                 }

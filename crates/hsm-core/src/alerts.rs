@@ -239,7 +239,7 @@ fn add_mdt_alerts(facts: &Facts<'_>, alerts: &mut Vec<HsmAlert>) {
 fn refused_copytool(id: &str, peer: &str) -> HsmAlert {
     let text = format!(
         "the copytool at {peer} was refused because another copytool already uses the id {id}; \
-         give each copytool on a host its own COORDINATOOL_CLIENT_ID"
+         kill the old copytool and its children, or give each copytool on a host its own COORDINATOOL_CLIENT_ID"
     );
     alert::new(Warning, AlertKind::Refused, id, text, NO_ACTION)
 }
@@ -345,12 +345,12 @@ pub fn stalled_mover(mover: &StalledMover) -> HsmAlert {
     let (state, fix) = if mover.is_connected {
         (
             "is connected but does not respond",
-            "Let the copytool continue, or kill it and start it again".to_owned(),
+            "Let the copytool continue, or kill it and its children and start it again".to_owned(),
         )
     } else {
         let fix = format!(
-            "Kill the copytool or power off its host. Only then start it again, or run `ctool mover unquarantine \
-             {id}`"
+            "Kill the copytool and its children, or power off its host. Only then start it again, or run `ctool mover \
+             unquarantine {id}`"
         );
         ("is disconnected and may still be running", fix)
     };

@@ -227,6 +227,11 @@ impl Transport {
         }
     }
 
+    /// Returns whether only the peer's own kernel can reset this connection.
+    pub(crate) fn trusts_resets(&self) -> bool {
+        self.socket.end_by_reset == StreamEnd::ClosedByPeer
+    }
+
     pub(crate) fn closed_peer_state(&self) -> PeerSocket {
         match self.socket.raw().take_error() {
             Ok(None) => PeerSocket::MayBeOpen,

@@ -223,7 +223,8 @@ impl Coordinator {
     }
 
     /// Reports that a connection ends although its peer has not closed it, for example after a timeout. Call it
-    /// before [`crate::Event::Disconnected`], which otherwise means that the peer's process has exited.
+    /// before [`crate::Event::Disconnected`], which otherwise means that the peer's process has exited. It also ends
+    /// the wait of [`Self::awaits_exit`].
     pub fn peer_may_be_running(&mut self, conn: ConnId) {
         self.dispatch.movers.may_outlive_connection(conn);
     }
@@ -242,7 +243,10 @@ impl Coordinator {
 
     pub(super) fn disconnected(&mut self, conn: ConnId, effects: &mut Effects) {
         let Some(mover) = self.dispatch.disconnect(&mut self.cx, conn) else {
-            return self.dispatch.movers.record_exit(&self.cx, conn, effects);
+            if let Some(exited) = self.dispatch.movers.record_exit(&self.cx, conn, effects) {
+                self.admit_successor(exited, effects);
+            }
+            return;
         };
         self.dispatch.movers.judge_disconnect(&self.cx, conn, mover, effects);
         self.availability_changed |= self.dispatch.movers.at(mover).recv.is_some();
@@ -255,7 +259,11 @@ impl Coordinator {
             self.views.mover_changed(&self.cx, &self.dispatch.movers.at(mover).id, MoverChange::Away);
         }
 
-        // Another connection may have been waiting to use this mover's id.
+        self.admit_successor(mover, effects);
+    }
+
+    /// Another connection may have been waiting to use the id of a mover that has left.
+    fn admit_successor(&mut self, mover: MoverId, effects: &mut Effects) {
         if let Some(accepted) = self.dispatch.movers.successor(&self.cx, mover, effects) {
             self.finish_ehlo(accepted, effects);
         }

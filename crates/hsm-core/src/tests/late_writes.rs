@@ -181,7 +181,7 @@ fn stalled_requests_get_no_keepalives() {
 
 #[test]
 fn a_request_behind_a_stalled_one_gets_no_keepalives() {
-    let mut s = Session::new(HsmConfig { request_timeout: Duration::from_secs(3600), ..config() });
+    let mut s = Session::new(HsmConfig { request_timeout: Duration::from_secs(40), ..config() });
     s.join(1, ours("tape", None));
     s.runs(remove(3, ""));
     time_out(&mut s);
@@ -194,6 +194,11 @@ fn a_request_behind_a_stalled_one_gets_no_keepalives() {
     assert_eq!(s.work(2, ANY), [0; 0]);
     s.pass(LONG);
     assert_eq!(s.core.counters().keepalives, sent_in_grace_period);
+
+    // Both requests get keepalives again when the copytool has returned.
+    s.join(3, ours("tape", Some(vec![remove(3, "")])));
+    s.pass(20);
+    assert_eq!(s.core.counters().keepalives, sent_in_grace_period + 2);
 }
 
 fn unregistered() -> Session {
@@ -218,14 +223,18 @@ fn a_copytool_that_has_closed_its_connection_keeps_its_writes_until_it_has_exite
 }
 
 #[test]
-fn the_exit_of_a_copytool_says_nothing_about_its_successor() {
-    let mut s = unregistered();
-    s.join(3, ours("tape", Some(vec![archive(3, "")])));
-    assert!(!s.core.awaits_exit(ConnId(1)));
+fn a_successor_is_refused_while_the_old_copytool_has_the_socket_open() {
+    let ends: [fn(&mut Session); 3] = [
+        |s| drop(s.disconnect(1)),
+        |s| s.core.peer_may_be_running(ConnId(1)),
+        |s| assert_eq!(unquarantine(s).0, OperatorReply::Done),
+    ];
+    for end_the_wait in ends {
+        let mut s = unregistered();
+        assert_eq!(ehlo_reply(&s.join(3, ours("tape", None)), 3), None);
+        assert_eq!(s.core.counters().running, [1, 1, 1]);
 
-    s.disconnect(1);
-    s.core.peer_may_be_running(ConnId(3));
-    s.disconnect(3);
-    s.pass(LONG);
-    assert_eq!(stalled_requests(&s), 1);
+        end_the_wait(&mut s);
+        assert!(ehlo_reply(&s.join(4, ours("tape", None)), 4).is_some());
+    }
 }

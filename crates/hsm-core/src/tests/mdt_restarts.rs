@@ -128,6 +128,20 @@ fn a_request_redelivered_during_its_resubmission_is_kept() {
 }
 
 #[test]
+fn a_delivery_during_a_resubmission_is_confirmed_before_its_dispatch() {
+    let mut s = Session::new(with_lustre());
+    s.lustre(vec![archive(1, "")]);
+    assert_eq!(requested(&s.forget(1)).len(), 1);
+    s.lustre(vec![archive(1, "")]);
+    s.answer_request(1, 0);
+
+    s.mover(1, "m0");
+    let effects = s.recv(1, ANY);
+    assert_eq!(cookies(&effects, 1), [0; 0]);
+    assert!(questions(&effects).contains(&("alive", 1)));
+}
+
+#[test]
 fn a_forgotten_restore_waits_for_its_redelivery() {
     // The number of seconds until the MDT delivers the restore again, if it does.
     for back in [Some(10), Some(300), None] {

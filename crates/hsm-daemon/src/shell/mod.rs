@@ -334,6 +334,11 @@ impl Shell {
         !self.stopping.get() && self.inner.borrow().core.awaits_exit(conn)
     }
 
+    /// Ends the wait of [`Self::awaits_exit`] without a result.
+    pub fn exit_is_unknown(&self, conn: ConnId) {
+        self.inner.borrow_mut().core.peer_may_be_running(conn);
+    }
+
     /// Appends the next part of a status response to `out`. Returns whether it was the last part.
     pub fn status_chunk(&self, cursor: StatusCursor, out: &mut Vec<u8>) -> bool {
         let now = self.clock.now();

@@ -60,6 +60,10 @@ impl Movers {
         mover: MoverId,
         effects: &mut Effects,
     ) -> Option<AcceptedEhlo> {
+        if self.is_exiting(mover) {
+            return None;
+        }
+
         let host = self.entries.at(mover).host;
         let (conn, ehlo, _) = self.claims.remove(&host)?;
         self.timers.clear(&MoverTimer::Probe(host));

@@ -9,7 +9,7 @@
 //! has stopped:
 //!
 //! - It has closed the connection, and none of its processes has the socket open any more.
-//! - A mover with its id connects, and does not claim the requests.
+//! - A mover with its id connects, and does not claim the requests. It is refused while the old socket is open.
 //! - An operator confirms it.
 //!
 //! A mover that moves replaced and removed copies to a trash cannot destroy a copy. A mover with the C
@@ -67,7 +67,6 @@ impl Movers {
     /// Stores whether a mover can make a late write, so that the next daemon process knows it too. Called after
     /// the mover's `ehlo`, and after each of its reports.
     pub(crate) fn review_late_writer(&mut self, cx: &Context, mover: MoverId, effects: &mut Effects) {
-        self.late_writers.awaited_exits.retain(|_, awaited| *awaited != mover);
         if !self.can_write_late(cx, mover) {
             return self.forget_late_writer(mover, effects);
         }
@@ -96,6 +95,7 @@ impl Movers {
 
     /// Records that the peer may still be running after this connection has ended.
     pub(crate) fn may_outlive_connection(&mut self, conn: ConnId) {
+        self.late_writers.awaited_exits.remove(&conn);
         if self.conns.contains_key(&conn) {
             self.late_writers.outlived_connections.insert(conn);
         }
@@ -124,6 +124,11 @@ impl Movers {
         self.late_writers.awaited_exits.contains_key(&conn)
     }
 
+    /// Returns whether a disconnected mover's process, or a child of it, still has the socket open.
+    pub(super) fn is_exiting(&self, mover: MoverId) -> bool {
+        self.late_writers.awaited_exits.values().any(|awaited| *awaited == mover)
+    }
+
     /// Decides whether the end of a mover's connection shows that the mover has exited.
     pub(crate) fn judge_disconnect(
         &mut self,
@@ -138,13 +143,20 @@ impl Movers {
         self.late_writers.outlived_connections.remove(&conn);
     }
 
-    /// Records the exit that was awaited for a closed connection. Requests that have stalled meanwhile move on.
-    pub(crate) fn record_exit(&mut self, cx: &Context, conn: ConnId, effects: &mut Effects) {
-        let Some(&mover) = self.late_writers.awaited_exits.get(&conn) else { return };
+    /// Records the exit that was awaited for a closed connection, and returns its mover. Requests that have stalled
+    /// meanwhile move on.
+    pub(crate) fn record_exit(
+        &mut self,
+        cx: &Context,
+        conn: ConnId,
+        effects: &mut Effects,
+    ) -> Option<MoverId> {
+        let mover = *self.late_writers.awaited_exits.get(&conn)?;
         if self.entries.at(mover).is_stalled {
             self.timers.set(MoverTimer::Grace(mover), cx.now.mono);
         }
         self.forget_late_writer(mover, effects);
+        Some(mover)
     }
 
     /// Accepts an operator's word that a disconnected mover with stalled requests has stopped, and ends its grace
@@ -152,7 +164,7 @@ impl Movers {
     pub(crate) fn confirm_stopped(&mut self, name: &str, effects: &mut Effects) -> Option<MoverId> {
         let mover = self.mover_named(name)?;
         let entry = self.entries.at(mover);
-        if entry.is_connected() || !entry.is_stalled {
+        if entry.is_connected() || !(entry.is_stalled || self.is_exiting(mover)) {
             return None;
         }
 

@@ -40,8 +40,8 @@ impl Movers {
         if !self.refused.contains_key(id) {
             tracing::warn!(
                 mover = %id, peer,
-                "refusing a copytool because another copytool uses the same id; give each copytool \
-                     on a host its own COORDINATOOL_CLIENT_ID"
+                "refusing a copytool because another copytool uses the same id; kill the old copytool and \
+                 its children, or give each copytool on a host its own COORDINATOOL_CLIENT_ID"
             );
         }
         if self.refused.len() < MAX_REFUSED_IDS || self.refused.contains_key(id) {

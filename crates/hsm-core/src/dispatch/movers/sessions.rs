@@ -88,6 +88,18 @@ impl Movers {
         let holder = self.host(host).mover;
         let holder_conn = if holder.is_some() { self.entries.at(holder).conn } else { None };
         let Some(holder_conn) = holder_conn else {
+            // The peer would take over requests that a thread or a child of the old copytool still runs. In an
+            // ordinary restart that lasts only for a moment, which is no reason for an alert.
+            if holder.is_some() && self.is_exiting(holder) {
+                if cx.now.wall.seconds() - self.entries.at(holder).disconnected_at.seconds()
+                    > PROBE_TIMEOUT.as_secs().cast_signed()
+                {
+                    self.remember_refused(cx, conn, &ehlo);
+                }
+                effects.refuse(conn, "ehlo", EEXIST, "id still used by a copytool that has not exited");
+                return None;
+            }
+
             // If a disconnected mover has this id, the peer continues as that mover, with its requests.
             let accepted = self.take_mover_name(peer, host, ehlo);
             self.store_whether_restores_can_move(cx, accepted.peer.mover, effects);
