@@ -6,10 +6,12 @@ use std::ffi::OsStr;
 use std::fs;
 use std::time::Duration;
 
+use coordinatool_ha_api::ocf::Outcome;
 use coordinatool_ha_model::multi_mount::ldiskfs::{self, MmpBlock};
-use coordinatool_ha_model::multi_mount::{Disk, Protection, ProtectionReport, zfs};
+use coordinatool_ha_model::multi_mount::{Disk, DiskUser, Protection, ProtectionReport, zfs};
 use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
+use tokio::time::sleep;
 
 use crate::in_use::path_of;
 use crate::pools;
@@ -17,6 +19,9 @@ use crate::root::Root;
 use crate::runner::environment;
 
 const READ_TIMEOUT: Duration = Duration::from_secs(5);
+
+/// Twice the default interval between two updates of an MMP block.
+const MAX_UPDATE_INTERVAL_SECONDS: u32 = 10;
 
 /// The disk that a start operation uses, and the disk's state before the start.
 #[derive(Debug)]
@@ -41,17 +46,57 @@ impl DiskBeforeStart {
     }
 
     /// Describes who else is using the disk, after the start has failed with the standard error `errors`.
-    pub(crate) async fn describe_other_user(&self, root: &Root, errors: &str) -> Option<String> {
+    pub(crate) async fn describe_other_user(
+        &self,
+        root: &Root,
+        outcome: &Outcome,
+        errors: &str,
+    ) -> Option<String> {
         let user = match &self.disk {
             Disk::Device(device) => {
                 let after = mmp_block(root, device).await?;
                 let own_node = fs::read_to_string(root.path("/proc/sys/kernel/hostname")).ok()?;
-                ldiskfs::other_user(self.block.as_ref(), &after, own_node.trim())?
+                match ldiskfs::other_user(self.block.as_ref(), &after, own_node.trim()) {
+                    Some(user) => user,
+                    // After a timeout, this host's own mount may still be running in the kernel.
+                    None if matches!(outcome, Outcome::Exited(_)) => {
+                        ldiskfs::user(self.block.as_ref(), &after)?;
+                        user_with_own_name(root, device, &after).await?
+                    }
+                    None => return None,
+                }
             }
             Disk::Pool(_) => zfs::other_user(errors)?,
         };
         Some(user.describe(&self.disk))
     }
+}
+
+/// Returns another host that uses a device and has the same name as this host, such as `localhost`.
+///
+/// The update in `block` may also come from a failed mount on this host, which is being undone. That ends with
+/// a clean block, whereas another host keeps updating it.
+async fn user_with_own_name(root: &Root, device: &str, block: &MmpBlock) -> Option<DiskUser> {
+    for _ in 0..MAX_UPDATE_INTERVAL_SECONDS {
+        if may_be_mounted_here(root, device) {
+            return None;
+        }
+
+        sleep(Duration::from_secs(1)).await;
+        let later = mmp_block(root, device).await?;
+        if later != *block {
+            return ldiskfs::user(Some(block), &later);
+        }
+    }
+    None
+}
+
+/// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
+/// includes Lustre's internal mount of a target, which `mountinfo` does not show.
+fn may_be_mounted_here(root: &Root, device: &str) -> bool {
+    let Ok(node) = fs::canonicalize(path_of(device)) else { return true };
+    let name = node.file_name().unwrap_or_default();
+    ["/sys/fs/ldiskfs", "/sys/fs/ext4"].iter().any(|mounts| root.path(mounts).join(name).exists())
 }
 
 /// Reads the hostid, and the state of the multi-mount protection of `disks`, which are in use on this host.
@@ -99,4 +144,48 @@ async fn output(root: &Root, name: &str, arguments: &[&OsStr]) -> Option<String>
     let mut command = program::command(root.program(name).ok()?);
     command.args(arguments).env_clear().envs(environment());
     program::output(&mut command, READ_TIMEOUT).await.ok()
+}
+
+#[cfg(test)]
+mod tests {
+    use std::os::unix::fs::PermissionsExt;
+
+    use super::*;
+
+    /// Returns what the agent on `localhost` reports after a failed start. `blocks` are the sequence number and
+    /// the update time of each reading of the MMP block, which names `localhost` too.
+    async fn report_after_failed_start(blocks: &[(u32, u64)], is_mounted_here: bool) -> Option<String> {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        let write = |path: &str, text: &str| {
+            fs::create_dir_all(root.path(path).parent().unwrap()).unwrap();
+            fs::write(root.path(path), text).unwrap();
+        };
+        write("/proc/sys/kernel/hostname", "localhost\n");
+        if is_mounted_here {
+            write("/sys/fs/ldiskfs/sdb/journal_task", "");
+        }
+
+        // The mock of `dumpe2fs` consumes one line of the device for each reading.
+        let line = |(sequence, time): &(u32, u64)| format!("{sequence:x} {time}\n");
+        write("/dev/sdb", &blocks.iter().map(line).collect::<String>());
+        let script = "#!/bin/sh\nread sequence time <$2; /bin/sed -i 1d $2\n\
+                      printf 'mmp_sequence: %s\\nmmp_update_time: %s\\nmmp_node_name: localhost\\n' $sequence $time\n";
+        write("/bin/dumpe2fs", script);
+        fs::set_permissions(root.path("/bin/dumpe2fs"), fs::Permissions::from_mode(0o755)).unwrap();
+
+        let device = root.path("/dev/sdb").to_str().unwrap().to_owned();
+        let before = DiskBeforeStart { block: mmp_block(&root, &device).await, disk: Disk::Device(device) };
+        before.describe_other_user(&root, &Outcome::Exited(1), "").await
+    }
+
+    #[tokio::test]
+    async fn a_host_with_the_same_name_is_another_user_if_it_keeps_writing() {
+        let keeps_writing = [(1, 100), (4, 115), (5, 120)];
+        assert!(report_after_failed_start(&keeps_writing, false).await.is_some());
+        assert_eq!(report_after_failed_start(&keeps_writing, true).await, None);
+
+        let is_unmounted = [(1, 100), (4, 115), (ldiskfs::SEQUENCE_CLEAN, 116)];
+        assert_eq!(report_after_failed_start(&is_unmounted, false).await, None);
+    }
 }

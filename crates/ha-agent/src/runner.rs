@@ -268,7 +268,7 @@ impl OperationRunner {
         // agents report that like any other failure, but the manager must not try the next host.
         if !outcome.succeeded()
             && let Some(disk) = &prepared.disk_before_start
-            && let Some(other_user) = disk.describe_other_user(&self.paths.root, &stderr).await
+            && let Some(other_user) = disk.describe_other_user(&self.paths.root, &outcome, &stderr).await
         {
             return (Outcome::DISK_IN_USE, other_user);
         }

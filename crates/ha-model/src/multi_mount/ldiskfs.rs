@@ -45,10 +45,15 @@ pub fn protection(output: &str) -> Option<Protection> {
 /// Returns the other user of a device, after a start has failed on the host named `own_node`. `before` and
 /// `after` are the device's MMP block from before and after that start.
 pub fn other_user(before: Option<&MmpBlock>, after: &MmpBlock, own_node: &str) -> Option<DiskUser> {
+    user(before, after).filter(|user| user.usage == DiskUsage::Maintenance || after.node != own_node)
+}
+
+/// Returns who has used a device between two readings of its MMP block. That may be this host.
+pub fn user(before: Option<&MmpBlock>, after: &MmpBlock) -> Option<DiskUser> {
     if after.sequence == SEQUENCE_FSCK {
         return Some(DiskUser::new(&after.node, DiskUsage::Maintenance));
     }
-    if after.sequence == SEQUENCE_CLEAN || after.node == own_node {
+    if after.sequence == SEQUENCE_CLEAN {
         return None;
     }
 
