@@ -201,11 +201,13 @@ impl NewPool {
     /// Returns the arguments for `zpool create`.
     ///
     /// They never include `-f`, so that ZFS also checks each disk. With `cachefile=none`, a server does not
-    /// import the pool when it boots.
+    /// import the pool when it boots. Without `mountpoint=none`, `zpool_do_create` rejects a pool if the directory
+    /// `/POOL` is not empty, and does so after it has partitioned the disks.
     pub fn arguments(&self) -> Vec<String> {
         let comment = format!("comment={}", self.comment());
         let fixed = ["-o", "cachefile=none", "-o", "multihost=on", "-o", &comment, "-O", "canmount=off"];
-        fixed.iter().map(ToString::to_string).chain(self.layout.iter().cloned()).collect()
+        let fixed = fixed.iter().chain(&["-O", "mountpoint=none"]);
+        fixed.map(ToString::to_string).chain(self.layout.iter().cloned()).collect()
     }
 }
 
