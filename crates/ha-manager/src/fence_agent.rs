@@ -4,6 +4,7 @@
 mod identify;
 pub(super) mod input;
 mod ipmitool_wrapper;
+mod redfish;
 
 use std::collections::BTreeMap;
 use std::ffi::OsString;
@@ -125,6 +126,9 @@ async fn prepare_and_call(
         DeviceAction::Off => agent.run_action("off").await,
         DeviceAction::On => agent.run_action("on").await,
         DeviceAction::Monitor => agent.run_action("monitor").await,
+        DeviceAction::Identify if device.agent == redfish::AGENT => {
+            redfish::identify(path, &agent.parameters, timeout).await
+        }
         DeviceAction::Identify => identify::identify(path, device, &agent.parameters, timeout).await,
         DeviceAction::Unfence => agent.unfence().await,
     }

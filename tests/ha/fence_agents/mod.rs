@@ -2,4 +2,5 @@
 
 mod distribution;
 mod misbehaving;
+mod redfish;
 mod support;

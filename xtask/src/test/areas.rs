@@ -101,6 +101,7 @@ pub const AREAS: &[Area] = &[
         tests: TestPrograms::Named(&["ha"]),
         programs: &[LUSTRE, DAEMON, AGENT, MOCK_SERVERS],
         packages: &[
+            CURL,
             ETCD,
             ETCDCTL,
             FAKETIME,
@@ -112,6 +113,7 @@ pub const AREAS: &[Area] = &[
             Program("ipmi_sim", "openipmi"),
             Program("ipmitool", "ipmitool"),
             Program("modprobe", "kmod"),
+            Program("openssl", "openssl"),
             Program("powermand", "powerman"),
         ],
         tools: &[Tool::OpenApiClient],

@@ -1,4 +1,4 @@
-//! Identifies the machine that a BMC controls, by its UUID.
+//! Identifies the machine that an IPMI BMC controls, by its UUID.
 
 use std::ffi::OsString;
 use std::path::PathBuf;
