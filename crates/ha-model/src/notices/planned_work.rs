@@ -14,7 +14,7 @@ use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::{GroupId, HostId};
-use coordinatool_ha_api::reasons::{DrainProgress, FenceWait, Obstacle, WaitReason};
+use coordinatool_ha_api::reasons::{DrainProgress, FenceWait, WaitReason};
 use coordinatool_ha_api::status::{AlertKind, GroupStatus, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
@@ -297,19 +297,8 @@ impl PlannedWork {
                 matches!(progress, DrainProgress::Contacting | DrainProgress::RequestsRunning { .. })
             }
             WaitReason::Fencing { host, wait } => self.is_rebooting(now, host) && ends_by_itself(wait),
-            WaitReason::NoHost { obstacles, .. } => {
-                obstacles.iter().all(|obstacle| self.is_expected_obstacle(now, obstacle))
-            }
-            _ => false,
-        }
-    }
-
-    fn is_expected_obstacle(&self, now: Mono, obstacle: &Obstacle) -> bool {
-        match obstacle {
-            Obstacle::Deactivated { .. } | Obstacle::Maintenance { .. } => true,
-            Obstacle::ShuttingDown { host }
-            | Obstacle::NotConnected { host, .. }
-            | Obstacle::Off { host, .. } => self.is_rebooting(now, host),
+            // This includes `NoHost`. Planned work may explain why each host is unusable, but nobody has planned
+            // that the group is down.
             _ => false,
         }
     }

@@ -248,3 +248,14 @@ fn a_power_off_is_planned_but_a_fencing_is_not() {
     site.submit(Command::Fence { host: "h1".into(), force: false });
     site.assert_sent_within(MINUTE, &[event(Topic::Fencing, "h1"), event(Topic::Failovers, "pool1")]);
 }
+
+#[test]
+fn a_reboot_beside_a_deactivated_host_notifies_that_the_groups_are_down() {
+    let mut site = Site::new(pair(), &[]);
+    site.submit(Command::Deactivate { host: "h1".into(), force: false });
+    assert_eq!(site.sent_within(MINUTE), []);
+
+    shut_down(&mut site.harness, "h0");
+    let expected = ["pool0", "pool1"].map(|group| raised(AlertKind::GroupDown, group));
+    site.assert_sent_within(MINUTE, &expected);
+}
