@@ -96,6 +96,14 @@ pub enum FenceWait {
     DevicesDistrusted {
         why: String,
     },
+    /// The disk of `resource` has refused a start, and the host may be its user.
+    DiskInUse {
+        resource: ResourceId,
+    },
+    /// The host was off, but its fence devices no longer report its power state.
+    PowerUnknown {
+        error: String,
+    },
     TooManyFencings {
         limit: usize,
     },
@@ -117,6 +125,7 @@ impl FenceWait {
             | Self::HostRemoved { .. }
             | Self::HostUnseen { last_fence_error: Some(_), .. }
             | Self::NotProvenStopped { .. }
+            | Self::PowerUnknown { .. }
             | Self::DevicesDistrusted { .. } => Some(confirm_off(host)),
             Self::HostUnseen { last_fence_error: None, .. } => Some(fence(host)),
             Self::Blocked { blocker, .. } => blocker.suggested_command(host),
@@ -184,6 +193,14 @@ impl FenceWait {
             Self::DevicesDistrusted { why } => {
                 write!(f, "the fence devices of {host} are not trusted: {why}; {confirm_off_advice}")
             }
+            Self::DiskInUse { resource } => write!(
+                f,
+                "{host} may still be running, because the disk of {resource} is in use; find out which host uses \
+                 that disk"
+            ),
+            Self::PowerUnknown { error } => {
+                write!(f, "cannot check that {host} is still off: {error}; {confirm_off_advice}")
+            }
             Self::TooManyFencings { limit } => {
                 write!(f, "waiting to fence {host}: the maximum of {limit} hosts are already being fenced")
             }
@@ -205,6 +222,8 @@ pub enum FenceBlocker {
     UnmanagedGroup {
         group: GroupId,
     },
+    /// The host is in maintenance.
+    Maintenance,
     /// No other host could run the group after the fencing.
     NoFailoverHost {
         obstacles: Vec<Obstacle>,
@@ -236,7 +255,7 @@ impl FenceBlocker {
             Self::UnmanagedGroup { .. } | Self::WidespreadOutage { .. } => Some(fence(host)),
             Self::NoFailoverHost { obstacles } => obstacles.iter().find_map(Obstacle::suggested_command),
             Self::NotReset | Self::AttemptLimit { .. } => Some(reset(host)),
-            Self::HostsReconnecting | Self::Unknown => None,
+            Self::Maintenance | Self::HostsReconnecting | Self::Unknown => None,
         }
     }
 
@@ -254,6 +273,12 @@ impl FenceBlocker {
                 "is not fenced automatically because {group} is unmanaged and was active there; to fence it \
                  anyway, run `{fence_command}`"
             ),
+            Self::Maintenance => {
+                write!(
+                    f,
+                    "is not fenced during its maintenance; start its agent, or power it off when that is safe"
+                )
+            }
             Self::NoFailoverHost { obstacles } => {
                 write!(
                     f,

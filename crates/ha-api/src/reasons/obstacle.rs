@@ -64,6 +64,12 @@ pub enum Obstacle {
         cause: Exhaustion,
         host: HostId,
     },
+    /// The probe of a member fails on the host. That blocks the member's start on all other hosts.
+    ProbeFailed {
+        member: ResourceId,
+        host: HostId,
+        error: String,
+    },
     TestFailed {
         host: HostId,
         error: String,
@@ -116,6 +122,8 @@ impl Obstacle {
             Self::Deactivated { host } => Some(SuggestedCommand::Activate { host: host.clone() }),
             Self::Maintenance { host } => Some(SuggestedCommand::EndMaintenance { host: host.clone() }),
             Self::Off { host, .. } => Some(SuggestedCommand::PowerOn { host: host.clone() }),
+            // `clear` is safe only after the operator has dealt with the host that uses the disk.
+            Self::Failed { cause: Exhaustion::BlockedByDisk, .. } => None,
             Self::Failed { member, .. } => Some(SuggestedCommand::clear(member)),
             _ => None,
         }
@@ -148,6 +156,9 @@ impl fmt::Display for Obstacle {
             Self::UnfencingFailed { host, error } => write!(f, "unfencing {host} failed: {error}"),
 
             Self::Failed { member, cause, host } => write!(f, "{member} {cause} on {host}"),
+            Self::ProbeFailed { member, host, error } => {
+                write!(f, "the probe of {member} fails on {host} ({error})")
+            }
             Self::TestFailed { host, error } => write!(f, "the group's test failed on {host} ({error})"),
             Self::NotServiceNode { host, target } => write!(
                 f,

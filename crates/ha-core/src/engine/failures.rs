@@ -13,7 +13,7 @@ use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::steps::GroupPass;
+use super::steps::{BUSY_STOP_HEARTBEATS, GroupPass};
 
 /// A failed operation on a resource.
 pub(super) struct OperationFailure {
@@ -80,7 +80,7 @@ impl Engine {
             recovery: Recovery::Soft,
         };
         self.record_failure(now, sent, failure);
-        self.resources.stop_failed(sent);
+        self.resources.stop_failed(sent, self.config.settings.heartbeat_interval * BUSY_STOP_HEARTBEATS);
     }
 
     /// Returns true while the retry delay of a failed resource on a host is running. Adds the failure and the

@@ -73,11 +73,6 @@ impl Engine {
     /// Handles any message from a host's agent as evidence that the host is running.
     pub(super) fn handle_sign_of_life(&mut self, now: Now, id: &HostId) {
         self.hosts.heard(id, now.mono);
-        let Some(host) = self.hosts.get(id) else { return };
-        if host.awaited_silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
-            self.silence_broken(now, id);
-        }
-        self.distrust_refuted_devices(now, id);
-        self.heard_after_fencing(now, id);
+        self.refute_off_reports(now, id);
     }
 }

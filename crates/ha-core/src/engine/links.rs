@@ -127,9 +127,11 @@ impl Engine {
     /// after the proof was obtained.
     fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id) else { return };
-        if host.off_proof.as_ref().is_some_and(|off| host.connect_began > off.obtained_at) {
+        let connect_began = host.connect_began;
+        if host.off_proof.as_ref().is_some_and(|off| connect_began > off.obtained_at) {
             self.handle_host_on(now, id, "but its address is responding");
         }
+        self.bystander_responded(now, id, connect_began);
     }
 
     fn note_no_connection(&mut self, now: Now, id: &HostId, error: &ConnectError) {
@@ -217,6 +219,11 @@ impl Engine {
             FromAgent::Left => self.shutdown_completed(now, id),
             FromAgent::Finished(finished) => {
                 self.handle_sign_of_life(now, id);
+                if let Some(sent) =
+                    self.operations.pending().get(&finished.order).filter(|sent| sent.host == *id)
+                {
+                    self.bystander_responded(now, id, sent.at);
+                }
                 self.result_received(now, id, link, finished);
             }
 
@@ -405,6 +412,7 @@ impl Engine {
     /// waiting for it.
     fn record_registration(&mut self, now: Now, id: &HostId, link: LinkId) {
         self.hosts.registered(id, link, now.mono);
+        self.fencing.host_registered(id);
 
         // A takeover blocks all starts until its last host has registered.
         let is_takeover_complete = self.leadership.remove_host_from_takeover(id);
@@ -437,7 +445,7 @@ impl Engine {
                     "the host was considered off ({}), but it reconnected without having rebooted",
                     refuted.evidence
                 );
-                self.distrust_fence_devices(now, id, text);
+                self.distrust_fence_devices(now, id, &text);
             }
             self.groups.mark_groups_of_host(id);
         }

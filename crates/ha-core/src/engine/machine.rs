@@ -2,10 +2,9 @@
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent, EventDetail, EventKind};
-use coordinatool_ha_api::ids::{CallId, Epoch, HostId, ReplyToken};
+use coordinatool_ha_api::ids::{Epoch, HostId, ReplyToken};
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::task::ListingQuery;
 use coordinatool_ha_model::state::{EventDetails, Record, State};
 
@@ -13,7 +12,7 @@ use super::event::{Effect, Effects, Event, Start};
 use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
-use super::parts::fencing::{CallOrigin, Fencing};
+use super::parts::fencing::Fencing;
 use super::parts::groups::Groups;
 use super::parts::hosts::{Hosts, OffEvidence};
 use super::parts::hsm::HsmState;
@@ -83,6 +82,7 @@ impl Engine {
         engine.groups.configure(&engine.config, now);
         engine.migrate_stored_candidates();
         engine.apply_configuration(now);
+        engine.configure_fencing(now);
 
         engine.resume_previous_process(now);
         engine.finish_event(now);
@@ -284,15 +284,6 @@ impl Engine {
         self.assess_host(now, host);
         self.unfence_if_needed(now, host);
         self.groups.mark_unsteady_groups_of_host(host);
-    }
-
-    fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
-        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
-        match caller {
-            CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
-            CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
-            CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
-        }
     }
 
     /// Reconciles all marked groups until none remain, then runs the checks that follow every event.

@@ -12,8 +12,8 @@
 //! marked group is then reconciled as a whole (`groups`, `steps`) to find its next operations, so no sequence
 //! of steps can be left half done.
 //!
-//! To audit safety, read `view/proofs.rs` and `view/fence_policy.rs`, then the transitions that feed them:
-//! `parts/resources/observations.rs` and `parts/hosts/power.rs`.
+//! To audit safety, read `view/proofs.rs`, `view/fence_policy.rs` and `view/fence_trust.rs`, then the transitions
+//! that feed them: `parts/resources/observations.rs` and `parts/hosts/power.rs`.
 
 mod absent_hosts;
 mod candidates;
@@ -24,7 +24,6 @@ mod commands;
 pub mod commit_gate;
 mod consequences;
 mod departures;
-mod devices;
 mod eligibility;
 mod epochs;
 pub mod event;

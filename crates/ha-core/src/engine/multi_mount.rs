@@ -3,7 +3,8 @@
 //!
 //! A disk that refuses a start shows that a proof was wrong. Another attempt would be dangerous on any host:
 //! the disk accepts a start as soon as the host that is using it hangs for a few seconds. The refusal is
-//! therefore stored as a fatal failure, which managers of earlier versions respect too.
+//! therefore stored as a fatal failure, which managers of earlier versions respect too. The wrong proof must
+//! not allow the start of other resources either.
 
 use std::time::Duration;
 
@@ -12,7 +13,7 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
 use coordinatool_ha_api::ocf::Recovery;
 use coordinatool_ha_api::status::Failure;
-use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::config::{Config, Group};
 use coordinatool_ha_model::multi_mount::{Disk, DiskQuery, ProtectionReport};
 use coordinatool_ha_model::protocol::CHECKS_DISKS;
 use coordinatool_ha_model::state::Record;
@@ -43,8 +44,29 @@ impl Engine {
             recovery: Recovery::Fatal,
             shift: 0,
         };
-        self.state.record(Record::Failed { resource: name.clone(), failure });
         self.groups.mark_for_reconcile(resource.group.clone());
+        self.store_disk_refusal(now, name, failure);
+    }
+
+    fn store_disk_refusal(&mut self, now: Now, resource: &ResourceId, failure: Failure) {
+        // The next manager trusts each confirmation that is stored beside a refusal, so withdraw them first.
+        self.doubt_absent_hosts_of(now, resource);
+        self.state.record(Record::Failed { resource: resource.clone(), failure });
+    }
+
+    /// Moves each refusal to the new name of its resource after a reload, because failures are stored by name.
+    pub(super) fn keep_refusals_of_renamed_resources(&mut self, now: Now, old_config: &Config) {
+        for (old_name, old) in &old_config.resources {
+            let Some(refusal) = self.view().disk_refusal(old_name).cloned() else { continue };
+            if self.config.resources.contains_key(old_name) {
+                continue;
+            }
+
+            let same = self.config.resources.iter().filter(|(_, new)| new.identity == old.identity);
+            for name in same.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
+                self.store_disk_refusal(now, &name, refusal.clone());
+            }
+        }
     }
 
     /// Allows starts again for each member whose disk has refused a start, if the member is running on a

@@ -21,7 +21,7 @@ use super::event::Effect;
 use super::failures::OperationFailure;
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::parts::resources::{DefinitionId, Observation, ObservedState, Reprobe, StateOnHost};
+use super::parts::resources::{Cleanup, DefinitionId, Observation, ObservedState, Reprobe, StateOnHost};
 use super::timers::Timer;
 
 /// The timeout that is assumed for an operation whose real timeout is only in the resource agent's metadata
@@ -33,6 +33,9 @@ const KILL_TIME: Duration = Duration::from_secs(5);
 
 /// The number of heartbeat intervals after which a stop that the agent refused is sent again.
 const REFUSED_STOP_RETRY_HEARTBEATS: u32 = 5;
+
+/// The time between the first failed monitor of a running resource and the monitor that confirms it.
+const FIRST_RECHECK_DELAY: Duration = Duration::from_millis(120);
 
 /// The exit code `OCF_ERR_GENERIC`.
 const GENERIC_ERROR: Outcome = Outcome::Exited(1);
@@ -228,7 +231,10 @@ impl Engine {
     }
 
     fn stop_finished(&mut self, now: Now, sent: &PendingOperation, name: &ResourceId, finished: &Finished) {
-        if finished.outcome.succeeded() {
+        let observed = self.resources.state_of_definition(sent.definition, &sent.host);
+        if observed.is_some_and(|observed| observed.cleanup == Cleanup::Sent) {
+            self.cleanup_finished(now, sent, name, finished);
+        } else if finished.outcome.succeeded() {
             self.record_event(now, EventKind::Stop, name.as_str(), Some(&sent.host), None);
             self.resources.stop_succeeded(sent);
         } else {
@@ -237,6 +243,23 @@ impl Engine {
         // The exit code of a stop is never a proof. Only a probe is.
         self.resources.forget_state_until_probe(sent, &finished.reason, now.wall);
         self.probe(now, sent.definition, &sent.host);
+    }
+
+    fn cleanup_finished(
+        &mut self,
+        now: Now,
+        sent: &PendingOperation,
+        name: &ResourceId,
+        finished: &Finished,
+    ) {
+        let (cleanup, kind, comment) = if finished.outcome.succeeded() {
+            (Cleanup::Succeeded, EventKind::Stop, "its probe had failed".to_owned())
+        } else {
+            let what = finished.outcome.with_reason(&finished.reason);
+            (Cleanup::Failed, EventKind::Failed, format!("{}: {what}", Failure::STOP))
+        };
+        self.resources.set_cleanup(sent.definition, &sent.host, cleanup);
+        self.record_event(now, kind, name.as_str(), Some(&sent.host), Some(comment));
     }
 
     /// Handles the result of a probe or monitor. A failure of a running resource is first checked again, and
@@ -340,8 +363,12 @@ impl Engine {
         self.resources.tolerate_failed_monitor(sent, state, &text, now.wall);
         self.record_event(now, EventKind::Doubted, name.as_str(), Some(&sent.host), Some(text));
 
-        let retry_at = now.mono + self.config.settings.heartbeat_interval;
-        self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), retry_at);
+        // Most resources that fail one monitor have really failed, so the first recheck comes soon.
+        let observed = self.resources.state_of_definition(sent.definition, &sent.host);
+        let is_first_failure = observed.is_some_and(|observed| observed.failed_monitors == 1);
+        let interval = self.config.settings.heartbeat_interval;
+        let delay = if is_first_failure { FIRST_RECHECK_DELAY.min(interval) } else { interval };
+        self.timers.set(Timer::Monitor(sent.definition, sent.host.clone()), now.mono + delay);
         true
     }
 

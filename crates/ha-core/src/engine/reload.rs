@@ -32,12 +32,14 @@ impl Engine {
         }
 
         self.leadership.configure(&config.settings);
-        self.config = config;
+        let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);
         // A fence agent may have been replaced, so find out again which agents need unfencing.
         self.fencing.forget_agent_needs();
         self.apply_configuration(now);
+        self.configure_fencing(now);
+        self.keep_refusals_of_renamed_resources(now, &old_config);
 
         // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
         // handshake.
@@ -62,8 +64,6 @@ impl Engine {
         }
         self.hosts.fence_devices_replaced(id);
         self.fencing.devices_replaced(id);
-        if self.hosts.is_up(id) {
-            self.query_machine_uuids(id);
-        }
+        self.query_machine_uuids(id);
     }
 }

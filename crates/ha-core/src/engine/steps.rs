@@ -11,13 +11,14 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{HostId, ResourceId};
-use coordinatool_ha_api::reasons::{FenceReason, Obstacle, WaitReason};
+use coordinatool_ha_api::reasons::{FenceReason, FenceWait, Obstacle, WaitReason};
 use coordinatool_ha_api::status::Phase;
 use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::protocol::Action;
 
 use super::machine::Engine;
-use super::parts::resources::{DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};
+use super::parts::fencing::PowerOutcome;
+use super::parts::resources::{Cleanup, DefinitionId, MAX_FAILED_STOPS, ObservedState, StateOnHost};
 use super::timers::Timer;
 use super::view::placement::Relocation;
 use super::view::proofs::MissingProof;
@@ -30,6 +31,12 @@ const MIN_FAILBACK_CHECK_INTERVAL: Duration = Duration::from_secs(10);
 /// Replaces [`MAX_FAILED_STOPS`] while the host shuts down, because its service manager may be unmounting the
 /// same target.
 const MAX_FAILED_STOPS_IN_SHUTDOWN: u32 = 20;
+
+/// For how many heartbeat intervals the stop of a healthy resource is repeated before its host is fenced. A
+/// `zpool export` or `umount` fails while a command such as `zfs list` or `df` uses the pool or target.
+pub(super) const BUSY_STOP_HEARTBEATS: u32 = 15;
+/// The number of heartbeat intervals between two of these stops.
+const BUSY_STOP_RETRY_HEARTBEATS: u32 = 3;
 
 /// The context of one reconciliation of a group.
 pub(super) struct GroupPass<'a> {
@@ -420,7 +427,12 @@ impl Engine {
         let stop_failed = FenceReason::StopFailed { resource: member.clone() };
         let max_failed_stops =
             if self.view().is_shutting_down(host) { MAX_FAILED_STOPS_IN_SHUTDOWN } else { MAX_FAILED_STOPS };
-        if observed.failed_stops >= max_failed_stops {
+        if let Some(retry_at) = self.next_stop_of_busy_resource(now, group, host, observed) {
+            if now.mono < retry_at {
+                self.reconcile_no_later_than(group, retry_at);
+                return false;
+            }
+        } else if observed.failed_stops >= max_failed_stops {
             self.fence_to_stop(pass, definition, host, stop_failed);
             return false;
         }
@@ -448,6 +460,29 @@ impl Engine {
             self.send_operation(now, definition, host, Action::Stop);
         }
         false
+    }
+
+    /// Returns when to repeat a failed stop, if the resource may merely be busy. It is not if any member of its
+    /// group has failed, as with a suspended pool. A shutdown cannot wait.
+    fn next_stop_of_busy_resource(
+        &self,
+        now: Now,
+        group: &Group,
+        host: &HostId,
+        observed: &StateOnHost,
+    ) -> Option<Mono> {
+        let interval = self.config.settings.heartbeat_interval;
+        let (first, last) = observed.failed_stop_times;
+        if observed.failed_stops == 0 || now.mono >= first + interval * BUSY_STOP_HEARTBEATS {
+            return None;
+        }
+
+        let mut members = group.members.iter().filter_map(|member| self.resources.state_of(member, host));
+        if !observed.is_running() || members.any(StateOnHost::is_failed) || self.view().is_shutting_down(host)
+        {
+            return None;
+        }
+        Some(last + interval * BUSY_STOP_RETRY_HEARTBEATS)
     }
 
     /// Requires fencing of a host because that is the only way left to stop a resource there.
@@ -618,6 +653,12 @@ impl Engine {
             return Proofs::Missing;
         }
         let Some((definition, _)) = self.resources.definition_of(member) else { return proofs };
+        if self.needs_cleanup(definition, host) {
+            if self.send_operation(now, definition, host, Action::Stop) {
+                self.resources.set_cleanup(definition, host, Cleanup::Sent);
+            }
+            return Proofs::Missing;
+        }
 
         // Several hosts may have mounted a remote file system, so record which of them is the group's host.
         if self.view().is_remote_mount(group) {
@@ -645,7 +686,11 @@ impl Engine {
 
         // Only probes that are sent after the first call of this function for this start count as proofs.
         self.resources.open_proof_window(definition, now.mono);
-        let missing = self.view().missing_for_start(definition, destination, now.mono);
+        let mut missing = self.view().missing_for_start(definition, destination, now.mono);
+        if self.needs_cleanup(definition, destination) {
+            // `start_if_proven` sends the stop that replaces this proof.
+            missing.retain(|proof| *proof != MissingProof::MayBeActive(destination.clone(), definition));
+        }
         let awaits_probes = missing.iter().any(|proof| {
             matches!(proof, MissingProof::NeedsProbe(..) | MissingProof::OperationInProgress(..))
         });
@@ -654,7 +699,7 @@ impl Engine {
         for proof in missing {
             match proof {
                 MissingProof::NeedsProbe(host, definition) => self.probe(now, definition, &host),
-                MissingProof::OffProofOutdated(host) => self.query_power(now, &host),
+                MissingProof::OffProofOutdated(host) => self.renew_off_proof(pass, host),
                 MissingProof::NotRegistered(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
                 MissingProof::Unreachable(host) => self.wait_for_fencing(pass, &host),
                 MissingProof::OperationInProgress(host, definition) => {
@@ -676,6 +721,20 @@ impl Engine {
             }
         }
         proofs
+    }
+
+    fn needs_cleanup(&self, definition: DefinitionId, host: &HostId) -> bool {
+        self.resources.state_of_definition(definition, host).is_some_and(StateOnHost::needs_cleanup)
+    }
+
+    /// Queries the power state of a host again. If the last query has failed, the status shows that.
+    fn renew_off_proof(&mut self, pass: &mut GroupPass<'_>, host: HostId) {
+        self.query_power(pass.now, &host);
+        if let Some((PowerOutcome::Unknown(error), _)) =
+            self.hosts.get(&host).and_then(|entry| entry.power.clone())
+        {
+            pass.waits.push(WaitReason::Fencing { host, wait: FenceWait::PowerUnknown { error } });
+        }
     }
 
     /// Returns the evidence that a definition is or may be active on a host.

@@ -43,6 +43,7 @@ pub(super) fn check(reader: &mut Reader, config: &Config, locations: &Locations)
     check_duplicate_resources(reader, config, locations);
     check_mount_points(reader, config, locations);
     check_pool_dependencies(reader, config, locations);
+    check_forced_imports(reader, config, locations);
 }
 
 fn parameter<'a>(resource: &'a Resource, known: &[(&str, &str)]) -> Option<&'a str> {
@@ -69,7 +70,8 @@ fn check_fencing(reader: &mut Reader, config: &Config, locations: &Locations) {
 
     for shared in shared_fence_devices(config) {
         if let Some(at) = locations.hosts.get(&shared.second_host) {
-            let hint = "give each host its own address or plug".to_owned();
+            let hint = "the manager uses the device for neither host; give each host its own address or plug"
+                .to_owned();
             reader.warn_with_hint(&at.key("fencing"), shared.to_string(), hint);
         }
     }
@@ -312,6 +314,33 @@ fn check_pool_dependencies(reader: &mut Reader, config: &Config, locations: &Loc
                 "{id} uses the pool that resource {importer} imports, but does not depend on that resource"
             );
             reader.warn_with_hint(at, message, format!("add {id} to the `dependents` of {importer}"));
+        }
+    }
+}
+
+/// Warns about a pool that could not fail over after a crash. ZFS imports a pool that another host has not
+/// exported only with `-f`, which `heartbeat/ZFS` omits if `importforce` is not true.
+fn check_forced_imports(reader: &mut Reader, config: &Config, locations: &Locations) {
+    for (id, resource) in
+        config.resources.iter().filter(|(_, resource)| resource.spec.kind == "heartbeat/ZFS")
+    {
+        let parameters = &resource.spec.parameters;
+
+        // These are the values that `ocf_is_true` accepts.
+        let is_true = |value: &String| {
+            ["yes", "true", "1", "YES", "TRUE", "True", "ja", "on", "ON"].contains(&&**value)
+        };
+        let is_forced = parameters.get("importforce").is_none_or(is_true)
+            || parameters.get("importargs").is_some_and(|it| it.split_whitespace().any(|word| word == "-f"));
+        let can_move = config.groups.get(&resource.group).is_some_and(|group| !group.failover.is_empty());
+
+        if can_move
+            && !is_forced
+            && let Some(at) = locations.resources.get(id)
+        {
+            let message = format!("{id} cannot fail over after a crash, because `importforce` is not true");
+            let hint = "remove `importforce`; `multihost=on` also protects a pool from a forced import";
+            reader.warn_with_hint(&at.key("parameters"), message, hint.to_owned());
         }
     }
 }

@@ -518,3 +518,26 @@ fn systemd_unit_is_a_resource_kind() {
         assert!(load(&with(kind), "f").is_err(), "{kind}");
     }
 }
+
+#[test]
+fn a_pool_that_is_not_imported_by_force_cannot_fail_over() {
+    for (parameters, failover_hosts, has_warning) in [
+        (", importforce: false", "b", true),
+        (", importforce: false", "", false),
+        (", importforce: false, importargs: -f", "b", false),
+        (", importforce: yes", "b", false),
+        ("", "b", false),
+    ] {
+        let text = format!(
+            "hosts: [{{hostname: a}}, {{hostname: b}}]\n\
+             resources: [{{name: tank, kind: heartbeat/ZFS, parameters: {{pool: tank{parameters}}}, dependents: []}}]\n\
+             resource_groups: [{{root: tank, home_host: a, failover_hosts: [{failover_hosts}]}}]\n"
+        );
+        let warnings = super::load(&text, "ha.yaml").unwrap().warnings;
+        assert_eq!(
+            warnings.iter().any(|warning| warning.message.contains("importforce")),
+            has_warning,
+            "{text}"
+        );
+    }
+}

@@ -1,7 +1,8 @@
 //! Finds fence devices that several hosts have in common, although each can switch only one server.
 //!
 //! Such a device is usually a copied entry. Fencing one of its hosts then powers off another server, and
-//! reports the first as off while it may still have its targets mounted.
+//! reports the first as off while it may still have its targets mounted. The manager therefore does
+//! not use the device.
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
@@ -21,6 +22,12 @@ pub struct SharedFenceDevice {
     pub second_host: HostId,
 }
 
+impl SharedFenceDevice {
+    fn new(device: &str, first_host: &HostId, second_host: &HostId) -> Self {
+        Self { device: device.to_owned(), first_host: first_host.clone(), second_host: second_host.clone() }
+    }
+}
+
 impl fmt::Display for SharedFenceDevice {
     fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
         let Self { device, first_host, second_host } = self;
@@ -34,6 +41,27 @@ impl fmt::Display for SharedFenceDevice {
 
 /// Returns each shared device once, with the first two of its hosts.
 pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
+    let mut shared = Vec::new();
+    for (device, hosts) in hosts_of_shared_devices(config) {
+        shared.push(SharedFenceDevice::new(device, hosts[0], hosts[1]));
+    }
+    shared
+}
+
+/// Returns the shared devices of each host that has any. That host is their `first_host`.
+pub fn shared_fence_devices_by_host(config: &Config) -> BTreeMap<HostId, Vec<SharedFenceDevice>> {
+    let mut shared: BTreeMap<HostId, Vec<SharedFenceDevice>> = BTreeMap::new();
+    for (device, hosts) in hosts_of_shared_devices(config) {
+        for &host in &hosts {
+            let other = if host == hosts[0] { hosts[1] } else { hosts[0] };
+            shared.entry(host.clone()).or_default().push(SharedFenceDevice::new(device, host, other));
+        }
+    }
+    shared
+}
+
+/// Returns the name of each shared device, with its two or more hosts.
+fn hosts_of_shared_devices(config: &Config) -> Vec<(&str, Vec<&HostId>)> {
     let mut hosts_by_device: BTreeMap<_, BTreeSet<&HostId>> = BTreeMap::new();
     for (id, host) in &config.hosts {
         for device in host.fencing.iter().flat_map(|level| &level.devices) {
@@ -43,14 +71,8 @@ pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
         }
     }
 
-    let mut shared = Vec::new();
-    for ((device, _), hosts) in hosts_by_device {
-        let mut hosts = hosts.into_iter().cloned();
-        if let (Some(first_host), Some(second_host)) = (hosts.next(), hosts.next()) {
-            shared.push(SharedFenceDevice { device: device.clone(), first_host, second_host });
-        }
-    }
-    shared
+    let shared = hosts_by_device.into_iter().filter(|(_, hosts)| hosts.len() > 1);
+    shared.map(|((device, _), hosts)| (device.as_str(), Vec::from_iter(hosts))).collect()
 }
 
 /// Returns the parameters without the credentials, which can differ for the same server.

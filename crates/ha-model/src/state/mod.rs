@@ -9,6 +9,7 @@ mod jobs;
 mod lineage;
 pub mod log;
 pub mod record;
+mod wrong_machines;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
 pub use decisions::DecisionVersions;
@@ -17,3 +18,4 @@ pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};
 pub use record::{Record, State};
+pub use wrong_machines::{WrongMachine, wrong_machines};

@@ -148,7 +148,10 @@ impl Engine {
                 self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
             }
             FollowUp::ConfirmOff(host) => self.confirm_off(now, &host, &by),
-            FollowUp::ResetHost(host) => self.hosts.reset(&host),
+            FollowUp::ResetHost(host) => {
+                self.hosts.reset(&host);
+                self.query_machine_uuids(&host);
+            }
 
             FollowUp::Takeover => self.take_over(now),
             FollowUp::Reload(config) => self.reload(now, *config),

@@ -49,17 +49,25 @@ impl View<'_> {
 
         let has_something_to_reset = self.state.fences.contains_key(&host)
             || self.state.distrusted_devices.contains_key(&host)
-            || self
-                .hosts
-                .get(&host)
-                .is_some_and(|host| host.distrust_reason.is_some() || host.must_fence.is_some());
+            || self.state.distrusted.contains_key(&host)
+            || self.hosts.get(&host).is_some_and(|host| host.must_fence.is_some());
         if !has_something_to_reset {
             return Err(DeniedOperation::Reset { host }.because("Host has not been fenced."));
         }
 
+        let mut consequences = vec![format!("automatic fencing of {host} will be enabled again")];
+        let mut records = vec![Record::Reset { host: host.clone() }];
+        for wrong in self.unrefuted_wrong_machines(&host) {
+            let device = wrong.device;
+            consequences.push(format!(
+                "{device} will be checked again, and stays unused until it reports the UUID of {host}"
+            ));
+            records.extend(wrong.records(&host));
+        }
+
         Ok(CommandPlan {
-            consequences: vec![format!("automatic fencing of {host} will be enabled again")],
-            records: vec![Record::Reset { host: host.clone() }],
+            consequences,
+            records,
             follow_up: FollowUp::ResetHost(host.clone()),
             ..CommandPlan::new(EventKind::Reset, host)
         })
@@ -77,6 +85,9 @@ impl View<'_> {
         }
         if !self.hosts.can_be_fenced(host) {
             return conflict(format!("'{host}' has no fence device."));
+        }
+        if let Some(why) = self.objection_to_all_levels(host) {
+            return conflict(format!("'{host}' has no usable fence device: {why}."));
         }
 
         // A manager that only observes may still query the power state.

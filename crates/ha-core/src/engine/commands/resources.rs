@@ -120,19 +120,32 @@ impl View<'_> {
     }
 
     pub(super) fn plan_clear(&self, target: Option<String>) -> Result<CommandPlan, Denial> {
-        let resources = match &target {
+        let mut resources = match &target {
             Some(name) => self.resources_to_clear(name)?,
             None => self.config.resources.keys().cloned().collect(),
         };
+        let mut consequences = vec![
+            "the recorded failures will be cleared, and the manager will try again to start the resources that \
+             are stopped because of these failures"
+                .to_owned(),
+        ];
+
+        // A disk's refusal protects against a double mount, so only a command that names it may drop it.
+        let is_named =
+            |name: &str| self.config.resources.contains_key(name) || self.config.groups.contains_key(name);
+        if !target.as_deref().is_some_and(is_named) {
+            for kept in resources.extract_if(.., |resource| self.disk_refusal(resource).is_some()) {
+                consequences.push(format!(
+                    "{kept} will stay stopped, because its disk is in use; make sure that nothing else uses the \
+                     disk, then run `ctool ha clear {kept}`"
+                ));
+            }
+        }
 
         let object = target.unwrap_or_else(|| "cluster".to_owned());
         Ok(CommandPlan {
             what: format!("clear the failures of {object}"),
-            consequences: vec![
-                "the recorded failures will be cleared, and the manager will try again to start the \
-                 resources that are stopped because of these failures"
-                    .to_owned(),
-            ],
+            consequences,
             follow_up: FollowUp::ClearFailures(resources),
             ..CommandPlan::new(EventKind::Clear, object)
         })

@@ -10,6 +10,9 @@
 //! evidence that a host is off: a report of its fence devices, an operator's confirmation, or the expiry of
 //! its watchdog.
 
+mod devices;
+mod evidence;
+mod identity;
 mod off_proofs;
 mod policy;
 mod power_on;
@@ -22,7 +25,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::{EventDetail, EventKind};
-use coordinatool_ha_api::ids::{FenceId, HostId};
+use coordinatool_ha_api::ids::{CallId, FenceId, HostId};
 use coordinatool_ha_api::reasons::FenceReason;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
@@ -32,8 +35,8 @@ use self::off_proofs::OffReport;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
-    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
-    RunActivity, RunConditions, RunNumber,
+    AttemptProcedure, CallOrigin, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
+    PowerStep, RunActivity, RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -150,14 +153,27 @@ impl Engine {
         id
     }
 
+    /// Handles the result of a call of a fence agent.
+    pub(in crate::engine) fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
+        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
+        match caller {
+            CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
+            CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
+            CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
+        }
+    }
+
+    /// Handles any message from a host's agent, which refutes each earlier report that the host is off.
+    pub(in crate::engine) fn refute_off_reports(&mut self, now: Now, host: &HostId) {
+        self.refute_awaited_silence(now, host);
+        self.distrust_refuted_devices(now, host);
+
+        // The message may have been on its way for some time.
+        self.bystander_responded(now, host, now.mono - self.config.settings.heartbeat_interval / 4);
+    }
+
     /// Passes a fence device's response to the host's power run.
-    pub(in crate::engine) fn power_answered(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        number: RunNumber,
-        answer: DeviceAnswer,
-    ) {
+    fn power_answered(&mut self, now: Now, host: &HostId, number: RunNumber, answer: DeviceAnswer) {
         // Ignore a response that belongs to a replaced run.
         if self.fencing.runs().get(host).is_some_and(|run| run.number() == number) {
             self.drive_power(now, host, Some(answer));
@@ -171,8 +187,12 @@ impl Engine {
 
     /// Advances a host's power run by one step.
     fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
-        let conditions =
-            RunConditions { levels: self.view().trusted_fence_levels(host), may_act: self.view().may_act() };
+        let view = self.view();
+        let conditions = RunConditions {
+            levels: view.trusted_fence_levels(host),
+            may_act: view.may_act(),
+            is_in_maintenance: view.in_maintenance(host),
+        };
         match self.fencing.advance(host, answer, conditions, now.mono) {
             None => {}
             Some(PowerStep::Call(device, action)) => self.call_device(now, host, device, action),
@@ -184,7 +204,9 @@ impl Engine {
     }
 
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
-        let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else { return };
+        let Some((call, intent)) = self.fencing.begin_run_call(host, &device, action, now.mono) else {
+            return;
+        };
 
         // Store the time until which this call can switch the host's power. The next manager must not trust
         // the power state before that time.
@@ -215,14 +237,16 @@ impl Engine {
                 // before the result counts. This function is then called again.
                 let unheard = self.bystanders_to_hear(&run);
                 if was_switched && !unheard.is_empty() {
-                    self.fencing.verify(host.clone(), run, unheard, now.mono);
-                    return self.await_bystanders(now, host);
+                    return self.begin_verification(now, host, run, unheard);
                 }
 
                 // A host that is still connected must first stop sending messages. The operator's command
                 // completes when that wait ends.
                 self.fence_succeeded(now, host, &run, was_switched);
-                if self.handle_off_report(now, host, command_to_complete) == OffReport::AwaitsSilence {
+                let reported_at = run.reported_off_at().unwrap_or(now.mono);
+                if self.handle_off_report(now, host, reported_at, command_to_complete)
+                    == OffReport::AwaitsSilence
+                {
                     command_to_complete = None;
                 }
             }
@@ -264,6 +288,7 @@ impl Engine {
             && run.retries() < RETRY_DELAYS.len()
             && view.may_act()
             && !view.is_distrusted(host)
+            && !view.in_maintenance(host)
             && !view.needs_no_fencing(host)
     }
 
@@ -398,15 +423,5 @@ impl Engine {
         {
             self.abort_power_run(now, host, "the host reconnected before the next attempt to fence it");
         }
-    }
-
-    /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
-    pub(in crate::engine) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: String) {
-        if !self.hosts.distrust_fence_devices(host, &why) {
-            return;
-        }
-        self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
-        self.record_host_event(now, EventKind::FenceFailed, host, why);
-        self.groups.mark_groups_of_host(host);
     }
 }

@@ -2,7 +2,7 @@
 
 use std::time::Duration;
 
-use coordinatool_base::time::Now;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{CommandId, HostId};
 use coordinatool_ha_model::state::{FenceAction, Record};
@@ -32,11 +32,13 @@ impl Engine {
         &mut self,
         now: Now,
         host: &HostId,
+        reported_at: Mono,
         command: Option<CommandId>,
     ) -> OffReport {
-        let Some(entry) = self.hosts.get(host).filter(|entry| entry.distrust_reason.is_none()) else {
+        let Some(entry) = self.hosts.get(host) else { return OffReport::Ignored };
+        if self.view().is_distrusted(host) {
             return OffReport::Ignored;
-        };
+        }
 
         // The host is still connected, so wait. If it sends another message, the fence devices were wrong to
         // report it as off.
@@ -47,7 +49,7 @@ impl Engine {
             return OffReport::AwaitsSilence;
         }
 
-        self.hosts.record_off_proof(host, OffEvidence::FenceDevice, now.mono);
+        self.hosts.record_off_proof(host, OffEvidence::FenceDevice, reported_at);
         self.handle_host_off(now, host);
         OffReport::Accepted
     }
@@ -55,7 +57,7 @@ impl Engine {
     pub(super) fn power_query_finished(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
         match outcome {
             PowerOutcome::Off => {
-                self.handle_off_report(now, host, None);
+                self.handle_off_report(now, host, now.mono, None);
             }
             PowerOutcome::On => {
                 self.handle_host_on(now, host, "but its fence devices now report that it is on")
@@ -96,15 +98,22 @@ impl Engine {
     }
 
     /// Distrusts the fence devices of a host that sent a message after they reported it as off.
-    pub(in crate::engine) fn silence_broken(&mut self, now: Now, host: &HostId) {
-        let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
-        let text = "a fence device reported the host as off, but its agent sent a message afterwards";
-        self.distrust_fence_devices(now, host, text.to_owned());
-
-        if let Some(command) = silence.command {
-            let outcome = PowerOutcome::Aborted(text.to_owned());
-            self.complete_power_command(now, host, command, PowerKind::Fence { automatic: false }, &outcome);
+    pub(super) fn refute_awaited_silence(&mut self, now: Now, host: &HostId) {
+        let silence = self.hosts.get(host).and_then(|entry| entry.awaited_silence);
+        if silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
+            let why = "a fence device reported the host as off, but its agent sent a message afterwards";
+            self.abandon_silence(now, host, why);
+            self.distrust_fence_devices(now, host, why);
         }
+    }
+
+    /// Stops waiting for a host to go silent, because the report that it is off no longer counts.
+    pub(super) fn abandon_silence(&mut self, now: Now, host: &HostId, why: &str) {
+        let Some(command) = self.hosts.stop_awaiting_silence(host).and_then(|silence| silence.command) else {
+            return;
+        };
+        let outcome = PowerOutcome::Aborted(why.to_owned());
+        self.complete_power_command(now, host, command, PowerKind::Fence { automatic: false }, &outcome);
     }
 
     pub(in crate::engine) fn handle_host_off(&mut self, now: Now, host: &HostId) {

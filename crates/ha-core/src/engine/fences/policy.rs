@@ -25,7 +25,11 @@ impl Engine {
         // host counts as proven off, even if its fence devices never respond.
         let is_lost =
             self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off_proof.is_none());
-        if is_lost && let Some(reset_by) = self.view().watchdog_reset_deadline(id) {
+        let is_refuted = self.view().disk_used_by(id).is_some();
+        if is_lost
+            && !is_refuted
+            && let Some(reset_by) = self.view().watchdog_reset_deadline(id)
+        {
             if now.mono >= reset_by {
                 self.accept_watchdog_reset(now, id);
                 return FenceWait::WatchdogExpired;

@@ -22,7 +22,7 @@ use crate::engine::timers::Timer;
 use crate::power_change::PowerChange;
 
 impl Engine {
-    /// Restores operator confirmations and distrust of fence devices. For each attempt without a recorded
+    /// Restores operator confirmations and the evidence of disks. For each attempt without a recorded
     /// result, waits until its calls have expired and then queries the power state.
     pub(in crate::engine) fn recover_power_intents(&mut self, now: Now) {
         let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
@@ -37,9 +37,7 @@ impl Engine {
             }
         }
 
-        for (host, why) in &self.state.distrusted {
-            self.hosts.distrust_fence_devices(host, why);
-        }
+        self.recover_disk_doubts();
 
         for (host, until) in open_until {
             self.wait_for_earlier_attempts(now, host, until);
@@ -105,7 +103,7 @@ impl Engine {
             .and_then(|entry| entry.off_proof.as_ref())
             .is_some_and(OffProof::never_expires);
         if is_off && !has_non_expiring_proof {
-            self.handle_off_report(now, host, None);
+            self.handle_off_report(now, host, now.mono, None);
         }
     }
 }

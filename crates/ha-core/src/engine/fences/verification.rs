@@ -1,15 +1,27 @@
 //! Verifies that a fencing hit the right machine. Every other host that was running at the time (a bystander)
-//! must send a message afterwards before the fencing counts as successful.
+//! must respond afterwards, or be silent for a known reason, before the fencing counts as successful. The
+//! bystanders do not matter if each switched device reports the UUID of the fenced host.
 
 use std::collections::BTreeSet;
 
-use coordinatool_base::time::Now;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Verdict;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{AttemptProcedure, PowerRun};
+use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::timers::Timer;
+
+/// What explains the silence of a bystander.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+enum SilenceCause {
+    /// The bystander has shut down, or the manager has powered it off with its own fence devices.
+    Known,
+    /// The manager is powering the bystander off with its own fence devices, and has no result yet.
+    BeingFenced,
+    Unknown,
+}
 
 impl Engine {
     /// Returns all connected hosts except `host`.
@@ -26,44 +38,107 @@ impl Engine {
             return BTreeSet::new();
         }
 
-        // The silence of a host that had already stopped responding is no evidence that this fencing has
-        // powered it off.
-        let recently = switched_at - self.config.settings.heartbeat_interval * 2;
         let mut bystanders = run.attempt().bystanders.clone();
-        bystanders.retain(|id| {
-            self.hosts.get(id).and_then(|host| host.last_message_at).is_some_and(|at| at >= recently)
-        });
+        bystanders.retain(|id| self.was_running_at(id, switched_at));
         bystanders
     }
 
-    /// Waits until every bystander has sent a message. The bystanders are the other hosts that were running.
-    /// If one stays silent, the fencing is assumed to have powered off that host by mistake, and fails.
+    /// Returns false if a host had already stopped responding when a device was switched. Its silence is then
+    /// no result of that.
+    fn was_running_at(&self, host: &HostId, switched_at: Mono) -> bool {
+        let recently = switched_at - self.config.settings.heartbeat_interval * 2;
+        self.hosts.get(host).and_then(|host| host.last_message_at).is_some_and(|at| at >= recently)
+    }
+
+    /// Keeps a fencing open after its devices have reported success, until the hosts in `unheard` respond.
+    pub(super) fn begin_verification(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        run: PowerRun,
+        unheard: BTreeSet<HostId>,
+    ) {
+        for bystander in &unheard {
+            self.request_response(now, bystander);
+        }
+        self.query_uuids_of(host, |device, _| run.has_switched(device));
+
+        self.fencing.verify(host.clone(), run, unheard, now.mono);
+        self.await_bystanders(now, host);
+    }
+
+    /// Monitors one resource on a host ahead of time, because the answer comes sooner than the next heartbeat.
+    fn request_response(&mut self, now: Now, host: &HostId) {
+        let groups = self.groups.of_host(host).filter_map(|group| self.config.groups.get(group));
+        let idle = groups
+            .filter_map(|group| self.resources.definition_of(&group.root))
+            .find(|(_, root)| root.candidates.get(host).is_some_and(|state| !state.has_operation()))
+            .map(|(definition, _)| definition);
+
+        if let Some(definition) = idle {
+            self.monitor_due(now, definition, host);
+        }
+    }
+
+    /// Ends the verification of a fencing if it has a result. If a bystander stays silent without a known
+    /// cause, the fencing is assumed to have powered off that host by mistake, and fails.
     pub(super) fn await_bystanders(&mut self, now: Now, host: &HostId) {
         let Some(run) = self.fencing.runs().get(host) else { return };
         let AttemptProcedure::Verify { since, unheard } = &run.attempt().procedure else { return };
-        let Some(silent) = unheard.first() else {
-            return self.power_run_finished(now, host, Verdict::Off { acted: true });
-        };
+        let settings = &self.config.settings;
 
-        let deadline = *since + self.config.settings.detection_time;
-        if now.mono < deadline {
-            self.timers.set(Timer::Power(host.clone()), deadline);
-            return;
+        let causes = unheard.iter().map(|bystander| (bystander, self.cause_of_silence(bystander)));
+        let open: Vec<_> = causes.filter(|(_, cause)| *cause != SilenceCause::Known).collect();
+        if open.is_empty() {
+            return self.power_run_finished(now, host, Verdict::Off { acted: true });
         }
 
-        let text = format!(
-            "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
-             controls the right plug"
-        );
-        self.distrust_fence_devices(now, host, text.clone());
-        self.power_run_finished(now, host, Verdict::Failed(text));
+        // The fencing of a bystander and the query for a UUID have timeouts of their own.
+        let is_overdue = now.mono >= *since + settings.detection_time && !self.fencing.awaits_uuid(host);
+        match open.iter().find(|(_, cause)| *cause == SilenceCause::Unknown) {
+            Some((silent, _)) if is_overdue => {
+                let why = format!(
+                    "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
+                     controls the right plug"
+                );
+                self.distrust_fence_devices(now, host, &why);
+                // The distrust has ended the run, unless it was already stored with this reason.
+                if self.fencing.runs().get(host).is_some_and(PowerRun::is_verifying) {
+                    self.power_run_finished(now, host, Verdict::Failed(why));
+                }
+            }
+            _ => self.timers.set(Timer::Power(host.clone()), now.mono + settings.heartbeat_interval / 4),
+        }
     }
 
-    /// Records a message from the host `heard`. The message shows that `heard` was not powered off by mistake
-    /// when another host was fenced.
-    pub(in crate::engine) fn heard_after_fencing(&mut self, now: Now, heard: &HostId) {
-        let tolerance = self.config.settings.heartbeat_interval / 4;
-        for host in self.fencing.bystander_heard(heard, now.mono, tolerance) {
+    fn cause_of_silence(&self, bystander: &HostId) -> SilenceCause {
+        let Some(entry) = self.hosts.get(bystander) else { return SilenceCause::Unknown };
+        if entry.has_left() {
+            return SilenceCause::Known;
+        }
+
+        // A host that is fenced because it went silent still counts against the other device.
+        if !self.fencing.switched_off_at(bystander).is_some_and(|at| self.was_running_at(bystander, at)) {
+            return SilenceCause::Unknown;
+        }
+
+        let run = self.fencing.runs().get(bystander);
+        let is_reported_off = run.is_some_and(PowerRun::is_verifying)
+            || entry.awaited_silence.is_some()
+            || entry.off_proof.as_ref().is_some_and(|proof| proof.evidence == OffEvidence::FenceDevice);
+        if is_reported_off {
+            SilenceCause::Known
+        } else if run.is_some_and(|run| run.is_fence() && !run.awaits_retry()) {
+            SilenceCause::BeingFenced
+        } else {
+            SilenceCause::Unknown
+        }
+    }
+
+    /// Records that a host was running at the time `running_at` or later, so that no earlier fencing of another
+    /// host has powered it off by mistake.
+    pub(in crate::engine) fn bystander_responded(&mut self, now: Now, bystander: &HostId, running_at: Mono) {
+        for host in self.fencing.bystander_heard(bystander, running_at) {
             self.await_bystanders(now, &host);
         }
     }

@@ -117,6 +117,13 @@ impl Harness {
         self.hosts.get_mut(id).expect("the host exists in the test cluster")
     }
 
+    /// Gives each host a UUID, which its agent and its fence device report. Call this before the hosts connect.
+    pub(super) fn give_uuids(&mut self) {
+        for (number, host) in self.hosts.values_mut().enumerate() {
+            host.uuid = Some(format!("00112233-4455-6677-8899-{number:012}"));
+        }
+    }
+
     /// Advances virtual time, delivering heartbeats and ticks.
     pub(super) fn run(&mut self, time: Duration) {
         let end = self.now.mono + time;
@@ -417,7 +424,7 @@ impl Harness {
                         DeviceAnswer::Done
                     }
                     (None, DeviceAction::Monitor) => DeviceAnswer::Done,
-                    (None, _) => DeviceAnswer::Unsupported,
+                    (None, _) => host.uuid.clone().map_or(DeviceAnswer::Unsupported, DeviceAnswer::Uuid),
                 };
                 vec![Event::Fenced { call, answer }]
             }

@@ -22,6 +22,11 @@ pub(super) struct MockHost {
     pub(super) mute: bool,
     /// The agent does not respond to epoch registrations.
     pub(super) holds_seals: bool,
+    /// The agent does not confirm its shutdown.
+    pub(super) holds_exit: bool,
+    pub(super) uuid: Option<String>,
+    /// Resources whose probes fail while they are inactive.
+    pub(super) failing_probes: BTreeSet<ResourceId>,
     /// The kernel is running but refuses connections, because no agent is listening.
     pub(super) refuses: bool,
     /// The agent's protocol version.
@@ -68,6 +73,9 @@ impl MockHost {
             refuses: false,
             mute: false,
             holds_seals: false,
+            holds_exit: false,
+            uuid: None,
+            failing_probes: BTreeSet::new(),
             version: 1,
             protection: ProtectionReport::default(),
             boot: 1,
@@ -104,7 +112,7 @@ impl MockHost {
                     sealed: self.sealed,
                     obeys: self.obeys,
                     sealed_by: self.sealed_by,
-                    system_uuid: None,
+                    system_uuid: self.uuid.clone(),
                     isolation: Isolation::Cgroup,
                     watchdog_ms: self.watchdog_ms,
                     batch: None,
@@ -129,7 +137,7 @@ impl MockHost {
                 let started = starts.map(|what| what.resource.clone()).collect();
                 vec![FromAgent::Sealed { epoch: seal.epoch, unfinished: self.unfinished.clone(), started }]
             }
-            ToAgent::Leave => {
+            ToAgent::Leave if !self.holds_exit => {
                 self.refuses = true;
                 vec![FromAgent::Left]
             }
@@ -182,6 +190,7 @@ impl MockHost {
             }
             _ if operation.resource.parameters.contains_key("checks") => 0,
             _ if self.active.contains(&resource) => 0,
+            _ if self.failing_probes.contains(&resource) => 1,
             _ => 7,
         });
         if action == "stop" && code == 0 {

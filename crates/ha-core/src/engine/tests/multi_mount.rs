@@ -12,7 +12,7 @@ use coordinatool_ha_model::protocol::{Action, CHECKS_DISKS};
 use super::harness::{Harness, pair};
 use crate::engine::LostState;
 
-const DISK_IN_USE: i32 = 256;
+pub(super) const DISK_IN_USE: i32 = 256;
 const REFRESH_INTERVAL: Duration = Duration::from_secs(301);
 
 /// Returns a pair as HALO configures it for ZFS: each group has a pool and a target in it.

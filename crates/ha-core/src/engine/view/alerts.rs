@@ -11,6 +11,7 @@ use coordinatool_ha_api::status::{AlertKind, HostState, Isolation, Phase};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::jobs::plan;
+use coordinatool_ha_model::state::WrongMachine;
 use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::View;
@@ -116,11 +117,13 @@ impl View<'_> {
     /// Returns the command that lets the groups of a lost host fail over, unless a power run is already in
     /// progress.
     fn remedy_for_lost(&self, id: &HostId, host: &HostEntry) -> Option<SuggestedCommand> {
-        if self.fencing.runs().contains_key(id) {
+        // A maintenance and a disk in use need a decision, and no command is right in general.
+        if self.fencing.runs().contains_key(id) || self.in_maintenance(id) || self.disk_used_by(id).is_some()
+        {
             return None;
         }
 
-        if !host.can_be_fenced() || host.distrust_reason.is_some() || self.last_fence_error(id).is_some() {
+        if !host.can_be_fenced() || self.is_distrusted(id) || self.last_fence_error(id).is_some() {
             Some(SuggestedCommand::ConfirmOff { host: id.clone() })
         } else if self.is_fenced(id) {
             Some(SuggestedCommand::Reset { host: id.clone() })
@@ -147,6 +150,8 @@ impl View<'_> {
             format!("{becomes_lost}; no group is running on it")
         } else if let Some(group) = self.unmanaged_group_on(id) {
             format!("{becomes_lost}, but will not be fenced because {group} is not managed")
+        } else if self.is_distrusted(id) {
+            format!("{becomes_lost}; its fence devices are not trusted, so {names} will not fail over")
         } else if !self.hosts.can_be_fenced(id) {
             format!("{becomes_lost}; it has no fence device, so {names} will not fail over")
         } else {
@@ -162,7 +167,12 @@ impl View<'_> {
         let mut alerts = Vec::new();
         if let Some(must_fence) = &host.must_fence {
             let text = format!("the host must be fenced: {}", must_fence.reason);
-            let fence = SuggestedCommand::Fence { host: id.clone(), force: !self.accepts_fence_command(id) };
+            // A distrusted device could power off another machine.
+            let fence = if self.is_distrusted(id) {
+                None
+            } else {
+                Some(SuggestedCommand::Fence { host: id.clone(), force: !self.accepts_fence_command(id) })
+            };
             alerts.push(host_alert(AlertKind::HostMustBeFenced, id, host, text).with_suggestion(fence));
         }
 
@@ -225,7 +235,16 @@ impl View<'_> {
         };
 
         let mut alerts = Vec::new();
-        if let Some(why) = &host.distrust_reason {
+        for shared in self.fencing.shared_devices(id) {
+            let text =
+                format!("{shared}; the device is not used until each host has its own address or plug");
+            alerts.push(
+                host_alert(AlertKind::FenceDeviceDistrusted, id, host, text).with_detail(&shared.device),
+            );
+        }
+
+        let reason_for_all = self.state.distrusted.get(id);
+        if let Some(why) = reason_for_all {
             alerts.push(
                 host_alert(AlertKind::FenceDeviceDistrusted, id, host, why).with_suggestion(remedy.clone()),
             );
@@ -233,7 +252,8 @@ impl View<'_> {
         for (device, why) in self.state.distrusted_devices.get(id).into_iter().flatten() {
             // When the last trusted device becomes distrusted, the manager also stores the same reason for
             // the host as a whole. The alert above already shows that reason, so do not repeat it.
-            if host.distrust_reason.as_ref() != Some(why) {
+            let is_shared = self.fencing.shared_devices(id).iter().any(|shared| shared.device == *device);
+            if reason_for_all != Some(why) && !is_shared && WrongMachine::from_entry(device, why).is_none() {
                 let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, why);
                 alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
             }

@@ -41,8 +41,22 @@ impl View<'_> {
 
     /// Returns the obstacle on each of a group's other hosts, or `None` if one of them can run the group.
     fn obstacles_on_all_others(&self, now: Now, group: &Group, location: &HostId) -> Option<Vec<Obstacle>> {
-        let others = group.hosts().filter(|host| *host != location);
-        others.map(|host| self.can_run_on(now, group, host).err()).collect()
+        let others = || group.hosts().filter(|host| *host != location);
+
+        // A start needs a proof from every host, so one failing probe is enough to block it.
+        let failing_probes: Vec<_> = others().filter_map(|host| self.failing_probe(group, host)).collect();
+        if !failing_probes.is_empty() {
+            return Some(failing_probes);
+        }
+        others().map(|host| self.can_run_on(now, group, host).err()).collect()
+    }
+
+    fn failing_probe(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
+        group.members.iter().find_map(|member| {
+            let observed = self.resources.state_of(member, host).filter(|observed| observed.is_failed())?;
+            let error = observed.comment.as_deref().unwrap_or_default().to_owned();
+            Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error })
+        })
     }
 
     fn failover_alert(&self, host: &HostId, groups: &[&Group], obstacles: &[Obstacle]) -> DetailedAlert {

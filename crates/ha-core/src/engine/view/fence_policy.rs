@@ -10,7 +10,7 @@ use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceReason, FenceWait, MAX_LISTED, WidespreadOutage};
 use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_ha_model::command::{Denial, DeniedOperation};
-use coordinatool_ha_model::config::{FenceAttempts, FenceLevel, Group};
+use coordinatool_ha_model::config::{FenceAttempts, Group};
 use coordinatool_ha_model::state::FenceAction;
 use coordinatool_ha_model::state::record::FenceAttempt;
 
@@ -22,6 +22,9 @@ use crate::engine::parts::hosts::{HostEntry, LinkStage, OffEvidence};
 const MAX_CONCURRENT_FENCINGS: usize = 10;
 /// How long a host that has announced a shutdown is protected from fencing, even if it goes silent.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(120);
+
+/// How long a lost host has to respond on a new connection. The manager connects within 100 ms.
+const RECONNECT_GRACE: Duration = Duration::from_millis(130);
 
 /// Why a host is not fenced now, and what the manager does instead.
 pub(crate) enum FenceDelay {
@@ -46,6 +49,9 @@ impl View<'_> {
     /// fencing it.
     pub(crate) fn may_fence(&self, now: Now, id: &HostId, group: &Group) -> Result<FenceReason, FenceDelay> {
         let host = self.hosts.get(id).ok_or(FenceDelay::Indefinite(FenceWait::UnknownHost))?;
+        if let Some(resource) = self.disk_used_by(id) {
+            return Err(FenceDelay::Indefinite(FenceWait::DiskInUse { resource: resource.clone() }));
+        }
         let reason = self.reason_to_fence(id, host, group).map_err(FenceDelay::Indefinite)?;
 
         self.check_grace_periods(now, id, host)?;
@@ -95,10 +101,16 @@ impl View<'_> {
         let settings = &self.config.settings;
 
         if host.must_fence.is_none() {
-            // Wait one heartbeat interval. If other hosts are lost in that time, the cause may be a network
-            // outage.
+            // If other hosts are lost within one heartbeat interval, the cause may be a network outage. If none
+            // can be, wait only for the new connection that replaces the silent one.
             if let Some(lost_at) = host.lost_at {
-                wait_until(now, lost_at + settings.heartbeat_interval, FenceWait::JustLost)?;
+                let interval = settings.heartbeat_interval;
+                let delay = if self.is_only_silent_host(now, id, host) {
+                    RECONNECT_GRACE.min(interval)
+                } else {
+                    interval
+                };
+                wait_until(now, lost_at + delay, FenceWait::JustLost)?;
             }
 
             // The agent has responded on a new connection. Wait until the registration completes or times
@@ -114,7 +126,20 @@ impl View<'_> {
         }
     }
 
-    /// Fencing needs trusted devices, and must not take an unmanaged group down.
+    /// Returns true if the heartbeats of all other hosts have been punctual since a host went silent. Hosts that
+    /// are already lost or have shut down do not count.
+    fn is_only_silent_host(&self, now: Now, id: &HostId, host: &HostEntry) -> bool {
+        let Some(silent_since) = host.last_message_at else { return false };
+        let recently = now.mono - self.config.settings.heartbeat_interval * 2;
+
+        let others = self.hosts.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
+        others.filter(|other| other.lost_at.is_none() && !other.has_left()).all(|other| {
+            other.punctual_since.is_some_and(|since| since <= silent_since)
+                && other.last_message_at.is_some_and(|at| at >= recently)
+        })
+    }
+
+    /// Fencing needs trusted devices, and must disturb neither an unmanaged group nor a maintenance.
     fn check_devices_and_groups(
         &self,
         id: &HostId,
@@ -124,11 +149,14 @@ impl View<'_> {
         if !host.can_be_fenced() {
             return Err(blocked(reason, FenceBlocker::NoFenceDevice));
         }
-        if let Some(why) = &host.distrust_reason {
-            return Err(FenceWait::DevicesDistrusted { why: why.clone() });
+        if let Some(why) = self.objection_to_devices(id) {
+            return Err(FenceWait::DevicesDistrusted { why });
         }
         if let Some(group) = self.unmanaged_group_on(id) {
             return Err(blocked(reason, FenceBlocker::UnmanagedGroup { group: group.clone() }));
+        }
+        if self.in_maintenance(id) {
+            return Err(blocked(reason, FenceBlocker::Maintenance));
         }
         Ok(())
     }
@@ -230,6 +258,9 @@ impl View<'_> {
         if !self.hosts.can_be_fenced(host) {
             return Err(fence.because("Host has no fence device."));
         }
+        if let Some(why) = self.objection_to_all_levels(host) {
+            return Err(fence.because(format!("Host has no usable fence device: {why}.")));
+        }
         Ok(())
     }
 
@@ -244,7 +275,7 @@ impl View<'_> {
     pub(crate) fn may_query_power(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         let is_unreachable = matches!(host.state, HostState::Lost | HostState::Unseen) || host.has_left();
-        if host.distrust_reason.is_some() || !is_unreachable {
+        if !is_unreachable || self.is_distrusted(id) {
             return false;
         }
 
@@ -341,26 +372,9 @@ impl View<'_> {
         Some(self.hosts.get(id)?.departure?.since + SHUTDOWN_GRACE)
     }
 
-    /// Returns the configured fence levels of a host, except those that contain a distrusted device.
-    pub(crate) fn trusted_fence_levels(&self, host: &HostId) -> Vec<FenceLevel> {
-        let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
-            return Vec::new();
-        };
-
-        let mut levels = config.fencing.clone();
-        if let Some(distrusted) = self.state.distrusted_devices.get(host) {
-            levels.retain(|level| !level.devices.iter().any(|device| distrusted.contains_key(&device.name)));
-        }
-        levels
-    }
-
     /// Returns true if a host is connected and no resource requires it to be fenced.
     pub(crate) fn needs_no_fencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.is_up() && entry.must_fence.is_none())
-    }
-
-    pub(crate) fn is_distrusted(&self, host: &HostId) -> bool {
-        self.hosts.get(host).is_some_and(|entry| entry.distrust_reason.is_some())
     }
 
     /// Returns true if a group is still failing over and needs this host to stay off.

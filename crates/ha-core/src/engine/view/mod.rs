@@ -10,6 +10,7 @@ mod colocation;
 mod failover;
 mod failures;
 pub(crate) mod fence_policy;
+pub(crate) mod fence_trust;
 mod file_systems;
 mod floating;
 pub(crate) mod hsm;

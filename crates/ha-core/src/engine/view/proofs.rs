@@ -18,7 +18,7 @@ use coordinatool_ha_model::storage;
 
 use super::View;
 use crate::engine::parts::hosts::HostEntry;
-use crate::engine::parts::resources::{DefinitionId, StateOnHost};
+use crate::engine::parts::resources::{Cleanup, DefinitionId, StateOnHost};
 
 /// A proof that a start still lacks.
 #[derive(Debug, Clone, PartialEq, Eq, PartialOrd, Ord)]
@@ -71,7 +71,16 @@ impl View<'_> {
         now: Mono,
     ) -> Vec<MissingProof> {
         let proofs_since = self.resources.get(&definition).and_then(|wanted| wanted.proofs_since);
-        self.missing_proofs(definition, target, ProofWindow { since: proofs_since.unwrap_or(now), now })
+        let mut missing =
+            self.missing_proofs(definition, target, ProofWindow { since: proofs_since.unwrap_or(now), now });
+
+        // A start cannot conflict with an instance on the same host. So if the probe fails there, a successful
+        // stop is enough.
+        let on_target = self.resources.state_of_definition(definition, target);
+        if on_target.is_some_and(|observed| observed.is_failed() && observed.cleanup == Cleanup::Succeeded) {
+            missing.retain(|proof| *proof != MissingProof::MayBeActive(target.clone(), definition));
+        }
+        missing
     }
 
     /// Returns the proofs that a start of `definition` on `target` lacks within `window`. Every candidate
@@ -145,7 +154,7 @@ impl View<'_> {
     }
 
     /// A disconnected host needs an off-proof, unless the resource was seen stopped during its orderly
-    /// shutdown.
+    /// shutdown. A disk that is in use refutes that: the host may have booted unnoticed.
     fn missing_while_disconnected(
         &self,
         host: &HostId,
@@ -153,7 +162,7 @@ impl View<'_> {
         observed: &StateOnHost,
         window: ProofWindow,
     ) -> Option<MissingProof> {
-        if entry.has_left() && observed.stopped_in_shutdown {
+        if entry.has_left() && observed.stopped_in_shutdown && self.disk_used_by(host).is_none() {
             return None;
         }
         match self.off_proof(host, window) {

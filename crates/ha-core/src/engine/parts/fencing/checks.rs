@@ -22,9 +22,31 @@ pub(crate) struct DeviceCheck {
     pub problems: BTreeMap<DeviceSlot, String>,
     /// When each device reported the host as off although it was connected.
     pub off_reports: BTreeMap<DeviceSlot, Mono>,
+    /// The result of the last query for each device's UUID, by the device's name.
+    identities: BTreeMap<String, MachineIdentity>,
+}
+
+/// Which machine a fence device controls, according to its UUID.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum MachineIdentity {
+    /// The device was not queried yet, or has not answered.
+    Unknown,
+    /// The device or the host has no usable UUID.
+    Unsupported,
+    OwnMachine,
+    OtherMachine,
 }
 
 impl Fencing {
+    pub(crate) fn machine_identity(&self, host: &HostId, device: &str) -> MachineIdentity {
+        let identity = self.checks.get(host).and_then(|check| check.identities.get(device));
+        identity.copied().unwrap_or(MachineIdentity::Unknown)
+    }
+
+    pub(crate) fn machine_identified(&mut self, host: &HostId, device: &str, identity: MachineIdentity) {
+        self.checks.entry(host.clone()).or_default().identities.insert(device.to_owned(), identity);
+    }
+
     /// Stores the result of a check. Returns true if the device has started or stopped failing.
     pub(crate) fn device_checked(
         &mut self,

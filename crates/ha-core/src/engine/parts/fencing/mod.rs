@@ -2,6 +2,7 @@
 
 mod checks;
 mod run;
+mod trust;
 mod unfencing;
 
 use std::collections::{BTreeMap, BTreeSet};
@@ -9,9 +10,10 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
+use self::trust::Doubts;
 use self::unfencing::UnfencingNeed;
 
-pub(crate) use checks::{DeviceCheck, DeviceSlot};
+pub(crate) use checks::{DeviceCheck, DeviceSlot, MachineIdentity};
 use coordinatool_ha_api::ids::{CallId, HostId};
 pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
@@ -30,7 +32,7 @@ pub(crate) enum CallOrigin {
 }
 
 impl CallOrigin {
-    fn host(&self) -> &HostId {
+    pub(crate) fn host(&self) -> &HostId {
         match self {
             Self::Power(host, _) | Self::Check(host, _) | Self::Identify(host, _) => host,
         }
@@ -56,6 +58,9 @@ pub(crate) struct Fencing {
     /// Hosts that their fence devices have reported as on since this manager process started. Such devices
     /// can distinguish on from off.
     reported_on: BTreeSet<HostId>,
+    /// For each host that has not registered since, when its latest fencing first switched a device off.
+    switched_off_at: BTreeMap<HostId, Mono>,
+    doubts: Doubts,
 }
 
 /// Read-only accessors.
@@ -71,6 +76,15 @@ impl Fencing {
     /// The receiver of the answer to a call that has not ended yet.
     pub(crate) fn origin_of(&self, call: CallId) -> Option<&CallOrigin> {
         self.calls.get(&call)
+    }
+
+    pub(crate) fn switched_off_at(&self, host: &HostId) -> Option<Mono> {
+        self.switched_off_at.get(host).copied()
+    }
+
+    /// Returns true while a fence device of the host is being queried for its UUID.
+    pub(crate) fn awaits_uuid(&self, host: &HostId) -> bool {
+        self.calls.values().any(|caller| matches!(caller, CallOrigin::Identify(own, _) if own == host))
     }
 
     /// Fenced hosts that are powered on again once no group needs them to be off.

@@ -166,6 +166,8 @@ pub(crate) struct PowerRun {
     activity: RunActivity,
     /// When this attempt first switched a device off.
     switched_at: Option<Mono>,
+    /// The names of the devices that this run has switched off, and that may control another machine.
+    switched_devices: BTreeSet<String>,
     retries: usize,
     /// Why the previous attempt failed.
     last_failure: String,
@@ -190,6 +192,18 @@ impl PowerRun {
 
     pub(crate) fn switched_at(&self) -> Option<Mono> {
         self.switched_at
+    }
+
+    pub(crate) fn has_switched(&self, device: &str) -> bool {
+        self.switched_devices.contains(device)
+    }
+
+    /// When the devices reported the host as off, if this run is verifying that report.
+    pub(crate) fn reported_off_at(&self) -> Option<Mono> {
+        match self.attempt.procedure {
+            AttemptProcedure::Verify { since, .. } => Some(since),
+            AttemptProcedure::Change(_) | AttemptProcedure::Unfence(_) => None,
+        }
     }
 
     pub(crate) fn retries(&self) -> usize {
@@ -233,6 +247,7 @@ pub(crate) struct RunConditions {
     pub levels: Vec<FenceLevel>,
     /// Whether the manager may still switch anything.
     pub may_act: bool,
+    pub is_in_maintenance: bool,
 }
 
 impl Fencing {
@@ -251,6 +266,7 @@ impl Fencing {
             attempt,
             activity,
             switched_at: None,
+            switched_devices: BTreeSet::new(),
             retries: 0,
             last_failure: String::new(),
         };
@@ -304,7 +320,12 @@ impl Fencing {
             answer = None;
         }
 
+        let is_protected =
+            conditions.is_in_maintenance && run.request.kind == (PowerKind::Fence { automatic: true });
         Some(match change.step(now, answer) {
+            Step::Call { action: DeviceAction::Off, .. } if is_protected => {
+                PowerStep::failure("a maintenance of the host began during the attempt")
+            }
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
             }
@@ -319,6 +340,7 @@ impl Fencing {
     pub(crate) fn begin_run_call(
         &mut self,
         host: &HostId,
+        device: &FenceDevice,
         action: DeviceAction,
         now: Mono,
     ) -> Option<(CallId, Option<FenceId>)> {
@@ -330,7 +352,8 @@ impl Fencing {
         );
         run.activity = RunActivity::AwaitingDevice;
         if action == DeviceAction::Off {
-            run.switched_at.get_or_insert(now);
+            run.switched_devices.insert(device.name.clone());
+            self.switched_off_at.insert(host.clone(), *run.switched_at.get_or_insert(now));
         }
         let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))
@@ -368,15 +391,25 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Records a message from the host `heard`. Returns each fenced host whose verification is now complete.
-    ///
-    /// A message that arrives within `tolerance` of the power-off does not count, because it may have been
-    /// sent before the power-off.
-    pub(crate) fn bystander_heard(&mut self, heard: &HostId, now: Mono, tolerance: Duration) -> Vec<HostId> {
+    /// Records that a device which a fencing has switched reports the UUID of the fenced host. If all switched
+    /// devices do, they cannot have powered off a bystander.
+    pub(crate) fn switched_device_identified(&mut self, host: &HostId, device: &str) {
+        if let Some(run) = self.runs.get_mut(host)
+            && let AttemptProcedure::Verify { unheard, .. } = &mut run.attempt.procedure
+            && run.switched_devices.remove(device)
+            && run.switched_devices.is_empty()
+        {
+            unheard.clear();
+        }
+    }
+
+    /// Records that the host `heard` was running at the time `running_at` or later. Returns each fenced host
+    /// that has no further bystander to wait for.
+    pub(crate) fn bystander_heard(&mut self, heard: &HostId, running_at: Mono) -> Vec<HostId> {
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {
             if let AttemptProcedure::Verify { since, unheard } = &mut run.attempt.procedure
-                && now >= *since + tolerance
+                && running_at >= *since
                 && unheard.remove(heard)
                 && unheard.is_empty()
             {

@@ -45,6 +45,8 @@ pub(crate) struct HostEntry {
     pub is_kernel_silent: bool,
     /// Since when the host has been connected, ignoring brief interruptions.
     pub connected_since: Option<Mono>,
+    /// Since when the host has been connected without being late with its heartbeats.
+    pub punctual_since: Option<Mono>,
     /// Why the agent cannot be used although it responds.
     pub rejection: Option<Rejection>,
     /// When the host was declared lost.
@@ -72,8 +74,6 @@ pub(crate) struct HostEntry {
     pub unfencing_failed: Option<(String, Mono)>,
     /// When the latest connection attempt began, or when it was established.
     pub connect_began: Mono,
-    /// Why the host's fence devices are not trusted.
-    pub distrust_reason: Option<String>,
     /// Why the host must be fenced although it is connected.
     pub must_fence: Option<MustFence>,
     pub state: HostState,

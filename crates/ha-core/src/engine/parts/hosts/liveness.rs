@@ -112,6 +112,7 @@ impl Hosts {
             HostState::Suspect => host.connected_since,
             _ => None,
         };
+        host.punctual_since = if state == HostState::Connected { Some(now.mono) } else { None };
         host.since = now.wall;
         Some(std::mem::replace(&mut host.state, state))
     }

@@ -1,4 +1,4 @@
-//! Transitions that fence devices and operators cause: off-proofs, distrust, required fencing and unfencing.
+//! Transitions that fence devices and operators cause: off-proofs, required fencing and unfencing.
 
 use std::time::Duration;
 
@@ -38,6 +38,13 @@ impl Hosts {
             host.lost_at = None;
             host.boot_deadline = Some(now + BOOT_TIMEOUT);
         }
+    }
+
+    /// Removes an off-proof that other evidence contradicts, and returns its source. The host stays lost.
+    pub(crate) fn refute_off_proof(&mut self, id: &HostId) -> Option<OffEvidence> {
+        let host = self.entries.get_mut(id)?;
+        host.counted_as_off = Some(host.off_proof.take()?.evidence);
+        host.counted_as_off
     }
 
     /// Removes an off-proof that never expires (from an operator or a watchdog). Returns true if there was
@@ -96,13 +103,6 @@ impl Hosts {
         }
     }
 
-    /// Stops trusting the host's fence devices. Returns false if they were already distrusted for this
-    /// reason.
-    pub(crate) fn distrust_fence_devices(&mut self, id: &HostId, why: &str) -> bool {
-        let Some(host) = self.entries.get_mut(id) else { return false };
-        host.distrust_reason.replace(why.to_owned()).as_deref() != Some(why)
-    }
-
     /// Discards the reports of a host's fence devices, because the configuration has replaced those devices.
     pub(crate) fn fence_devices_replaced(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
@@ -115,11 +115,10 @@ impl Hosts {
         host.power_query_retry_at = None;
     }
 
-    /// Handles `ctool ha reset`: trusts the fence devices again, lifts any fencing requirement and clears an
-    /// unfencing failure.
+    /// Handles `ctool ha reset`: lifts any fencing requirement and clears an unfencing failure.
     pub(crate) fn reset(&mut self, id: &HostId) {
         let Some(host) = self.entries.get_mut(id) else { return };
-        host.distrust_reason = None;
+
         host.must_fence = None;
         host.unfencing_failed = None;
     }

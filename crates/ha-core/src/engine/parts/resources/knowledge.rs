@@ -83,6 +83,9 @@ pub(crate) struct StateOnHost {
     pub has_unverified_stop: bool,
     /// How many stops have failed so far.
     pub failed_stops: u32,
+    /// When the first and the last stop of the latest series of failed stops were sent.
+    pub failed_stop_times: (Mono, Mono),
+    pub cleanup: Cleanup,
     /// The monitor interval that the resource agent's metadata recommends, in milliseconds.
     pub advised_interval_ms: Option<u64>,
     /// True if the host is no longer a current candidate: the configuration no longer lists it for this
@@ -97,6 +100,17 @@ pub(crate) enum Reprobe {
     /// have run before the manual change.
     NotSent,
     Sent,
+}
+
+/// The progress of a cleanup: the single stop that precedes a start on a host where the probe fails, and where
+/// the resource was not active. Its failure is no reason to fence the host.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
+pub(crate) enum Cleanup {
+    #[default]
+    NotTried,
+    Sent,
+    Succeeded,
+    Failed,
 }
 
 /// A stop that the agent refused to execute: the reason, the time of the first refusal, and the time of the
@@ -152,6 +166,7 @@ impl StateOnHost {
         self.unfinished.clear();
         self.failed_stops = 0;
         self.has_unverified_stop = false;
+        self.cleanup = Cleanup::NotTried;
         // The agent tracks which resources it started, and reports with the next probe whether this resource
         // still needs a stop.
         self.needs_stop = false;
@@ -195,6 +210,17 @@ impl StateOnHost {
         matches!(self.state, ObservedState::Failed(_))
     }
 
+    /// Returns true if a [`Cleanup`] must precede a start on this host.
+    pub(crate) fn needs_cleanup(&self) -> bool {
+        self.is_failed() && !self.was_active() && self.cleanup == Cleanup::NotTried
+    }
+
+    /// Returns true if this manager has last seen the resource active here, or if the agent has started it and
+    /// not stopped it. A new manager process has only the second source.
+    fn was_active(&self) -> bool {
+        self.was_last_active || self.needs_stop
+    }
+
     /// Returns true if a start or stop is awaiting its result.
     pub(crate) fn is_changing(&self) -> bool {
         matches!(self.pending, Some((_, Action::Start | Action::Stop)))
@@ -223,7 +249,7 @@ impl Definition {
         let Some(observed) = self.candidates.get(host) else { return false };
 
         // Wait for the probes on other hosts, because the resource may have been moved manually.
-        (observed.is_failed() && observed.was_last_active) || (observed.has_died() && !self.is_being_probed())
+        (observed.is_failed() && observed.was_active()) || (observed.has_died() && !self.is_being_probed())
     }
 
     /// Returns true if the state on some host is unknown, and an operation that will show it is pending.

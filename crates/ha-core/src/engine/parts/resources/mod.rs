@@ -19,7 +19,9 @@ use rustc_hash::FxHashMap;
 
 use coordinatool_ha_api::ids::{HostId, Identity, OperationId, ResourceId};
 use coordinatool_ha_model::storage::StorageName;
-pub(crate) use knowledge::{Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, Reprobe, StateOnHost};
+pub(crate) use knowledge::{
+    Cleanup, Definition, DefinitionId, MAX_FAILED_STOPS, ObservedState, Reprobe, StateOnHost,
+};
 pub(crate) use observations::Observation;
 
 /// Every definition that is configured or may still be active. Dereferences to their map for reading.

@@ -12,7 +12,7 @@ use coordinatool_ha_api::ids::{HostId, Identity, OperationId};
 use coordinatool_ha_model::protocol::{Action, Finished};
 
 use super::knowledge::RefusedStop;
-use super::{Definition, DefinitionId, ObservedState, Reprobe, Resources, StateOnHost};
+use super::{Cleanup, Definition, DefinitionId, ObservedState, Reprobe, Resources, StateOnHost};
 use crate::engine::parts::operations::PendingOperation;
 
 /// The state that a probe, a monitor or a successful start has shown.
@@ -38,6 +38,7 @@ impl Resources {
         if sent.action == Action::Start {
             // The resource may be active on this host from now on, whatever the result of the start.
             observed.was_last_active = true;
+            observed.cleanup = Cleanup::NotTried;
             definition.proofs_since = None;
         }
     }
@@ -64,6 +65,9 @@ impl Resources {
     pub(crate) fn operation_refused(&mut self, sent: &PendingOperation) {
         let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
         observed.pending = None;
+        if observed.cleanup == Cleanup::Sent {
+            observed.cleanup = Cleanup::Failed;
+        }
     }
 
     /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change,
@@ -107,6 +111,9 @@ impl Resources {
         observed.requested_at = requested_at;
         observed.received_at = now.mono;
         observed.reprobe = None;
+        if !observed.is_failed() {
+            observed.cleanup = Cleanup::NotTried;
+        }
 
         match state {
             // From now on, only a successful stop can show that the resource is inactive on this host.
@@ -195,9 +202,19 @@ impl Resources {
         observed.needs_stop = false;
     }
 
-    pub(crate) fn stop_failed(&mut self, sent: &PendingOperation) {
+    pub(crate) fn stop_failed(&mut self, sent: &PendingOperation, max_pause: Duration) {
         let Some(observed) = self.state_mut(sent.definition, &sent.host) else { return };
+
+        // A stop after a long pause begins a new series.
+        let (first, last) = observed.failed_stop_times;
+        let is_series = observed.failed_stops > 0 && sent.at.since(last) < max_pause;
+        observed.failed_stop_times = (if is_series { first } else { sent.at }, sent.at);
         observed.failed_stops += 1;
+    }
+
+    pub(crate) fn set_cleanup(&mut self, definition: DefinitionId, host: &HostId, cleanup: Cleanup) {
+        let Some(observed) = self.state_mut(definition, host) else { return };
+        observed.cleanup = cleanup;
     }
 
     /// Records that the agent refused to execute a stop, and when to try again.
@@ -209,7 +226,12 @@ impl Resources {
 
     pub(crate) fn clear_failed_stops(&mut self, definition: DefinitionId) {
         let Some(definition) = self.definitions.get_mut(&definition) else { return };
-        definition.candidates.values_mut().for_each(|observed| observed.failed_stops = 0);
+        for observed in definition.candidates.values_mut() {
+            observed.failed_stops = 0;
+            if observed.cleanup == Cleanup::Failed {
+                observed.cleanup = Cleanup::NotTried;
+            }
+        }
     }
 }
 
@@ -330,7 +352,11 @@ impl Resources {
     /// further proof.
     pub(crate) fn shutdown_completed(&mut self, host: &HostId, since: Mono) {
         for observed in self.all_on(host) {
-            observed.stopped_in_shutdown = observed.was_seen_stopped(since);
+            // The start on another host may have just sent a probe here. A probe starts nothing, and its result
+            // would arrive only after the connection is closed.
+            let may_change = observed.is_changing() || !observed.unfinished.is_empty();
+            observed.stopped_in_shutdown =
+                !may_change && observed.is_stopped() && observed.requested_at >= since;
         }
     }
 

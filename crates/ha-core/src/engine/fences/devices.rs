@@ -1,18 +1,18 @@
-//! Checks fence devices before they are needed: each must work and must control the right machine.
-//!
-//! A *distrusted* device has given a false report, and is not used until an operator resets the host.
+//! Checks regularly that each fence device works, and that it reports a running host as on.
+
+use std::sync::Arc;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{CallId, HostId};
-use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
-use super::event::Effect;
-use super::machine::Engine;
-use super::monitors::{next_in_cycle, spread};
-use super::parts::fencing::{CallOrigin, DeviceSlot};
-use super::timers::Timer;
+use crate::engine::event::Effect;
+use crate::engine::machine::Engine;
+use crate::engine::monitors::{next_in_cycle, spread};
+use crate::engine::parts::fencing::{CallOrigin, DeviceSlot};
+use crate::engine::timers::Timer;
 
 impl Engine {
     /// Returns true if an [`Effect::CallDevice`] only checks its device, so that the caller may delay it. The
@@ -21,7 +21,7 @@ impl Engine {
         matches!(self.fencing.origin_of(call), Some(CallOrigin::Check(..) | CallOrigin::Identify(..)))
     }
 
-    pub(super) fn schedule_devices(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn schedule_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let timer = Timer::Devices(host.clone());
         let needed = !interval.is_zero() && self.hosts.get(host).is_some_and(|host| host.can_be_fenced());
@@ -38,7 +38,7 @@ impl Engine {
     /// Checks every fence device of a host. While the host is connected, the check queries its power state.
     /// Only then can it detect a wrong name or plug, or a device that reports every host as off
     /// (`fence_virtd` does this for unknown names).
-    pub(super) fn check_devices(&mut self, now: Now, host: &HostId) {
+    pub(in crate::engine) fn check_devices(&mut self, now: Now, host: &HostId) {
         let interval = self.config.settings.fence_monitor_interval;
         let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
         self.timers.set(Timer::Devices(host.clone()), next);
@@ -47,7 +47,10 @@ impl Engine {
         }
         let is_alive = self.hosts.is_up(host);
         let action = if is_alive { DeviceAction::Status } else { DeviceAction::Monitor };
-        self.call_each(host, action, CallOrigin::Check);
+        for (slot, device) in self.devices_of(host) {
+            self.check_device(CallOrigin::Check(host.clone(), slot), device, action);
+        }
+        self.repeat_open_uuid_queries(host);
     }
 
     /// Handles a message from a host: distrusts each fence level whose devices had all reported the host as
@@ -65,64 +68,34 @@ impl Engine {
             let is_wrong =
                 (0..configured.devices.len()).all(|device| refuted.contains(&DeviceSlot { level, device }));
             if is_wrong && let Some(first) = configured.devices.first() {
-                self.distrust_device(now, host, &first.name);
+                self.distrust_lying_device(now, host, &first.name);
             }
         }
     }
 
-    /// Stops using the fence level of a device that has reported a running host as off.
-    fn distrust_device(&mut self, now: Now, host: &HostId, name: &str) {
-        if self.state.distrusted_devices.get(host).is_some_and(|devices| devices.contains_key(name)) {
-            return;
+    pub(super) fn devices_of(&self, host: &HostId) -> Vec<(DeviceSlot, Arc<FenceDevice>)> {
+        let mut all = Vec::new();
+        for (level, configured) in self.view().configured_fence_levels(host).iter().enumerate() {
+            let devices = configured.devices.iter().cloned().enumerate();
+            all.extend(devices.map(|(number, device)| (DeviceSlot { level, device: number }, device)));
         }
-
-        let why = format!(
-            "fence device {name} reports the host as off although it is running, so the device is no longer \
-             used; check its plug or host name setting"
-        );
-        self.state.record(Record::Distrusted {
-            host: host.clone(),
-            device: Some(name.to_owned()),
-            why: why.clone(),
-        });
-        self.record_host_event(now, EventKind::FenceDevice, host, &why);
-
-        if self.view().trusted_fence_levels(host).is_empty() {
-            self.distrust_fence_devices(now, host, why);
-        }
+        all
     }
 
-    /// Queries each fence device of a newly connected host for the UUID of the machine that it controls.
-    pub(super) fn query_machine_uuids(&mut self, host: &HostId) {
-        let has_uuid = self
-            .hosts
-            .get(host)
-            .and_then(|host| host.agent.as_ref())
-            .is_some_and(|agent| agent.system_uuid.is_some());
-        if has_uuid {
-            self.call_each(host, DeviceAction::Identify, CallOrigin::Identify);
-        }
-    }
-
-    fn call_each(
+    /// Calls a device for a check, which switches nothing.
+    pub(super) fn check_device(
         &mut self,
-        host: &HostId,
+        caller: CallOrigin,
+        device: Arc<FenceDevice>,
         action: DeviceAction,
-        caller: fn(HostId, DeviceSlot) -> CallOrigin,
     ) {
-        let Some(config) = self.hosts.get(host).and_then(|host| host.config.clone()) else { return };
-        for (level, devices) in config.fencing.iter().enumerate() {
-            for (number, device) in devices.devices.iter().enumerate() {
-                let call =
-                    self.fencing.begin_call(caller(host.clone(), DeviceSlot { level, device: number }));
-                let timeout = device.timeout;
-                let device = device.clone();
-                self.effect(Effect::CallDevice { call, host: host.clone(), device, action, timeout });
-            }
-        }
+        let host = caller.host().clone();
+        let call = self.fencing.begin_call(caller);
+        let timeout = device.timeout;
+        self.effect(Effect::CallDevice { call, host, device, action, timeout });
     }
 
-    fn device_name(&self, host: &HostId, DeviceSlot { level, device }: DeviceSlot) -> String {
+    pub(super) fn device_name(&self, host: &HostId, DeviceSlot { level, device }: DeviceSlot) -> String {
         let config = self.hosts.get(host).and_then(|host| host.config.as_ref());
         let device = config.and_then(|config| config.fencing.get(level)?.devices.get(device));
         device.map_or_else(|| "(unknown)".to_owned(), |device| device.name.clone())
@@ -163,26 +136,6 @@ impl Engine {
                 self.fencing.note_off_report(host, slot, now.mono)
             }
             _ => {}
-        }
-    }
-
-    pub(super) fn machine_identified(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        slot: DeviceSlot,
-        answer: &DeviceAnswer,
-    ) {
-        let DeviceAnswer::Uuid(uuid) = answer else { return };
-        let name = self.device_name(host, slot);
-        let Some(entry) = self.hosts.get(host) else { return };
-        let Some(own) = entry.agent.as_ref().and_then(|agent| agent.system_uuid.as_deref()) else { return };
-        if same_machine(own, uuid) == Some(false) {
-            let text = format!(
-                "fence device {name} controls a different machine: it reports UUID {uuid}, but \
-                     {host} has UUID {own}"
-            );
-            self.distrust_fence_devices(now, host, text);
         }
     }
 }

@@ -1,0 +1,160 @@
+//! Applies evidence against fence devices and off-proofs ([`crate::engine::view::fence_trust`]).
+//!
+//! New evidence must also withdraw the conclusions that were drawn before it. Each function here that adds
+//! evidence therefore ends the off-proof that rests on the refuted source.
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::ids::{HostId, ResourceId};
+use coordinatool_ha_model::fencing::Verdict;
+use coordinatool_ha_model::state::{FenceAction, Record, WrongMachine, wrong_machines};
+
+use crate::engine::machine::Engine;
+use crate::engine::parts::fencing::PowerRun;
+use crate::engine::parts::hosts::OffEvidence;
+
+/// Evidence against fence devices.
+impl Engine {
+    /// Stops using the fence devices that the configuration in force has for several hosts.
+    pub(in crate::engine) fn configure_fencing(&mut self, now: Now) {
+        for host in self.fencing.configure(&self.config) {
+            self.withdraw_device_reports(now, &host, "another host has the same fence device");
+        }
+    }
+
+    /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
+    pub(in crate::engine) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: &str) {
+        if self.state.distrusted.get(host).is_some_and(|known| known == why) {
+            return;
+        }
+
+        self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.to_owned() });
+        self.record_host_event(now, EventKind::FenceFailed, host, why);
+        self.withdraw_device_reports(now, host, why);
+    }
+
+    /// Stops using the fence level of a device that has reported a running host as off.
+    pub(super) fn distrust_lying_device(&mut self, now: Now, host: &HostId, name: &str) {
+        if self.state.distrusted_devices.get(host).is_some_and(|devices| devices.contains_key(name)) {
+            return;
+        }
+
+        let why = format!(
+            "fence device {name} reports the host as off although it is running, so the device is no longer \
+             used; check its plug or host name setting"
+        );
+        let device = Some(name.to_owned());
+        self.state.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
+        self.record_host_event(now, EventKind::FenceDevice, host, &why);
+
+        if self.view().trusted_fence_levels(host).is_empty() {
+            self.distrust_fence_devices(now, host, &why);
+        } else {
+            self.withdraw_device_reports(now, host, &why);
+        }
+    }
+
+    /// Stops using the fence level of a device that has reported the UUID of another machine.
+    pub(super) fn distrust_wrong_machine(&mut self, now: Now, host: &HostId, wrong: WrongMachine<'_>) {
+        if wrong_machines(&self.state, host).any(|known| known.device == wrong.device) {
+            return;
+        }
+
+        for record in wrong.records(host) {
+            self.state.record(record);
+        }
+        self.record_host_event(now, EventKind::FenceDevice, host, wrong.why);
+        self.withdraw_device_reports(now, host, wrong.why);
+    }
+
+    /// Uses a device again that had reported another machine's UUID, and has now reported that of its host.
+    pub(super) fn trust_corrected_device(&mut self, now: Now, host: &HostId, name: &str) {
+        if !wrong_machines(&self.state, host).any(|known| known.device == name) {
+            return;
+        }
+
+        // Only a reset removes stored distrust, and it also removes fencings and confirmations. If the host has
+        // any of these, leave the reset to the operator.
+        let mut attempts = self.state.fence_attempts(host).iter();
+        if attempts.any(|attempt| attempt.is(FenceAction::Off) || attempt.is(FenceAction::Confirm)) {
+            return;
+        }
+
+        let mut others = Vec::from_iter(self.state.distrusted.get(host).map(|why| (None, why.clone())));
+        for (key, why) in self.state.distrusted_devices.get(host).into_iter().flatten() {
+            let device = WrongMachine::from_entry(key, why).map_or(key.as_str(), |wrong| wrong.device);
+            if device != name {
+                others.push((Some(key.clone()), why.clone()));
+            }
+        }
+
+        self.state.record(Record::Reset { host: host.clone() });
+        for (device, why) in others {
+            self.state.record(Record::Distrusted { host: host.clone(), device, why });
+        }
+        let text = format!("fence device {name} now reports the UUID of this host");
+        self.record_host_event(now, EventKind::FenceDevice, host, text);
+        self.groups.mark_groups_of_host(host);
+    }
+
+    /// Discards each report of a host's fence devices that has become a proof, or is about to become one. The
+    /// devices that are still trusted can be queried again.
+    fn withdraw_device_reports(&mut self, now: Now, host: &HostId, why: &str) {
+        if self.fencing.runs().get(host).is_some_and(PowerRun::is_verifying) {
+            self.power_run_finished(now, host, Verdict::Failed(why.to_owned()));
+        }
+        self.abandon_silence(now, host, why);
+
+        let proof = self.hosts.get(host).and_then(|entry| entry.off_proof.as_ref());
+        if proof.is_some_and(|proof| proof.evidence == OffEvidence::FenceDevice) {
+            self.hosts.refute_off_proof(host);
+            self.assess_host(now, host);
+        }
+        self.groups.mark_groups_of_host(host);
+    }
+}
+
+/// Evidence from disks.
+impl Engine {
+    /// Withdraws all proofs about the absent hosts of a resource whose disk has refused a start. One of them may
+    /// be using the disk, and then also has its other targets mounted.
+    ///
+    /// The disk names its user, but that is a kernel's host name, which need not be unique or match the
+    /// configuration.
+    pub(in crate::engine) fn doubt_absent_hosts_of(&mut self, now: Now, resource: &ResourceId) {
+        for host in self.absent_candidates(resource) {
+            self.fencing.suspect_of_using_disk(host.clone(), resource.clone());
+            self.clear_confirmation(&host);
+            self.abandon_silence(now, &host, "a disk of the host is in use");
+
+            if let Some(evidence) = self.hosts.refute_off_proof(&host) {
+                let text =
+                    format!("the host was considered off ({evidence}), but the disk of {resource} is in use");
+                self.record_host_event(now, EventKind::Power, &host, text);
+            }
+            self.assess_host(now, &host);
+            self.groups.mark_groups_of_host(&host);
+        }
+    }
+
+    /// Restores the doubts that the stored refusals of disks imply. A stored confirmation stays valid, because
+    /// a refusal removes the confirmations that precede it.
+    pub(super) fn recover_disk_doubts(&mut self) {
+        for resource in self.state.failures.keys() {
+            let Some(refusal) = self.view().disk_refusal(resource) else { continue };
+            let mut hosts = self.absent_candidates(resource);
+            hosts.retain(|host| *host != refusal.host);
+
+            for host in hosts {
+                self.fencing.suspect_of_using_disk(host, resource.clone());
+            }
+        }
+    }
+
+    fn absent_candidates(&self, resource: &ResourceId) -> Vec<HostId> {
+        let Some((definition, _)) = self.resources.definition_of(resource) else { return Vec::new() };
+        let candidates =
+            self.resources.same_resource(definition).flat_map(|(_, same)| same.candidates.keys());
+        candidates.filter(|host| !self.hosts.is_up(host)).cloned().collect()
+    }
+}

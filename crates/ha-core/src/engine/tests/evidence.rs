@@ -1,0 +1,176 @@
+//! Evidence against fence devices and off-proofs reaches every decision, and stays until it is refuted.
+
+use std::sync::Arc;
+use std::time::Duration;
+
+use coordinatool_alert::receiver::Parameter;
+use coordinatool_ha_api::reasons::FenceWait;
+use coordinatool_ha_api::status::{AlertKind, HostState};
+use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::config::{Config, FenceLevel};
+
+use super::configs::four;
+use super::harness::{Harness, add_group, pair};
+use super::multi_mount::DISK_IN_USE;
+use crate::engine::LostState;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn has_switched_anything(harness: &Harness) -> bool {
+    harness.calls.iter().any(|call| call.starts_with("off"))
+}
+
+/// Returns four hosts, of which h1 and h3 have the same outlet.
+fn with_shared_device() -> Config {
+    let mut config = four();
+    let mut device = (*config.hosts["h1"].fencing[0].devices[0]).clone();
+    device.parameters.insert("plug".to_owned(), Parameter::Plain("7".to_owned()));
+    for host in ["h1", "h3"] {
+        let host = Arc::make_mut(config.hosts.get_mut(host).unwrap());
+        host.fencing = vec![FenceLevel { devices: vec![Arc::new(device.clone())] }];
+    }
+    config
+}
+
+#[test]
+fn a_shared_device_is_used_for_neither_host() {
+    for host in ["h1", "h3"] {
+        let mut harness = Harness::at_home(with_shared_device());
+        harness.crash(host);
+        harness.run(2 * MINUTE);
+
+        assert!(harness.submit(Command::Fence { host: host.into(), force: true }).is_err());
+        assert!(harness.submit(Command::Power { host: host.into(), action: PowerCommand::Off }).is_err());
+        assert_eq!(harness.host_status(host).state, HostState::Lost);
+        assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, host));
+        assert!(!has_switched_anything(&harness));
+    }
+}
+
+#[test]
+fn a_reload_that_shares_a_device_withdraws_its_proof_and_a_correction_restores_it() {
+    let mut harness = Harness::at_home(four());
+    harness.crash("h1");
+    harness.until("h1 is off", |harness| harness.host_status("h1").state == HostState::Off);
+
+    harness.submit(Command::Reload { config: Box::new(with_shared_device()) }).unwrap();
+    assert_eq!(harness.host_status("h1").state, HostState::Lost);
+
+    harness.submit(Command::Reload { config: Box::new(four()) }).unwrap();
+    assert!(!harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+}
+
+/// Returns a pair in which the device of h1 controls h0, which the UUIDs have shown.
+fn with_wrong_bmc() -> Harness {
+    let mut harness = Harness::new(pair());
+    harness.give_uuids();
+    harness.plugs.insert("h1".into(), "h0".into());
+    harness.runs_on("h0", "h1");
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+    harness
+}
+
+#[test]
+fn a_reset_does_not_trust_the_bmc_of_another_machine() {
+    for is_manager_restarted in [false, true] {
+        let mut harness = with_wrong_bmc();
+        harness.crash("h1");
+        if is_manager_restarted {
+            harness.restart(harness.stored.clone(), LostState::No);
+        }
+
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.run(10 * MINUTE);
+        assert!(harness.submit(Command::Fence { host: "h1".into(), force: true }).is_err());
+        assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+        assert!(!has_switched_anything(&harness));
+
+        // The check can be repeated although the host is down.
+        harness.plugs.clear();
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.runs_on("h0", "h0");
+    }
+}
+
+#[test]
+fn a_corrected_bmc_is_trusted_after_its_next_check() {
+    let mut harness = with_wrong_bmc();
+    harness.plugs.clear();
+    harness.run(6 * MINUTE);
+    assert!(harness.status().alerts.is_empty(), "{:?}", harness.status().alerts);
+}
+
+/// Returns a cluster in which h0 is cut off with pool0 and pool2, and the disk of pool0 has refused a start.
+/// `deceive` makes the manager take h0 for off.
+fn with_refused_disk(deceive: impl FnOnce(&mut Harness)) -> Harness {
+    let mut config = pair();
+    add_group(&mut config, 2, "h0", &["h1"]);
+    Arc::make_mut(config.resources.get_mut("pool2").unwrap()).after = vec!["pool0".into()];
+
+    let mut harness = Harness::at_home(config);
+    harness.until("pool2 is running", |harness| harness.is_on("pool2", "h0"));
+    harness.host("h1").codes.insert(("start", "pool0".into()), DISK_IN_USE);
+    harness.host("h0").silent = true;
+    deceive(&mut harness);
+    harness.until("the disk refuses", |harness| harness.has_alert(AlertKind::DiskInUse, "pool0"));
+    harness
+}
+
+fn lie(harness: &mut Harness) {
+    harness.lying_devices.insert("h0".into());
+}
+
+fn confirm_wrongly(harness: &mut Harness) {
+    harness.cut("h0");
+    harness.submit(Command::ConfirmOff { host: "h0".into() }).unwrap();
+}
+
+/// The harness panics if pool2 is started.
+#[test]
+fn a_refusal_by_one_disk_protects_the_other_disks_of_the_host() {
+    for deceive in [lie, confirm_wrongly] {
+        let mut harness = with_refused_disk(deceive);
+        harness.run(10 * MINUTE);
+        assert_eq!(harness.fence_wait("pool2"), Some(FenceWait::DiskInUse { resource: "pool0".into() }));
+
+        // Commands that do not name the disk change nothing, and neither does a new manager.
+        harness.submit(Command::Clear { target: None }).unwrap();
+        harness.submit(Command::Clear { target: Some("h1".to_owned()) }).unwrap();
+        harness.submit(Command::Reset { host: "h0".into() }).ok();
+        harness.run(MINUTE);
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.run(10 * MINUTE);
+        assert!(harness.has_alert(AlertKind::DiskInUse, "pool0"));
+
+        harness.host("h0").silent = false;
+        harness
+            .until("all groups run", |harness| harness.is_on("pool0", "h0") && harness.is_on("pool2", "h0"));
+    }
+}
+
+#[test]
+fn a_confirmation_after_a_refusal_counts() {
+    let mut harness = with_refused_disk(lie);
+    harness.crash("h0");
+    harness.submit(Command::ConfirmOff { host: "h0".into() }).unwrap();
+    harness.until("pool2 has failed over", |harness| harness.is_on("pool2", "h1"));
+}
+
+#[test]
+fn a_refusal_follows_a_renamed_resource() {
+    let mut harness = Harness::new(pair());
+    harness.host("h0").codes.insert(("start", "ost0".into()), DISK_IN_USE);
+    harness.until("the disk refuses", |harness| harness.has_alert(AlertKind::DiskInUse, "pool0"));
+
+    let mut config = pair();
+    let mut renamed = config.resources.remove("ost0").unwrap();
+    Arc::make_mut(&mut renamed).spec.id = "first".into();
+    config.resources.insert("first".into(), renamed);
+    Arc::make_mut(config.resources.get_mut("pool0").unwrap()).children = vec!["first".into()];
+    Arc::make_mut(config.groups.get_mut("pool0").unwrap()).members = vec!["pool0".into(), "first".into()];
+
+    harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+    harness.run(MINUTE);
+    assert!(harness.has_alert(AlertKind::DiskInUse, "pool0"));
+    assert!(!harness.log.iter().any(|line| line.starts_with("start first")), "{:?}", harness.log);
+}

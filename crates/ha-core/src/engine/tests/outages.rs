@@ -1,0 +1,231 @@
+//! Groups stay up, and hosts keep their power, when several things go wrong at once.
+
+use std::time::Duration;
+
+use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
+use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
+use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
+use coordinatool_ha_model::protocol::FromAgent;
+
+use super::configs::four;
+use super::harness::{Harness, pair};
+use crate::engine::LostState;
+
+const MINUTE: Duration = Duration::from_secs(60);
+
+fn four_at_home() -> Harness {
+    let mut harness = Harness::new(four());
+    harness.until("all groups are running", |harness| {
+        (0..4).all(|number| harness.is_on(&format!("pool{number}"), &format!("h{number}")))
+    });
+    harness
+}
+
+/// Makes a pool fail its monitors and its stops, as after a fault of its enclosure.
+fn suspend(harness: &mut Harness, pool: &str, host: &str) {
+    for action in ["monitor", "stop"] {
+        harness.host(host).codes.insert((action, pool.into()), 1);
+    }
+}
+
+fn count(lines: &[String], line: &str) -> usize {
+    lines.iter().filter(|other| *other == line).count()
+}
+
+fn has_distrust(harness: &Harness) -> bool {
+    harness.status().alerts.iter().any(|alert| alert.kind == AlertKind::FenceDeviceDistrusted)
+}
+
+#[test]
+fn two_fencings_at_once_are_no_evidence_against_each_other() {
+    for second_device_delay in [Duration::ZERO, Duration::from_secs(9)] {
+        let mut harness = four_at_home();
+        harness.hold.insert(DeviceAction::Off);
+        suspend(&mut harness, "pool1", "h1");
+        suspend(&mut harness, "pool3", "h3");
+        harness.until("both devices were called", |harness| harness.held.len() == 2);
+
+        harness.crash("h1");
+        harness.crash("h3");
+        harness.answer(DeviceAnswer::Done);
+        harness.run(second_device_delay);
+        harness.answer(DeviceAnswer::Done);
+
+        harness.until("both have failed over", |harness| {
+            harness.is_on("pool1", "h2") && harness.is_on("pool3", "h0")
+        });
+        assert!(!has_distrust(&harness));
+    }
+}
+
+#[test]
+fn an_operator_can_power_off_two_hosts_at_once() {
+    let mut harness = four_at_home();
+    harness.hold.insert(DeviceAction::Off);
+    for host in ["h1", "h3"] {
+        harness.submit(Command::Power { host: host.into(), action: PowerCommand::Off }).unwrap();
+    }
+    for host in ["h1", "h3"] {
+        harness.crash(host);
+        harness.answer(DeviceAnswer::Done);
+    }
+
+    harness.until("both have failed over", |harness| {
+        harness.is_on("pool1", "h2") && harness.is_on("pool3", "h0")
+    });
+    assert!(!has_distrust(&harness));
+}
+
+#[test]
+fn only_a_unique_uuid_clears_a_device_when_another_host_dies_during_its_fencing() {
+    for is_unique in [true, false] {
+        let mut harness = Harness::new(four());
+        harness.give_uuids();
+        if !is_unique {
+            harness.host("h3").uuid = harness.hosts["h1"].uuid.clone();
+        }
+        harness.until("pool1 is running", |harness| harness.is_on("pool1", "h1"));
+
+        harness.hold.insert(DeviceAction::Off);
+        harness.host("h1").silent = true;
+        harness.until("the device was called", |harness| !harness.held.is_empty());
+        harness.crash("h1");
+        harness.crash("h3");
+        harness.answer(DeviceAnswer::Done);
+
+        harness.run(MINUTE);
+        assert_eq!(harness.is_on("pool1", "h2"), is_unique);
+        assert_eq!(has_distrust(&harness), !is_unique);
+    }
+}
+
+#[test]
+fn a_host_in_maintenance_is_not_fenced_for_a_group_of_its_partner() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: 10 * MINUTE }).unwrap();
+
+    harness.host("h1").silent = true;
+    harness.host("h0").active.remove("ost0");
+    harness.run(9 * MINUTE);
+    assert_eq!(harness.fence_blocker("pool0"), Some(FenceBlocker::Maintenance));
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+
+    harness.runs_on("h0", "h0");
+    assert_eq!(count(&harness.calls, "off h1"), 1);
+}
+
+#[test]
+fn a_maintenance_ends_the_retries_of_a_fencing() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").silent = true;
+    harness.until("the fencing has failed", |harness| {
+        matches!(harness.fence_wait("pool1"), Some(FenceWait::AwaitingRetry { .. }))
+    });
+
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: 10 * MINUTE }).unwrap();
+    harness.device_answers.clear();
+    harness.run(5 * MINUTE);
+    assert!(harness.hosts["h1"].alive);
+}
+
+#[test]
+fn a_failing_probe_on_the_standby_has_an_alert_and_does_not_block_the_failover() {
+    for (stop_code, phase) in [(0, Phase::Running), (1, Phase::Frozen)] {
+        let mut harness = Harness::at_home(pair());
+        harness.host("h1").failing_probes.extend(["pool0".into(), "ost0".into()]);
+        harness.host("h1").codes.insert(("stop", "pool0".into()), stop_code);
+        harness.until("the alert", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+
+        harness.crash("h0");
+        harness.run(2 * MINUTE);
+        assert_eq!(harness.group("pool0").phase, phase);
+        assert_eq!(count(&harness.log, "stop pool0 h1"), 1);
+        assert!(!harness.has_alert(AlertKind::HostMustBeFenced, "h1"));
+    }
+}
+
+#[test]
+fn a_host_that_is_fenced_while_connected_is_powered_on_again() {
+    let mut config = pair();
+    config.settings.power_on_after_fence = true;
+    let mut harness = Harness::at_home(config);
+
+    suspend(&mut harness, "pool1", "h1");
+    harness.runs_on("h0", "h0");
+    harness.until("h1 is powered on", |harness| count(&harness.calls, "on h1") == 1);
+}
+
+#[test]
+fn a_new_manager_fences_a_host_with_a_suspended_pool() {
+    let mut harness = Harness::at_home(pair());
+    suspend(&mut harness, "pool1", "h1");
+    harness.host("h1").codes.insert(("monitor", "ost1".into()), 1);
+    harness.host("h1").started.extend(["pool1".into(), "ost1".into()]);
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn a_busy_pool_gets_time_to_stop() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").codes.insert(("stop", "pool1".into()), 1);
+    harness.submit(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    harness.run(Duration::from_secs(10));
+
+    harness.host("h1").codes.clear();
+    harness.runs_on("h0", "h0");
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+}
+
+#[test]
+fn a_probe_that_is_under_way_does_not_void_a_clean_shutdown() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").holds_exit = true;
+    harness.receive_from("h1", FromAgent::Leaving);
+    harness.runs_on("h0", "h0");
+
+    // The restart of ost0 probes h1 just as its agent exits.
+    harness.host("h1").hung.insert(("monitor", "ost0".into()));
+    harness.host("h0").active.remove("ost0");
+    harness.until("the probe is under way", |harness| !harness.hosts["h1"].unfinished.is_empty());
+    harness.host("h1").silent = true;
+    harness.receive_from("h1", FromAgent::Left);
+
+    harness.until("ost0 runs again", |harness| harness.hosts["h0"].active.contains("ost0"));
+}
+
+#[test]
+fn a_group_shows_that_an_off_proof_cannot_be_renewed() {
+    let mut harness = Harness::at_home(pair());
+    harness.crash("h1");
+    harness.runs_on("h0", "h0");
+
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h0").active.remove("ost0");
+    harness.run(MINUTE);
+    assert!(matches!(harness.fence_wait("pool0"), Some(FenceWait::PowerUnknown { .. })));
+}
+
+#[test]
+fn the_manager_adds_little_to_the_detection_time_or_to_a_failed_monitor() {
+    let mut harness = four_at_home();
+    harness.run(MINUTE);
+
+    harness.host("h0").active.remove("ost0");
+    harness.until("a monitor has failed", |harness| {
+        harness.stored.events.iter().any(|it| it.event == "doubted")
+    });
+    harness.run(Duration::from_millis(150));
+    assert!(harness.hosts["h0"].active.contains("ost0"));
+
+    harness.host("h1").silent = true;
+    harness.until("h1 is lost", |harness| {
+        !matches!(harness.host_status("h1").state, HostState::Connected | HostState::Suspect)
+    });
+    harness.run(Duration::from_millis(150));
+    assert!(harness.is_on("pool1", "h2"), "{:?}", harness.waits("pool1"));
+}
