@@ -1,8 +1,23 @@
 //! The list of the checks of the HA simulator.
 
 coordinatool_sim_common::checks! {
-    /// No resource is active or starting on two hosts.
+    /// Safety: no resource is active or starting on two hosts.
     ActiveOnOneHost: Common,
+    /// Availability: during an outage, a group that could be started safely runs within a stated time.
+    StartableGroupRuns: Common,
+    /// Availability: with `power_on_after_fence`, a fenced host is powered on once its groups run elsewhere.
+    FencedHostIsPoweredOn: Rare,
+    /// Restraint: during an outage, a host is fenced automatically only if one of its groups needs that.
+    PowerOffIsNeeded: Common,
+    /// Restraint: no host is fenced automatically during its maintenance.
+    HostInMaintenanceKeepsPower: Common,
+    /// Restraint: a fence device is not switched if a UUID or the configuration shows that it controls another
+    /// machine.
+    OnlyTheNamedHostLosesPower: Common,
+    /// Warning: before an outage, each group that could not fail over has an alert about one of its hosts.
+    BrokenFailoverHasAlert: Common,
+    /// Warning: during an outage, a receiver is notified of each group that stays down.
+    OutageIsNotified: Common,
     /// An agent executes only operations of the manager whose epoch is registered.
     OperationHasRegisteredEpoch: Common,
     /// An agent executes only operations that a manager has sent.

@@ -5,6 +5,10 @@ use coordinatool_base::time::{Mono, Now, Wall};
 pub const SECOND: u64 = 1_000_000_000;
 pub const MILLI: u64 = 1_000_000;
 
+pub(super) fn nanoseconds(time: std::time::Duration) -> u64 {
+    u64::try_from(time.as_nanos()).unwrap_or(u64::MAX)
+}
+
 /// The wall-clock time at which every run starts, in nanoseconds.
 const EPOCH: i64 = 1_795_216_572_000_000_000;
 

@@ -9,11 +9,12 @@ use coordinatool_ha_model::command::Command;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
+use super::Check;
+use super::checker::AnswerTruth;
 use super::clock::{MILLI, SECOND};
 use super::machines::Kernel;
 use super::managers::ManagerInput;
 use super::world::{ManagerTask, Task, World};
-use super::{Check, Exemption};
 
 /// A power switch of a host: its BMC or one outlet.
 #[derive(Debug, Clone)]
@@ -85,13 +86,23 @@ pub(super) enum DeviceStep {
 /// A fence agent call in progress.
 #[derive(Debug)]
 pub(super) struct Call {
+    /// The host for which the manager has called the device.
     host: usize,
-    device: usize,
+    connection: Connection,
     action: DeviceAction,
-    /// The host whose power the call actually switches.
-    plug: usize,
     /// The result of the call. `None` if the result depends on the power state at the end of the call.
     answer: Option<DeviceAnswer>,
+}
+
+/// The switch that a configured fence device really is.
+#[derive(Debug, Clone, Copy)]
+pub(super) struct Connection {
+    /// The host whose device the configuration names.
+    owner: usize,
+    /// 0 for the BMC, or the number of an outlet.
+    pub(super) outlet: usize,
+    /// The host whose power the device switches.
+    pub(super) plug: usize,
 }
 
 fn number(device: &FenceDevice, name: &str) -> usize {
@@ -102,6 +113,15 @@ fn number(device: &FenceDevice, name: &str) -> usize {
 }
 
 impl World {
+    pub(super) fn connection_of(&self, device: &FenceDevice) -> Connection {
+        let owner = number(device, "plug");
+        let outlet = number(device, "outlet").min(self.hosts[owner].devices.len() - 1);
+
+        // Wiring error: the configured BMC address belongs to another machine.
+        let plug = if outlet == 0 { self.scenario.wiring[owner].wrong_plug.unwrap_or(owner) } else { owner };
+        Connection { owner, outlet, plug }
+    }
+
     /// Starts a manager's call of a fence agent.
     pub(super) fn call_device(
         &mut self,
@@ -112,12 +132,10 @@ impl World {
         action: DeviceAction,
     ) {
         self.check_device_call(manager, for_host, action);
-        let host = number(device, "plug");
-        let outlet = number(device, "outlet").min(self.hosts[host].devices.len() - 1);
-        // Wiring error: the configured BMC address belongs to another machine.
-        let wrong = self.scenario.wiring[host].wrong_plug.filter(|_| outlet == 0);
-        let plug = wrong.unwrap_or(host);
-        let behaviour = self.hosts[host].devices[outlet].behaviour;
+        let host = self.number_of(for_host);
+        let connection = self.connection_of(device);
+        let Connection { owner, outlet, plug } = connection;
+        let behaviour = self.hosts[owner].devices[outlet].behaviour;
         if !matches!(action, DeviceAction::Monitor) {
             self.log_trace(format_args!(
                 "manager {manager}: {action:?} {} ({behaviour:?}, plug of h{plug})",
@@ -178,7 +196,7 @@ impl World {
             let step = DeviceStep::Switch { device: outlet, on: action == DeviceAction::On };
             self.after(after, Task::Device { host: plug, step });
         }
-        let entry = Call { host, device: outlet, action, plug, answer };
+        let entry = Call { host, connection, action, answer };
         self.managers[manager].calls.insert(call, entry);
         let incarnation = self.managers[manager].incarnation;
         self.after(time.min(timeout), Task::CallEnds { manager, incarnation, call });
@@ -213,34 +231,32 @@ impl World {
             return;
         }
         let Some(entry) = self.managers[manager].calls.remove(&call) else { return };
-        let machine = &self.hosts[entry.plug];
-        let device = &machine.devices[entry.device.min(machine.devices.len() - 1)];
+        let Connection { owner, outlet, plug } = entry.connection;
+        let machine = &self.hosts[plug];
+        let device = &machine.devices[outlet];
+        let has_wrong_name = self.always_reports_off(owner, outlet);
+
         let answer = entry.answer.unwrap_or_else(|| match entry.action {
             DeviceAction::Status => {
-                let lies = self.hosts[entry.host].devices[entry.device].behaviour == Behaviour::Lies
-                    || self.always_reports_off(entry.host, entry.device);
+                let lies = self.hosts[owner].devices[outlet].behaviour == Behaviour::Lies || has_wrong_name;
                 // A BMC reports whether the machine is running. An outlet reports only its own switch.
-                let on = if entry.device == 0 { machine.is_on() } else { device.on };
+                let on = if outlet == 0 { machine.is_on() } else { device.on };
                 if on && !lies { DeviceAnswer::On } else { DeviceAnswer::Off }
             }
-            DeviceAction::Identify if entry.device == 0 => DeviceAnswer::Uuid(machine.uuid.clone()),
+            DeviceAction::Identify if outlet == 0 => DeviceAnswer::Uuid(machine.uuid.clone()),
             DeviceAction::Identify | DeviceAction::Unfence => DeviceAnswer::Unsupported,
             DeviceAction::Monitor | DeviceAction::Off | DeviceAction::On => DeviceAnswer::Done,
         });
-        if entry.action == DeviceAction::Status
-            && answer == DeviceAnswer::Off
-            && self.hosts[entry.host].is_on()
-            && !(self.always_reports_off(entry.host, entry.device)
-                && self.observe_false_off(manager, entry.host))
-        {
-            // The device lied or is wired to another machine. The manager cannot detect that, so exempt the
-            // host from the safety checks.
-            Exemption::HostFalselyReportedOff.count_if(self.checker.exempt_hosts.insert(entry.host));
-            self.log_trace(format_args!(
-                "the checker exempts h{}: its fence device wrongly reported off",
-                entry.host
-            ));
+
+        let host = entry.host;
+        let is_false_off = answer == DeviceAnswer::Off && self.hosts[host].is_on();
+        let is_detectable = is_false_off && has_wrong_name && self.observe_false_off(manager, host);
+        let truth = AnswerTruth { host, device: outlet, can_deceive: is_false_off && !is_detectable };
+        self.observe_answer(manager, call, truth);
+        if answer == DeviceAnswer::Off && !is_false_off {
+            self.observe_off_report(host);
         }
+
         let event = Event::Fenced { call, answer };
         let what = ManagerTask::Input(ManagerInput::Event(event));
         self.on_manager(manager, 0, what);
@@ -271,9 +287,6 @@ impl World {
                 self.command(manager, Command::ConfirmOff { host: self.hosts[host].id.clone() });
             }
             DeviceStep::ConfirmedWithoutCheck => {
-                // The manager cannot detect the mistake, so only the disk protects the host's volumes.
-                Exemption::HostWronglyConfirmedOff.count_if(self.checker.exempt_hosts.insert(host));
-                self.report.wrong_confirmations += u64::from(self.hosts[host].is_on());
                 self.command(self.leader, Command::ConfirmOff { host: self.hosts[host].id.clone() });
             }
             DeviceStep::Recover { device } => {

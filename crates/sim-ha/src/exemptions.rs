@@ -1,15 +1,30 @@
 //! The cases in which the checker of the HA simulator excuses an outcome, or does not check it.
 
 coordinatool_sim_common::exemptions! {
-    /// A fence device has reported a running host as off, and the manager cannot detect that. The host
-    /// becomes an *exempt host* for the rest of the run.
-    HostFalselyReportedOff: Unchecked,
-    /// An operator has confirmed that a host is off without checking it. The host becomes an exempt host.
-    HostWronglyConfirmedOff: Unchecked,
-    /// A rollback of etcd may have lost the only record of an active resource. All hosts become exempt hosts.
-    HostsAfterEtcdRollback: Unchecked,
-    /// A resource is active on two hosts, and one of them is an exempt host.
-    DoubleStartOnExemptHost: Excused,
+    /// A resource is started although it is active on a host that a whole fence level has reported as off. No
+    /// message, UUID, disk or shared entry in the configuration had shown the manager that this was false.
+    DoubleStartAfterFalseReport: Excused,
+    /// The same, but an operator has confirmed that the running host is off.
+    DoubleStartAfterWrongConfirmation: Excused,
+    /// A floating group is started again after one of these double starts, and the first host is still silent.
+    DoubleStartOfFloatingGroup: Excused,
+    /// A resource is started although it is active on a host that has not registered since a rollback of etcd.
+    /// The rollback has lost the record of that host, or has restored a confirmation that it is off.
+    DoubleStartAfterEtcdRollback: Excused,
+    /// A fence device switches another machine, and nothing had shown that it would.
+    WrongMachinePoweredOff: Excused,
+    /// A group need not run, because another host went silent while its host was fenced. Without a UUID, that
+    /// looks like a wrong plug.
+    FencingCoincidesWithLoss: Unchecked,
+    /// A group need not run, because a disk has refused the start of a resource that may be on its lost host.
+    /// The manager doubts all lost hosts of that resource.
+    HostSharesRefusedDisk: Unchecked,
+    /// A group need not run, because its probe fails on one of several usable hosts. It could start only there,
+    /// and the manager does not choose a host for that reason.
+    ProbeFailsOnSpareHost: Unchecked,
+    /// A group need not run, because a resource has run and ended on a host where its probe fails. No stop can be
+    /// verified there, so the manager uses that host only after a fencing.
+    StopCannotBeVerified: Unchecked,
     /// A resource is active on two hosts, and one of the starts was manual.
     DoubleStartByHand: Excused,
     /// An agent does not list a running start script, because a probe has found its resource running.
@@ -33,8 +48,10 @@ coordinatool_sim_common::exemptions! {
     /// A fence attempt does not count toward the limit, because the manager crashed before it had stored the
     /// attempt or its result.
     FenceAttemptOfCrashedManager: Unchecked,
-    /// A silent exempt host counts as visible when another host is fenced.
-    ExemptHostCountsAsVisible: Unchecked,
+    /// A silent host that falsely counts as off counts as visible when another host is fenced.
+    FalselyOffHostCountsAsVisible: Unchecked,
+    /// A host that was off counts as visible when another host is fenced, although it has just booted.
+    BootedHostCountsAsVisible: Unchecked,
     /// A lying fence device need not be distrusted in a run with operator commands.
     LyingDeviceWithOperator: Unchecked,
 

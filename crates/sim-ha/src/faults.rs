@@ -32,8 +32,23 @@ impl World {
             return self.manager_fault();
         }
         let Some(host) = self.rng.faults.pick(&victims).copied() else { return };
+        let kind = self.rng.faults.below(18);
+        self.host_fault(host, kind);
+
+        // A rack, an enclosure or a switch serves several hosts.
+        if victims.len() > 1 && !self.jobs.are_simulated() && self.rng.faults.one_in(5) {
+            self.report.correlated_faults += 1;
+            for other in victims {
+                if other != host && !self.rng.faults.one_in(3) {
+                    self.host_fault(other, kind);
+                }
+            }
+        }
+    }
+
+    fn host_fault(&mut self, host: usize, kind: u64) {
         self.hosts[host].last_fault_at = self.now;
-        match self.rng.faults.below(18) {
+        match kind {
             16 | 17 => self.shut_down(host),
             0 | 1 => self.reset_host(host, "its kernel crashed"),
             2 => self.power_cut(host),
@@ -86,7 +101,7 @@ impl World {
 
     /// Simulates `reboot`. The agent is notified of the shutdown. Some time later the host goes down, even if
     /// resources are still active.
-    fn shut_down(&mut self, host: usize) {
+    pub(super) fn shut_down(&mut self, host: usize) {
         if self.hosts[host].kernel != Kernel::Up || self.hosts[host].agent.is_none() {
             return;
         }
@@ -108,7 +123,7 @@ impl World {
         self.on_host(host, delay, HostTask::StartAgent);
     }
 
-    fn resource_death(&mut self, host: usize) {
+    pub(super) fn resource_death(&mut self, host: usize) {
         let volumes: Vec<String> = self.hosts[host].active.keys().cloned().collect();
         let Some(volume) = self.rng.faults.pick(&volumes).cloned() else { return };
         self.report.deaths += 1;

@@ -5,6 +5,7 @@
 //! of the engine.
 
 mod agents;
+mod careless_operator;
 mod checker;
 mod checks;
 mod clock;
@@ -22,6 +23,7 @@ mod machines;
 mod managers;
 mod multi_mount;
 mod operator;
+mod outages;
 mod reloads;
 mod report;
 mod scenario;
@@ -53,7 +55,14 @@ pub fn run(seed: u64, trace: bool) -> Result<Report, String> {
 }
 
 fn simulate(seed: u64, trace: bool) -> Result<Report> {
-    let mut world = world::World::new(seed, scenario::Scenario::generate(seed), trace);
+    let mut world = if seed.is_multiple_of(3) {
+        let (scenario, outage) = outages::generate(seed);
+        let mut world = world::World::new(seed, scenario, trace);
+        world.begin_outage(outage);
+        world
+    } else {
+        world::World::new(seed, scenario::Scenario::generate(seed), trace)
+    };
     world.run()?;
     Ok(world.report)
 }

@@ -9,6 +9,7 @@ use super::clock::{Clock, MILLI, SECOND};
 use super::devices::Device;
 use super::journals::File;
 use super::links::AGENT;
+use super::outages::ProbeFault;
 use super::scenario::{Scenario, host_id};
 use super::scripts::Cgroup;
 use super::world::{HostTask, Task, World};
@@ -56,6 +57,12 @@ pub(super) struct Machine {
     pub(super) active: BTreeMap<Volume, (Cause, u64)>,
     /// Volumes that are still active although their stop reported success.
     pub(super) claimed: BTreeSet<Volume>,
+    /// Active volumes that fail their monitors and cannot be stopped, like a suspended pool.
+    pub(super) suspended: BTreeSet<Volume>,
+    /// The volumes whose probes fail while they are inactive.
+    pub(super) failing_probes: BTreeMap<Volume, ProbeFault>,
+    /// The duration of the next boot, if it is unusually long.
+    pub(super) boot_time: Option<u64>,
     pub(super) cgroups: BTreeMap<OperationId, Cgroup>,
     pub(super) keeps_processes: bool,
     pub(super) agent: Option<AgentProcess>,
@@ -95,6 +102,9 @@ impl Machine {
                 boot: 1,
                 active: BTreeMap::new(),
                 claimed: BTreeSet::new(),
+                suspended: BTreeSet::new(),
+                failing_probes: BTreeMap::new(),
+                boot_time: None,
                 cgroups: BTreeMap::new(),
                 keeps_processes: wiring.keeps_processes,
                 agent: None,
@@ -173,7 +183,7 @@ impl World {
         machine.kernel = Kernel::Booting;
         machine.boot += 1;
         let boot = machine.boot;
-        let delay = self.rng.hosts.between(2, 30) * SECOND;
+        let delay = machine.boot_time.unwrap_or_else(|| self.rng.hosts.between(2, 30) * SECOND);
         self.after(delay, Task::Boot { host, boot });
     }
 
@@ -202,6 +212,7 @@ impl World {
         let machine = &mut self.hosts[host];
         machine.active.clear();
         machine.claimed.clear();
+        machine.suspended.clear();
         machine.cgroups.clear();
         machine.frozen.clear();
         machine.fires_at = None;
@@ -275,6 +286,7 @@ impl World {
         self.log_trace(format_args!("h{host}: {volume} is active ({cause:?})"));
         self.hosts[host].active.insert(volume.to_owned(), (cause, self.now));
         self.update_mmp_block(volume);
+        self.checker.last_hosts.insert(volume.to_owned(), host);
         self.check_single_host(host, volume, cause);
     }
 

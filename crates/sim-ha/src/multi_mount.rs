@@ -110,7 +110,7 @@ impl World {
         self.report.stale_mmp_blocks += 1;
         let disks = &mut self.protected_disks;
         disks.blocks.insert(volume.to_owned(), MmpBlock { sequence: block.sequence + 1, ..block });
-        self.faults_over || !disks.rng.one_in(3)
+        self.faults_over || self.outage.is_some() || !disks.rng.one_in(3)
     }
 
     /// Marks a volume's MMP block as clean after an unmount.

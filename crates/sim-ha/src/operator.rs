@@ -53,6 +53,10 @@ impl World {
         self.after(next, Task::Operator);
         let manager =
             if self.managers[1].process.is_some() && self.rng.operator.one_in(3) { 1 } else { self.leader };
+        if !self.jobs.are_simulated() && self.rng.operator.one_in(10) {
+            return self.act_carelessly(manager);
+        }
+
         let hosts: Vec<HostId> = self.managers[manager].config.hosts.keys().cloned().collect();
         let groups: Vec<GroupId> = self.managers[manager].config.groups.keys().cloned().collect();
         let names: Vec<String> =
@@ -130,6 +134,11 @@ impl World {
                 self.hosts[host].devices[device].on = true;
             }
             self.scenario.wiring[host].wrong_plug = None;
+            self.hosts[host].suspended.clear();
+            self.hosts[host].failing_probes.clear();
+            if self.hosts[host].boot_time.take().is_some() {
+                self.after(SECOND, Task::Boot { host, boot });
+            }
             self.power_changed(host);
             self.hosts[host].disk_full = false;
             if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {

@@ -78,6 +78,10 @@ report! {
     etcd_restored: "etcd restored from a snapshot", true;
     /// Deliveries that were stalled by a blocked network path.
     stuck: "messages stuck in sockets", true;
+    correlated_faults: "faults that hit several hosts at once", true;
+    lasting_faults: "faults that last throughout an outage", true;
+    careless_commands: "commands of a careless operator", true;
+    exposed_by_disk: "false off-proofs that a disk has exposed", true;
     partitions: "paths cut in both directions", true;
     one_way: "paths cut in one direction", true;
     resets: "connections reset", true;

@@ -182,6 +182,22 @@ impl Scenario {
 }
 
 impl Faults {
+    /// Returns a run without random faults. Other causes may still hit the `victims`.
+    pub(super) fn none(victims: BTreeSet<usize>) -> Self {
+        Self {
+            mean_interval: 0,
+            victims,
+            manager: false,
+            network: false,
+            scripts: 0,
+            devices: false,
+            operator: 0,
+            hands: false,
+            reloads: false,
+            rival: false,
+        }
+    }
+
     pub(super) fn generate(hosts: usize, rng: &mut Rng) -> Self {
         let mean_interval = if rng.one_in(12) { 0 } else { rng.between(2, 20) * SECOND };
         let all = rng.one_in(2);
@@ -319,11 +335,12 @@ pub fn resource(
     }
 }
 
-fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
+/// Adds a tree of resources, and returns their group. The caller chooses its hosts and adds it.
+pub(super) fn add_resources(config: &mut Config, number: usize, count: u64, rng: &mut Rng) -> Group {
     let root = ResourceId::from(format!("g{number}r0"));
     let group = GroupId::from(root.as_str());
     let mut members: Vec<ResourceId> = Vec::new();
-    for member in 0..*rng.pick(&[1, 1, 2, 2, 3, 5]).unwrap_or(&1) {
+    for member in 0..count {
         let name = format!("g{number}r{member}");
         let parent = (member > 0).then(|| rng.below(member) as usize).and_then(|at| members.get(at).cloned());
         let new = resource(&name, &format!("dev-{name}"), &group, parent.as_ref(), rng);
@@ -333,26 +350,34 @@ fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
         members.push(new.spec.id.clone());
         config.resources.insert(new.spec.id.clone(), Arc::new(new));
     }
-    members = in_order(config, &root);
+
+    Group {
+        id: group,
+        members: in_order(config, &root),
+        root,
+        home: host_id(0),
+        failover: Vec::new(),
+        auto_failback: false,
+        clone_of: None,
+        prefers: Vec::new(),
+        position: number,
+        rules: Default::default(),
+    }
+}
+
+fn add_group(config: &mut Config, number: usize, hosts: usize, rng: &mut Rng) {
+    let count = *rng.pick(&[1, 1, 2, 2, 3, 5]).unwrap_or(&1);
+    let mut group = add_resources(config, number, count, rng);
     let home = rng.below(hosts as u64) as usize;
     let mut others: Vec<usize> = (0..hosts).filter(|other| *other != home).collect();
     while others.len() > 1 && rng.one_in(2) {
         let gone = rng.below(others.len() as u64) as usize;
         others.remove(gone);
     }
-    let entry = Group {
-        id: group.clone(),
-        root,
-        members,
-        home: host_id(home),
-        failover: others.into_iter().map(host_id).collect(),
-        auto_failback: rng.one_in(6),
-        clone_of: None,
-        prefers: Vec::new(),
-        position: number,
-        rules: Default::default(),
-    };
-    config.groups.insert(group, Arc::new(entry));
+    group.home = host_id(home);
+    group.failover = others.into_iter().map(host_id).collect();
+    group.auto_failback = rng.one_in(6);
+    config.groups.insert(group.id.clone(), Arc::new(group));
 }
 
 /// Returns a root resource and all its descendants, each parent before its children.

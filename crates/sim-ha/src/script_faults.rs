@@ -2,6 +2,7 @@
 
 use super::clock::{MILLI, SECOND};
 use super::machines::Cause;
+use super::outages::ProbeFault;
 use super::scripts::ScriptStep;
 use super::world::World;
 
@@ -94,7 +95,10 @@ impl World {
 
     pub(super) fn plan_stop(&mut self, host: usize, volume: &str) -> Plan {
         let time = self.usual_time();
-        if self.is_in_use(host, volume) {
+        self.hosts[host]
+            .failing_probes
+            .retain(|failing, fault| failing != volume || *fault == ProbeFault::Always);
+        if self.is_in_use(host, volume) || self.hosts[host].suspended.contains(volume) {
             let steps = vec![(time, ScriptStep::Exit(Some(1)))];
             return Plan { steps, others: false, stuck: false, acts: false };
         }
@@ -141,6 +145,14 @@ impl World {
         let time = self.rng.scripts.between(5, 200) * MILLI;
         let mut plan =
             Plan { steps: vec![(time, ScriptStep::Exit(None))], others: false, stuck: false, acts: false };
+
+        let machine = &self.hosts[host];
+        let has_failing_probe =
+            machine.failing_probes.contains_key(volume) && !machine.active.contains_key(volume);
+        if has_failing_probe || machine.suspended.contains(volume) {
+            plan.steps = vec![(time, ScriptStep::Exit(Some(1)))];
+            return plan;
+        }
         if !self.misbehaves(host) || self.rng.scripts.one_in(2) {
             return plan;
         }

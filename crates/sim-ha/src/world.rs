@@ -21,6 +21,7 @@ use super::links::Ends;
 use super::machines::Machine;
 use super::managers::{MANAGERS, Manager, ManagerInput};
 use super::multi_mount::ProtectedDisks;
+use super::outages::{Outage, OutageStep};
 use super::report::Report;
 use super::scenario::Scenario;
 use super::scripts::ScriptStep;
@@ -109,6 +110,7 @@ pub(super) enum Task {
         host: usize,
         fault: TargetedFault,
     },
+    Outage(OutageStep),
     /// The checker inspects the managers' status.
     PeriodicCheck,
     /// Fault injection ends.
@@ -191,6 +193,8 @@ pub(super) struct World {
     pub(super) configurations: Vec<Config>,
     pub(super) jobs: Jobs,
     pub(super) protected_disks: ProtectedDisks,
+    /// Set in the runs that simulate an outage instead of random faults.
+    pub(super) outage: Option<Outage>,
     pub(super) checker: Checker,
     pub(super) scenario: Scenario,
     pub(super) rng: Streams,
@@ -229,6 +233,7 @@ impl World {
             configurations: vec![scenario.config.clone()],
             jobs: Jobs::new(seed),
             protected_disks: ProtectedDisks::new(seed, &scenario.protected_volumes),
+            outage: None,
             checker: Checker::new(&scenario),
             scenario,
             rng,
@@ -422,6 +427,10 @@ impl World {
             Task::TargetedFault { host, fault } => {
                 self.inject_fault(host, fault);
                 17
+            }
+            Task::Outage(step) => {
+                self.outage_step(step);
+                18
             }
             Task::PeriodicCheck => {
                 self.periodic_check();

@@ -177,13 +177,14 @@ impl World {
                     facts.unsynced.push(Intent { id: *id, commit, host: host.clone(), action, until });
                 }
             }
-            Record::Event(event) => self.log_trace(format_args!(
-                "manager {manager}: {} {} {:?} {}",
-                event.event,
-                event.object,
-                event.host,
-                event.comment.as_deref().unwrap_or("")
-            )),
+            Record::Event(event) => {
+                let comment = event.comment.as_deref().unwrap_or("");
+                self.log_trace(format_args!(
+                    "manager {manager}: {} {} {:?} {comment}",
+                    event.event, event.object, event.host
+                ));
+                self.observe_history(event);
+            }
             Record::FenceResult { id, host, success, .. } => {
                 let facts = &mut self.checker.managers[manager];
                 let origin = facts.open.remove(id).and_then(|attempt| attempt.origin);
@@ -308,16 +309,20 @@ impl World {
         let max_silence =
             (settings.detection_time + 2 * settings.heartbeat_interval).as_nanos() as u64 + 2 * SECOND;
 
-        // The silence of a host that is off or has announced its shutdown is no sign of a partition. Neither is
-        // that of a host which has just booted, because its first heartbeat is not due yet.
+        // The silence of a host that is off or has announced its shutdown is no sign of a partition.
         let facts = &self.checker.managers[manager];
         let mut visible = 0;
         for (number, machine) in self.hosts.iter().enumerate() {
+            // The manager needs some time to notice that a host which it has seen off is running again.
+            let has_just_booted = machine.booted_at.is_some_and(|at| self.now - at < max_silence)
+                && (facts.evidence.was_reported_off(number)
+                    || self.checker.confirmed_off.contains_key(&number));
+            let is_falsely_off = facts.evidence.deceptions().any(|(host, _)| host == number);
             if facts.last_received.get(&number).is_some_and(|at| self.now - at < max_silence)
                 || matches!(machine.kernel, Kernel::Off | Kernel::Booting)
-                || machine.booted_at.is_some_and(|at| self.now - at < max_silence)
                 || facts.left.contains(&number)
-                || Exemption::ExemptHostCountsAsVisible.count_if(self.checker.exempt_hosts.contains(&number))
+                || Exemption::BootedHostCountsAsVisible.count_if(has_just_booted)
+                || Exemption::FalselyOffHostCountsAsVisible.count_if(is_falsely_off)
             {
                 visible += 1;
             }

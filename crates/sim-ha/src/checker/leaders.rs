@@ -176,17 +176,11 @@ impl World {
         }
 
         // The rollback may have lost the only records that show that a resource is active elsewhere, or that
-        // a host is on again. In that case, exempt all hosts from the safety checks; see
-        // docs/internals/ha-safety.md.
-        let faults = &self.scenario.faults;
-        if facts.went_back()
-            && lacks_records
-            && (faults.reloads || faults.operator > 0 || self.scenario.floats())
-        {
-            Exemption::HostsAfterEtcdRollback.count();
-            self.checker.exempt_hosts.extend(0..self.hosts.len());
-        }
+        // a host is on again; see docs/internals/ha-safety.md.
+        let has_lost_records = facts.went_back() && lacks_records;
+        self.observe_elected_state(manager, has_lost_records);
 
+        let facts = &mut self.checker.etcd;
         if copy.lineage.last().is_some_and(|last| facts.has_lost(last)) {
             let is_first = facts.aware.is_empty();
             facts.aware.insert(run);
@@ -245,6 +239,7 @@ impl World {
     /// Observes an event before the engine receives it.
     pub fn observe_event(&mut self, manager: usize, event: &Event) {
         self.checker.managers[manager].step = StepFacts::of(event);
+        self.observe_for_evidence(manager, event);
         self.observe_for_refusals(manager, event);
         if let Event::Request(request) = event {
             self.observe_command(request.token, &request.command, request.dry_run);

@@ -1,10 +1,18 @@
 //! The checker of the HA simulator. It sees the actual state of every host and all messages, and shares no
 //! logic with the engine.
+//!
+//! It judges four outcomes: [`safety`], [`availability`], [`restraint`] and [`warning`]. The other modules check
+//! the rules on which these outcomes rest.
 
+mod availability;
 mod decisions;
+mod evidence;
 mod fencing;
 mod leaders;
 mod multi_mount;
+mod restraint;
+mod safety;
+mod warning;
 
 use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
@@ -12,7 +20,7 @@ use std::time::Duration;
 use coordinatool_base::time::Mono;
 use coordinatool_ha_api::ids::{
     CallId, CommandId, Epoch, FenceId, GroupId, HostId, LinkId, ManagerId, ManagerRun, OperationId,
-    ReplyToken,
+    ReplyToken, ResourceId,
 };
 use coordinatool_ha_core::engine::Effect;
 use coordinatool_ha_model::command::Command;
@@ -21,10 +29,14 @@ use coordinatool_ha_model::fencing::DeviceAction;
 use coordinatool_ha_model::protocol::{Action, FromAgent, Hello, Operation, ToAgent};
 use coordinatool_ha_model::state::FenceAction;
 
+pub(super) use self::availability::{FIRST_CONTACT_TIME, OutcomeFacts, TIME_TO_RUN};
+pub(super) use self::evidence::AnswerTruth;
+use self::evidence::Evidence;
 use self::fencing::{FenceOrigin, StepFacts};
 use self::multi_mount::RefusalFacts;
+use self::safety::SafetyFacts;
 use super::clock::{MILLI, SECOND};
-use super::machines::{Cause, Volume};
+use super::machines::Volume;
 use super::scenario::Scenario;
 use super::scripts::Cgroup;
 use super::world::World;
@@ -36,9 +48,15 @@ use crate::device_names::disk_of;
 pub(super) struct Checker {
     /// The parent of each volume.
     pub(super) parents: BTreeMap<Volume, Volume>,
-    /// Hosts that are exempt from safety checks because the manager cannot determine their state, for example
-    /// after a fence device falsely reported off.
-    pub(super) exempt_hosts: BTreeSet<usize>,
+    /// The host on which each volume last became active.
+    pub(super) last_hosts: BTreeMap<Volume, usize>,
+    /// The hosts that a manager has taken for off at some time, although they were running.
+    pub(super) ever_falsely_off: BTreeSet<usize>,
+    /// The hosts that an operator has confirmed as off while they were running.
+    wrongly_confirmed: BTreeSet<usize>,
+    /// The resources whose disks have refused a start.
+    refused: BTreeSet<ResourceId>,
+    safety: SafetyFacts,
     /// For each host that an operator has confirmed to be off, the number of its last boot before that.
     pub(super) confirmed_off: BTreeMap<usize, u64>,
     pub(super) hosts: Vec<HostFacts>,
@@ -102,6 +120,7 @@ pub(super) struct ManagerFacts {
     pub(super) halted: BTreeSet<CommandId>,
     step: StepFacts,
     refusals: RefusalFacts,
+    evidence: Evidence,
 }
 
 /// Identifies an effect that can change a host.
@@ -180,7 +199,11 @@ impl Checker {
     pub(super) fn new(scenario: &Scenario) -> Self {
         let mut checker = Self {
             parents: BTreeMap::new(),
-            exempt_hosts: BTreeSet::new(),
+            last_hosts: BTreeMap::new(),
+            ever_falsely_off: BTreeSet::new(),
+            wrongly_confirmed: BTreeSet::new(),
+            refused: BTreeSet::new(),
+            safety: SafetyFacts::default(),
             confirmed_off: BTreeMap::new(),
             hosts: scenario.wiring.iter().map(|_| HostFacts::default()).collect(),
             managers: (0..super::managers::MANAGERS).map(|_| ManagerFacts::default()).collect(),
@@ -216,38 +239,6 @@ impl Checker {
 }
 
 impl World {
-    /// Checks that a volume that is active or starting on `host` is neither active nor starting on any other
-    /// host.
-    pub(super) fn check_single_host(&mut self, host: usize, volume: &str, cause: Cause) {
-        for (other, machine) in self.hosts.iter().enumerate() {
-            if other == host {
-                continue;
-            }
-            let active = machine.active.get(volume);
-            let is_double = active.is_some() || machine.is_starting(volume);
-            if cause == Cause::Manual || matches!(active, Some((Cause::Manual, _))) {
-                Exemption::DoubleStartByHand.count_if(is_double);
-                continue;
-            }
-            if self.checker.exempt_hosts.contains(&host) || self.checker.exempt_hosts.contains(&other) {
-                Exemption::DoubleStartOnExemptHost.count_if(is_double);
-                continue;
-            }
-
-            Check::ActiveOnOneHost.reached();
-            if is_double {
-                let how = if active.is_some() { "is active" } else { "is being started" };
-                return self.fail(
-                    Check::ActiveOnOneHost,
-                    format!(
-                        "double start: {volume} is started on h{host} by {cause:?} while it {how} on \
-                         h{other}"
-                    ),
-                );
-            }
-        }
-    }
-
     /// Checks an operation that an agent is about to execute.
     pub(super) fn check_operation(
         &mut self,
@@ -334,10 +325,13 @@ impl World {
 
     /// Checks the effects that an engine has just decided on, and records the decision time.
     pub(super) fn check_decided(&mut self, manager: usize, effects: &[Effect]) {
+        self.observe_step_for_evidence(manager, effects);
         self.check_rollback_respected(manager, effects);
         self.check_watchdogs(manager);
         self.check_steps(manager, effects);
         self.check_refusals_respected(manager, effects);
+        self.observe_decisions(manager, effects);
+        self.check_restraint(manager, effects);
 
         let facts = &mut self.checker.managers[manager];
         for effect in effects {
@@ -514,6 +508,7 @@ impl World {
     pub(super) fn observe_pause(&mut self, manager: usize, time: u64) {
         let facts = &mut self.checker.managers[manager];
         facts.false_offs.clear();
+        facts.evidence.manager_resumed(self.now);
         for at in facts.last_received.values_mut() {
             *at = (*at + time).min(self.now);
         }
@@ -521,6 +516,7 @@ impl World {
 
     /// Resets the observations of a manager when its process starts.
     pub(super) fn observe_manager_start(&mut self, manager: usize) {
+        self.restart_evidence(manager);
         let facts = &mut self.checker.managers[manager];
         facts.last_received.clear();
         facts.left.clear();
@@ -578,6 +574,7 @@ impl World {
         facts.earlier.clear();
         facts.intents.clear();
         facts.automatic.clear();
+        facts.evidence.forget_findings();
     }
 
     /// Returns the time until the next periodic check, in nanoseconds.

@@ -27,13 +27,17 @@ pub(super) struct RefusalFacts {
     seen_running: BTreeSet<ResourceId>,
 }
 
+fn reports_running(finished: &Finished) -> bool {
+    finished.action != Action::Stop && matches!(finished.outcome, Outcome::Exited(0 | 190))
+}
+
 impl RefusalFacts {
     fn observe_result(&mut self, finished: &Finished) {
         if finished.outcome == Outcome::DISK_IN_USE {
             self.arriving = Some((finished.order, finished.resource.clone()));
         }
 
-        if finished.action != Action::Stop && matches!(finished.outcome, Outcome::Exited(0 | 190)) {
+        if reports_running(finished) {
             self.blocked.remove(&finished.resource);
             self.seen_running.insert(finished.resource.clone());
         }
@@ -59,12 +63,30 @@ impl World {
 
     /// Observes an event before the engine receives it.
     pub(super) fn observe_for_refusals(&mut self, manager: usize, event: &Event) {
-        let facts = &mut self.checker.managers[manager].refusals;
-        facts.arriving = None;
+        let Some(process) = &self.managers[manager].process else { return };
+        let resources = &process.engine.config().resources;
+        let facts = &mut self.checker.managers[manager];
+        facts.refusals.arriving = None;
+
         match event {
-            Event::Received { message: FromAgent::Finished(finished), .. } => facts.observe_result(finished),
-            Event::Request(Request { command: Command::Clear { .. }, dry_run: false, .. }) => {
-                facts.blocked.clear();
+            Event::Received { message: FromAgent::Finished(finished), .. } => {
+                facts.refusals.observe_result(finished);
+                if reports_running(finished) {
+                    facts.evidence.dismiss_disks(|resource| *resource == finished.resource);
+                }
+            }
+            // Only a command that names the resource or its group dismisses a refusal.
+            Event::Request(Request {
+                command: Command::Clear { target: Some(name) },
+                dry_run: false,
+                ..
+            }) => {
+                let is_named = |resource: &ResourceId| {
+                    resource.as_str() == name
+                        || resources.get(resource).is_some_and(|it| it.group.as_str() == name)
+                };
+                facts.refusals.blocked.retain(|resource| !is_named(resource));
+                facts.evidence.dismiss_disks(is_named);
             }
             _ => {}
         }
@@ -104,7 +126,9 @@ impl World {
             .count_if(!is_configured || facts.seen_running.contains(&resource))
         {
             Check::RefusedStartIsNotRepeated.reached();
-            facts.blocked.insert(resource);
+            facts.blocked.insert(resource.clone());
+            self.observe_disk_refusal(manager, &resource);
+            self.checker.refused.insert(resource);
         }
     }
 

@@ -154,10 +154,9 @@ impl World {
         mounts.or_else(|| self.writer(host, disk))
     }
 
-    /// Counts that two hosts use the same disk, and returns true, if one of them is an exempt host.
+    /// Counts that two hosts use the same disk, and returns true, if the manager took one of them for off.
     fn excuse_shared_use(&self, host: usize, other: usize) -> bool {
-        let has_exempt_host = !self.checker.exempt_hosts.is_disjoint(&[host, other].into());
-        Exemption::DiskUserOnExemptHost.count_if(other != host && has_exempt_host)
+        Exemption::DiskUserFalselyOff.count_if(other != host && self.was_decided_in_ignorance(host, other))
     }
 
     fn writer(&self, host: usize, disk: usize) -> Option<String> {

@@ -1,8 +1,8 @@
 //! The cases in which the checker of the jobs simulator excuses an outcome, or does not check it.
 
 coordinatool_sim_common::exemptions! {
-    /// Two hosts use a disk or a pool at the same time, and one of them is an exempt host of the HA checker.
-    DiskUserOnExemptHost: Excused,
+    /// Two hosts use a disk or a pool at the same time, and the manager had been told that one of them is off.
+    DiskUserFalselyOff: Excused,
     /// A disk is formatted a second time after its draft was changed.
     FormatAfterEditedDraft: Excused,
     /// A writeconf erases a target from the MGS, after an operator, a replaced state or a lying script has
@@ -20,12 +20,12 @@ coordinatool_sim_common::exemptions! {
     /// The result of a job that stops a target is not checked, after a change of leader, with lying scripts
     /// or with a replaced state.
     StopJobInDisturbedRun: Unchecked,
-    /// A target or file system is reported as stopped, but is mounted on an exempt host.
-    StoppedTargetOnExemptHost: Excused,
+    /// A target or file system is reported as stopped, but is mounted on a host that was falsely reported as off.
+    StoppedTargetOnFalselyOffHost: Excused,
     /// A target is reported as stopped, but somebody else than a manager has mounted it.
     StoppedTargetMountedByHand: Excused,
-    /// A host of a site that is reported as shut down was never off. It is an exempt host, or has no fence
-    /// device.
+    /// A host of a site that is reported as shut down was never off. It was falsely reported as off, or has
+    /// no fence device.
     ShutdownOfUnobservableHost: Excused,
     /// A host of a site that is reported as shut down was never off, but an operator had confirmed that it
     /// was.

@@ -105,7 +105,7 @@ impl World {
         // them.
         let has_volume = |host: &usize| {
             let Some((cause, _)) = self.hosts[*host].active.get(&volume) else { return false };
-            !Exemption::StoppedTargetOnExemptHost.count_if(self.checker.exempt_hosts.contains(host))
+            !Exemption::StoppedTargetOnFalselyOffHost.count_if(self.counts_falsely_as_off(*host))
                 && !Exemption::StoppedTargetMountedByHand.count_if(!matches!(cause, Cause::Operation(_)))
         };
         Check::StoppedTargetIsUnmounted.reached();
@@ -141,8 +141,8 @@ impl World {
                 let serves = |host: &usize| {
                     let mut volumes = self.hosts[*host].active.keys();
                     volumes.any(|volume| self.pool_named(volume).is_none())
-                        && !Exemption::StoppedTargetOnExemptHost
-                            .count_if(self.checker.exempt_hosts.contains(host))
+                        && !Exemption::StoppedTargetOnFalselyOffHost
+                            .count_if(self.checker.ever_falsely_off.contains(host))
                 };
                 Check::StoppedFileSystemIsUnmounted.reached();
                 if let Some(host) = (0..self.hosts.len()).find(serves) {
@@ -177,7 +177,7 @@ impl World {
 
         // Without a fence device, the manager can only observe that the host stopped responding.
         let machine = &self.hosts[host];
-        if self.checker.exempt_hosts.contains(&host)
+        if self.checker.ever_falsely_off.contains(&host)
             || self.scenario.config.hosts[&machine.id].fencing.is_empty()
         {
             Exemption::ShutdownOfUnobservableHost.count_if(!was_off);
