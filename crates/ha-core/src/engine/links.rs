@@ -123,17 +123,6 @@ impl Engine {
         self.assess_host(now, &id);
     }
 
-    /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
-    /// after the proof was obtained.
-    fn kernel_answered(&mut self, now: Now, id: &HostId) {
-        let Some(host) = self.hosts.get(id) else { return };
-        let connect_began = host.connect_began;
-        if host.off_proof.as_ref().is_some_and(|off| connect_began > off.obtained_at) {
-            self.handle_host_on(now, id, "but its address is responding");
-        }
-        self.bystander_responded(now, id, connect_began);
-    }
-
     fn note_no_connection(&mut self, now: Now, id: &HostId, error: &ConnectError) {
         match error {
             ConnectError::Refused(_) | ConnectError::Untrusted(_) => {
@@ -318,7 +307,7 @@ impl Engine {
         // These steps compare the new boot id with the previous one, so they come before the agent's facts
         // are replaced.
         self.withdraw_shutdowns_after_reboot(id, &welcome);
-        self.handle_reported_boot(now, id, &welcome);
+        self.handle_reported_boot(now, id, &welcome.boot);
         self.end_shutdown_of_returned_host(id);
         let lease = self.view().lease(id);
         let stored_lease = self.state.watchdogs.get(id).map(|armed| armed.lease);
@@ -374,7 +363,6 @@ impl Engine {
 
         self.note_outage_before_return(now);
         self.record_registration(now, id, link);
-        self.cancel_fence_retry(now, id);
 
         // Nothing from an earlier connection is a proof. Operations that are still running block new proofs,
         // whichever manager has requested them.
@@ -388,10 +376,7 @@ impl Engine {
             }
         }
 
-        self.assess_host(now, id);
-        self.unfence_if_needed(now, id);
-        // Check that the fence devices control this machine, and not another one.
-        self.query_machine_uuids(id);
+        self.admit_host(now, id);
         self.probe_all_on(now, id);
         self.groups.mark_groups_of_host(id);
         // Check the multi-mount protection of the host's shared disks, and its hostid.
@@ -412,7 +397,6 @@ impl Engine {
     /// waiting for it.
     fn record_registration(&mut self, now: Now, id: &HostId, link: LinkId) {
         self.hosts.registered(id, link, now.mono);
-        self.fencing.host_registered(id);
 
         // A takeover blocks all starts until its last host has registered.
         let is_takeover_complete = self.leadership.remove_host_from_takeover(id);
@@ -436,22 +420,6 @@ impl Engine {
         }
     }
 
-    /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was
-    /// false, and its fence devices are distrusted.
-    fn handle_reported_boot(&mut self, now: Now, id: &HostId, welcome: &Welcome) {
-        if let Some(refuted) = self.hosts.boot_reported(id, &welcome.boot) {
-            if refuted.same_boot {
-                let text = format!(
-                    "the host was considered off ({}), but it reconnected without having rebooted",
-                    refuted.evidence
-                );
-                self.distrust_fence_devices(now, id, &text);
-            }
-            self.groups.mark_groups_of_host(id);
-        }
-        self.clear_confirmation(id);
-    }
-
     /// Removes a host that is no longer configured and on which no resource can be active.
     pub(super) fn forget_host(&mut self, id: &HostId) {
         if let Some(link) = self.hosts.remove(id) {
@@ -460,6 +428,7 @@ impl Engine {
         self.give_up_queries(id);
         self.operations.abandon_pending(id);
         self.resources.host_removed(id);
+        self.fencing.host_removed(id);
         for timer in [
             Timer::Connect(id.clone()),
             Timer::Host(id.clone()),

@@ -82,8 +82,6 @@ impl Engine {
         engine.groups.configure(&engine.config, now);
         engine.migrate_stored_candidates();
         engine.apply_configuration(now);
-        engine.configure_fencing(now);
-
         engine.resume_previous_process(now);
         engine.finish_event(now);
         engine.drain_effects(effects);
@@ -94,7 +92,7 @@ impl Engine {
     fn resume_previous_process(&mut self, now: Now) {
         self.load_absent_hosts();
         self.begin_succession(now);
-        self.recover_power_intents(now);
+        self.recover_fencing(now);
 
         self.end_interrupted_commands();
         self.resume_jobs(now);
@@ -280,9 +278,7 @@ impl Engine {
 
     /// A host has one timer for all its deadlines, so this checks each of them.
     fn host_timer_fired(&mut self, now: Now, host: &HostId) {
-        self.accept_silence_if_due(now, host);
-        self.assess_host(now, host);
-        self.unfence_if_needed(now, host);
+        self.check_fencing_deadlines(now, host);
         self.groups.mark_unsteady_groups_of_host(host);
     }
 

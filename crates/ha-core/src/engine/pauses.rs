@@ -21,7 +21,7 @@ impl Engine {
         self.hosts.manager_paused(now.mono, late, &self.config.settings);
         self.resources.manager_paused(now.mono, late);
         self.operations.manager_paused(late);
-        self.fencing.manager_paused(now.mono);
+        self.fencing.manager_paused(now.mono, heartbeat);
         self.leadership.manager_paused(late);
         true
     }

@@ -2,7 +2,7 @@
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::ids::HostId;
-use coordinatool_ha_model::config::{Config, FenceLevel};
+use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::protocol::Hello;
 
 use super::machine::Engine;
@@ -14,15 +14,9 @@ impl Engine {
         // A manager process keeps the store that it started with. New etcd settings need a restart.
         config.settings.etcd.clone_from(&self.config.settings.etcd);
 
-        // Remember what the agents were told and which fence devices were used, to find the changes
-        // afterwards.
+        // Remember what the agents were told, to find the changes afterwards.
         let old_hellos: Vec<(HostId, Hello)> =
             self.hosts.keys().map(|id| (id.clone(), self.hello(id))).collect();
-        let old_devices: Vec<_> = self
-            .hosts
-            .iter()
-            .map(|(id, host)| (id.clone(), host.config.as_ref().map(|config| config.fencing.clone())))
-            .collect();
 
         // If a group's test has changed, discard the results of the old test.
         for (id, old) in &self.config.groups {
@@ -35,10 +29,7 @@ impl Engine {
         let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);
-        // A fence agent may have been replaced, so find out again which agents need unfencing.
-        self.fencing.forget_agent_needs();
         self.apply_configuration(now);
-        self.configure_fencing(now);
         self.keep_refusals_of_renamed_resources(now, &old_config);
 
         // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
@@ -49,21 +40,6 @@ impl Engine {
             }
         }
 
-        for (id, fencing) in old_devices {
-            self.discard_reports_of_replaced_devices(&id, fencing);
-        }
-        // Hosts may have new devices, or the manager may have left observe mode.
-        self.unfence_all(now);
-    }
-
-    /// Discards the reports of a host's fence devices if the configuration has replaced those devices.
-    fn discard_reports_of_replaced_devices(&mut self, id: &HostId, before: Option<Vec<FenceLevel>>) {
-        let Some(host) = self.hosts.get(id) else { return };
-        if host.config.as_ref().map(|config| &config.fencing) == before.as_ref() {
-            return;
-        }
-        self.hosts.fence_devices_replaced(id);
-        self.fencing.devices_replaced(id);
-        self.query_machine_uuids(id);
+        self.reconfigure_fencing(now, &old_config);
     }
 }

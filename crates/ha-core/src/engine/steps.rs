@@ -730,9 +730,7 @@ impl Engine {
     /// Queries the power state of a host again. If the last query has failed, the status shows that.
     fn renew_off_proof(&mut self, pass: &mut GroupPass<'_>, host: HostId) {
         self.query_power(pass.now, &host);
-        if let Some((PowerOutcome::Unknown(error), _)) =
-            self.hosts.get(&host).and_then(|entry| entry.power.clone())
-        {
+        if let Some((PowerOutcome::Unknown(error), _)) = self.fencing.of(&host).power.clone() {
             pass.waits.push(WaitReason::Fencing { host, wait: FenceWait::PowerUnknown { error } });
         }
     }

@@ -4,17 +4,13 @@
 //! *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's confirmation,
 //! or the expiry of its watchdog.
 
-use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
-use coordinatool_ha_model::state::{FenceAction, Record};
+use coordinatool_ha_model::state::Record;
 
 use super::{CommandPlan, FollowUp};
-use crate::engine::fences::AttemptLimit;
-use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerRun};
-use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
@@ -157,26 +153,5 @@ impl View<'_> {
             follow_up: FollowUp::ConfirmOff(host.clone()),
             ..CommandPlan::new(EventKind::ConfirmOff, host)
         })
-    }
-}
-
-impl Engine {
-    pub(super) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
-        // The confirmation is stored as a successful attempt, so that the next manager process restores it.
-        let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
-        let result = format!("{by} confirmed that the host is off");
-        self.state.record(Record::FenceResult {
-            id,
-            host: host.clone(),
-            success: true,
-            result,
-            at: now.wall.0,
-        });
-
-        let why = "an operator confirmed that the host is off";
-        self.abort_power_run(now, host, why);
-        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
-        self.close_and_reconnect(now, host, why);
-        self.handle_host_off(now, host);
     }
 }

@@ -129,7 +129,7 @@ impl Engine {
             return;
         }
         match answer {
-            DeviceAnswer::On => self.hosts.note_on_report(host, now.wall),
+            DeviceAnswer::On => self.fencing.note_on_report(host, now.wall),
             // The host may have just lost power. Only a later message from the host shows that the device is
             // wrong. `OffWithoutWord` is the exit code for "off" without the usual output.
             DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {

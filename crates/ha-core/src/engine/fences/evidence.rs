@@ -16,14 +16,14 @@ use crate::engine::parts::hosts::OffEvidence;
 /// Evidence against fence devices.
 impl Engine {
     /// Stops using the fence devices that the configuration in force has for several hosts.
-    pub(in crate::engine) fn configure_fencing(&mut self, now: Now) {
+    pub(super) fn find_shared_devices(&mut self, now: Now) {
         for host in self.fencing.configure(&self.config) {
             self.withdraw_device_reports(now, &host, "another host has the same fence device");
         }
     }
 
     /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
-    pub(in crate::engine) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: &str) {
+    pub(super) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: &str) {
         if self.state.distrusted.get(host).is_some_and(|known| known == why) {
             return;
         }

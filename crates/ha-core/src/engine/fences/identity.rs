@@ -10,7 +10,7 @@ use crate::engine::parts::fencing::{CallOrigin, DeviceSlot, MachineIdentity};
 
 impl Engine {
     /// Queries each fence device of a host for the UUID of the machine that it controls.
-    pub(in crate::engine) fn query_machine_uuids(&mut self, host: &HostId) {
+    pub(super) fn query_machine_uuids(&mut self, host: &HostId) {
         self.query_uuids_of(host, |_, _| true);
     }
 

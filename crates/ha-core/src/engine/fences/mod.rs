@@ -9,10 +9,15 @@
 //! *bystanders* are the other hosts that were connected when its current attempt began. An *off-proof* is the
 //! evidence that a host is off: a report of its fence devices, an operator's confirmation, or the expiry of
 //! its watchdog.
+//!
+//! The fencing owns [`super::parts::fencing`], and only this module changes a power run. The rest of the engine
+//! reports its events through [`notifications`], `device_answered` and `doubt_absent_hosts_of`. It asks for work
+//! with `fence_if_allowed`, `require_fencing`, `query_power`, `begin_power` and `confirm_off`.
 
 mod devices;
 mod evidence;
 mod identity;
+mod notifications;
 mod off_proofs;
 mod policy;
 mod power_on;
@@ -49,7 +54,7 @@ const RETRY_DELAYS: [Duration; 3] =
 
 /// Whether a power change counts against the limit `fence_attempts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AttemptLimit {
+enum AttemptLimit {
     /// The power change counts, because it is the first attempt of an automatic fencing.
     Applies,
     Exempt,
@@ -88,7 +93,7 @@ impl Engine {
         let intent = intended_action.map(|action| self.record_intent(now, host, action, limit, reason));
 
         if matches!(request.kind, PowerKind::Fence { .. }) {
-            self.hosts.fencing_begun(host);
+            self.fencing.fencing_begun(host);
             let comment = Some(request.reason.to_string());
             self.record_event_by(now, EventKind::Fencing, host.as_str(), None, &request.by, comment);
             self.add_reason_to_last_event(&request.reason);
@@ -130,7 +135,7 @@ impl Engine {
         AttemptProcedure::Change(change.ending_by(end))
     }
 
-    pub(in crate::engine) fn record_intent(
+    fn record_intent(
         &mut self,
         now: Now,
         host: &HostId,
@@ -161,15 +166,6 @@ impl Engine {
             CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
             CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
         }
-    }
-
-    /// Handles any message from a host's agent, which refutes each earlier report that the host is off.
-    pub(in crate::engine) fn refute_off_reports(&mut self, now: Now, host: &HostId) {
-        self.refute_awaited_silence(now, host);
-        self.distrust_refuted_devices(now, host);
-
-        // The message may have been on its way for some time.
-        self.bystander_responded(now, host, now.mono - self.config.settings.heartbeat_interval / 4);
     }
 
     /// Passes a fence device's response to the host's power run.
@@ -228,7 +224,7 @@ impl Engine {
     fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let outcome = PowerOutcome::from(&verdict);
-        self.hosts.power_run_ended(host, outcome.clone(), now);
+        self.fencing.power_run_ended(host, outcome.clone(), now);
 
         let mut command_to_complete = run.request().command;
         match (run.kind(), verdict) {
@@ -339,12 +335,12 @@ impl Engine {
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());
         }
-        self.hosts.require_unfencing(host);
+        self.fencing.require_unfencing(host);
     }
 
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
     /// that it is off.
-    pub(in crate::engine) fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
+    fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
         // A fence call of a dead manager cannot be cancelled. It could still switch the host off after the
         // host has been powered on again. So keep waiting until that call has expired.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::AwaitEarlierAttempt) {
@@ -417,7 +413,7 @@ impl Engine {
     }
 
     /// Cancels the pending retry of an automatic fencing if the host has reconnected.
-    pub(in crate::engine) fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
+    fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
         if self.view().needs_no_fencing(host)
             && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry)
         {

@@ -7,6 +7,7 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{CommandId, HostId};
 use coordinatool_ha_model::state::{FenceAction, Record};
 
+use super::AttemptLimit;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerReason, PowerRequest};
 use crate::engine::parts::hosts::OffEvidence;
@@ -44,7 +45,7 @@ impl Engine {
         // report it as off.
         if entry.has_connection() {
             let until =
-                self.hosts.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
+                self.fencing.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
             self.timers.set_if_earlier(Timer::Host(host.clone()), until);
             return OffReport::AwaitsSilence;
         }
@@ -68,8 +69,8 @@ impl Engine {
     }
 
     /// Creates the off-proof for a host that was reported as off, if it has been silent for long enough.
-    pub(in crate::engine) fn accept_silence_if_due(&mut self, now: Now, host: &HostId) {
-        let Some(silence) = self.hosts.get(host).and_then(|entry| entry.awaited_silence) else { return };
+    pub(super) fn accept_silence_if_due(&mut self, now: Now, host: &HostId) {
+        let Some(silence) = self.fencing.of(host).awaited_silence else { return };
         if now.mono < silence.until {
             self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
         } else {
@@ -79,7 +80,7 @@ impl Engine {
 
     /// Creates the off-proof for a host that was reported as off, and can send no further message.
     pub(in crate::engine) fn accept_silence(&mut self, now: Now, host: &HostId) {
-        let Some(silence) = self.hosts.stop_awaiting_silence(host) else { return };
+        let Some(silence) = self.fencing.stop_awaiting_silence(host) else { return };
         self.close_and_reconnect(now, host, "powered off");
 
         // The proof is as old as the report of the fence devices.
@@ -99,7 +100,7 @@ impl Engine {
 
     /// Distrusts the fence devices of a host that sent a message after they reported it as off.
     pub(super) fn refute_awaited_silence(&mut self, now: Now, host: &HostId) {
-        let silence = self.hosts.get(host).and_then(|entry| entry.awaited_silence);
+        let silence = self.fencing.of(host).awaited_silence;
         if silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
             let why = "a fence device reported the host as off, but its agent sent a message afterwards";
             self.abandon_silence(now, host, why);
@@ -109,14 +110,15 @@ impl Engine {
 
     /// Stops waiting for a host to go silent, because the report that it is off no longer counts.
     pub(super) fn abandon_silence(&mut self, now: Now, host: &HostId, why: &str) {
-        let Some(command) = self.hosts.stop_awaiting_silence(host).and_then(|silence| silence.command) else {
+        let Some(command) = self.fencing.stop_awaiting_silence(host).and_then(|silence| silence.command)
+        else {
             return;
         };
         let outcome = PowerOutcome::Aborted(why.to_owned());
         self.complete_power_command(now, host, command, PowerKind::Fence { automatic: false }, &outcome);
     }
 
-    pub(in crate::engine) fn handle_host_off(&mut self, now: Now, host: &HostId) {
+    pub(super) fn handle_host_off(&mut self, now: Now, host: &HostId) {
         self.hosts.powered_off(host, now.mono);
         self.discard_host_reports(now, host);
         self.resources.host_powered_off(host);
@@ -126,11 +128,10 @@ impl Engine {
 
     /// Queries a host's fence devices for its power state, because its off-proof is missing or too old.
     pub(in crate::engine) fn query_power(&mut self, now: Now, host: &HostId) {
-        let Some(entry) = self.hosts.get(host) else { return };
-        if self.fencing.runs().contains_key(host) {
+        if !self.hosts.contains_key(host) || self.fencing.runs().contains_key(host) {
             return;
         }
-        if let Some(again) = entry.power_query_retry_at.filter(|again| now.mono < *again) {
+        if let Some(again) = self.fencing.of(host).power_query_retry_at.filter(|again| now.mono < *again) {
             self.timers.set_if_earlier(Timer::Host(host.clone()), again);
             return;
         }
@@ -139,14 +140,14 @@ impl Engine {
 
     fn retry_power_query_later(&mut self, now: Now, host: &HostId) {
         if self.hosts.contains_key(host) {
-            self.hosts.defer_power_query(host, now.mono + POWER_QUERY_RETRY_DELAY);
+            self.fencing.defer_power_query(host, now.mono + POWER_QUERY_RETRY_DELAY);
             self.timers.set_if_earlier(Timer::Host(host.clone()), now.mono + POWER_QUERY_RETRY_DELAY);
         }
     }
 
     /// Revokes the off-proof of a host that its fence devices or its own kernel have shown to be on. `what`
     /// describes the evidence.
-    pub(in crate::engine) fn handle_host_on(&mut self, now: Now, host: &HostId, what: &str) {
+    pub(super) fn handle_host_on(&mut self, now: Now, host: &HostId, what: &str) {
         self.end_stored_shutdown(now, host);
         let Some(entry) = self.hosts.get(host) else { return };
         let Some(off) = &entry.off_proof else { return };
@@ -161,13 +162,34 @@ impl Engine {
             return;
         }
         self.hosts.revoke_off_proof(host, now.mono);
+        self.fencing.stop_awaiting_silence(host);
         self.clear_confirmation(host);
         self.assess_host(now, host);
         self.groups.mark_groups_of_host(host);
     }
 
+    /// Accepts an operator's statement that a host is off.
+    pub(in crate::engine) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
+        // The confirmation is stored as a successful attempt, so that the next manager process restores it.
+        let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
+        let result = format!("{by} confirmed that the host is off");
+        self.state.record(Record::FenceResult {
+            id,
+            host: host.clone(),
+            success: true,
+            result,
+            at: now.wall.0,
+        });
+
+        let why = "an operator confirmed that the host is off";
+        self.abort_power_run(now, host, why);
+        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
+        self.close_and_reconnect(now, host, why);
+        self.handle_host_off(now, host);
+    }
+
     /// Records that an operator's `confirm-off` for a host is no longer valid.
-    pub(in crate::engine) fn clear_confirmation(&mut self, host: &HostId) {
+    pub(super) fn clear_confirmation(&mut self, host: &HostId) {
         if self.state.fence_attempts(host).iter().any(|attempt| attempt.is(FenceAction::Confirm)) {
             self.state.record(Record::Alive { host: host.clone() });
         }

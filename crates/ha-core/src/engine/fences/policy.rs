@@ -39,7 +39,7 @@ impl Engine {
 
         // The fence devices have already reported the host as off. It only remains to wait until the host
         // stops sending messages.
-        if self.hosts.get(id).is_some_and(|host| host.awaited_silence.is_some()) {
+        if self.fencing.of(id).awaited_silence.is_some() {
             return FenceWait::AwaitingSilence;
         }
         // Let an earlier power run finish, because a host has only one at a time.
@@ -126,8 +126,11 @@ impl Engine {
     /// is due.
     pub(in crate::engine) fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
-        let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
-        let due = host.power_queried_at.map_or(now.mono, |read| read + every);
+        if !self.hosts.can_be_fenced(id) {
+            return None;
+        }
+
+        let due = self.fencing.of(id).power_queried_at.map_or(now.mono, |read| read + every);
         if due <= now.mono {
             self.query_power(now, id);
         }

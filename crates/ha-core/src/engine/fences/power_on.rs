@@ -128,7 +128,7 @@ impl Engine {
     fn still_needs_power_on(&self, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         // A power loss closes no connection, so a host that was reported as off can still count as connected.
-        let is_connected = host.is_up() && host.awaited_silence.is_none();
+        let is_connected = host.is_up() && self.fencing.of(id).awaited_silence.is_none();
         let is_on = is_connected || host.boot_deadline.is_some();
         self.config.settings.power_on_after_fence
             && !is_on

@@ -24,7 +24,9 @@ use crate::power_change::PowerChange;
 impl Engine {
     /// Restores operator confirmations and the evidence of disks. For each attempt without a recorded
     /// result, waits until its calls have expired and then queries the power state.
-    pub(in crate::engine) fn recover_power_intents(&mut self, now: Now) {
+    pub(in crate::engine) fn recover_fencing(&mut self, now: Now) {
+        self.find_shared_devices(now);
+
         let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
             for attempt in attempts {
@@ -74,10 +76,10 @@ impl Engine {
             self.state.fence_attempts(host).iter().filter(|attempt| attempt.is_open()).cloned().collect();
         for attempt in open {
             let was_fencing = attempt.is(FenceAction::Off);
-            if was_fencing && !is_off {
+            if was_fencing && !is_off && !self.hosts.is_up(host) {
                 // The previous manager considered the host lost, and its attempt did not power it off. Allow
                 // this manager to repeat the attempt.
-                self.hosts.allow_repeated_fencing(host);
+                self.fencing.allow_repeated_fencing(host);
             }
             // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the
             // host is on.

@@ -23,7 +23,7 @@ impl Engine {
     }
 
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
-    pub(in crate::engine) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
+    pub(super) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
         if !view.may_act() || self.fencing.runs().contains_key(host) || !view.awaits_unfencing(host) {
             return;
@@ -31,10 +31,10 @@ impl Engine {
 
         // A host that was just reported as off must not regain access, although it is still connected.
         let Some(entry) = self.hosts.get(host) else { return };
-        if !entry.is_up() || entry.awaited_silence.is_some() {
+        if !entry.is_up() || self.fencing.of(host).awaited_silence.is_some() {
             return;
         }
-        if let Some((_, retry_at)) = entry.unfencing_failed
+        if let Some((_, retry_at)) = self.fencing.of(host).unfencing_failed
             && now.mono < retry_at
         {
             self.timers.set_if_earlier(Timer::Host(host.clone()), retry_at);
@@ -45,7 +45,7 @@ impl Engine {
         let devices = self.fencing.devices_to_unfence(&view.trusted_fence_levels(host));
         if devices.is_empty() {
             let boot = entry.agent.as_ref().map(|agent| agent.boot.clone());
-            self.hosts.unfencing_succeeded(host, boot);
+            self.fencing.unfencing_succeeded(host, boot);
             self.groups.mark_groups_of_host(host);
             return;
         }
@@ -66,8 +66,8 @@ impl Engine {
 
         let levels = self.view().trusted_fence_levels(host);
         match &failure {
-            None => self.hosts.unfencing_succeeded(host, unfencing.unfenced_boot(&levels)),
-            Some(why) => self.hosts.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
+            None => self.fencing.unfencing_succeeded(host, unfencing.unfenced_boot(&levels)),
+            Some(why) => self.fencing.unfencing_failed(host, why.clone(), now.mono + UNFENCE_RETRY_DELAY),
         }
 
         // Most fence agents need no unfencing. If the calls have only confirmed that, record no event in the

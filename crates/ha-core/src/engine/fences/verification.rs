@@ -118,13 +118,13 @@ impl Engine {
         }
 
         // A host that is fenced because it went silent still counts against the other device.
-        if !self.fencing.switched_off_at(bystander).is_some_and(|at| self.was_running_at(bystander, at)) {
+        if !self.fencing.of(bystander).switched_off_at.is_some_and(|at| self.was_running_at(bystander, at)) {
             return SilenceCause::Unknown;
         }
 
         let run = self.fencing.runs().get(bystander);
         let is_reported_off = run.is_some_and(PowerRun::is_verifying)
-            || entry.awaited_silence.is_some()
+            || self.fencing.of(bystander).awaited_silence.is_some()
             || entry.off_proof.as_ref().is_some_and(|proof| proof.evidence == OffEvidence::FenceDevice);
         if is_reported_off {
             SilenceCause::Known

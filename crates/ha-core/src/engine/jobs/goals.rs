@@ -403,7 +403,7 @@ impl Engine {
                 PowerRequest::by_manager(PowerKind::On, PowerReason::SiteStart),
             );
         } else if host.boot_deadline.is_none() {
-            let power = host.power.as_ref().map(|(outcome, _)| outcome.to_string());
+            let power = self.fencing.of(id).power.as_ref().map(|(outcome, _)| outcome.to_string());
             return Err(JobHalt::Fails(JobFailure::HostDidNotBoot { power }));
         }
 

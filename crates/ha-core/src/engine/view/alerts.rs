@@ -182,7 +182,7 @@ impl View<'_> {
             alerts.push(self.fenced_alert(now, id, host));
         }
 
-        if let Some((error, _)) = &host.unfencing_failed {
+        if let Some((error, _)) = &self.fencing.of(id).unfencing_failed {
             let text = format!("unfencing failed, so no resource will be started on the host: {error}");
             alerts.push(host_alert(AlertKind::UnfencingFailed, id, host, text));
         }

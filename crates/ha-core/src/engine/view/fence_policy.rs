@@ -57,7 +57,7 @@ impl View<'_> {
         self.check_grace_periods(now, id, host)?;
         self.check_devices_and_groups(id, host, &reason).map_err(FenceDelay::Indefinite)?;
         self.check_failover_host(now, id, host, group)
-            .and_then(|()| self.check_attempts(now, id, host))
+            .and_then(|()| self.check_attempts(now, id))
             .map_err(|blocker| FenceDelay::Indefinite(blocked(&reason, blocker)))?;
         self.check_other_hosts(now, &reason)?;
         Ok(reason)
@@ -187,8 +187,8 @@ impl View<'_> {
     }
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.
-    fn check_attempts(&self, now: Now, id: &HostId, host: &HostEntry) -> Result<(), FenceBlocker> {
-        if host.has_interrupted_fencing {
+    fn check_attempts(&self, now: Now, id: &HostId) -> Result<(), FenceBlocker> {
+        if self.fencing.of(id).has_interrupted_fencing {
             return Ok(());
         }
         let Some(limit) = self.fence_limit(now, id) else { return Ok(()) };
@@ -396,19 +396,18 @@ impl View<'_> {
     pub(crate) fn awaits_unfencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| {
             let boot = entry.agent.as_ref().map(|agent| &agent.boot);
-            boot.is_some() && entry.unfenced.as_ref() != boot && entry.can_be_fenced()
+            boot.is_some() && self.fencing.of(host).unfenced.as_ref() != boot && entry.can_be_fenced()
         })
     }
 
     /// Returns true if a host's unfencing is pending and has not failed.
     pub(crate) fn is_being_unfenced(&self, host: &HostId) -> bool {
-        self.awaits_unfencing(host)
-            && self.hosts.get(host).is_some_and(|host| host.unfencing_failed.is_none())
+        self.awaits_unfencing(host) && self.fencing.of(host).unfencing_failed.is_none()
     }
 
     /// Returns the error if a host needs unfencing and the last attempt failed.
     pub(crate) fn unfencing_error(&self, host: &HostId) -> Option<&str> {
-        let (error, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
+        let (error, _) = self.fencing.of(host).unfencing_failed.as_ref()?;
         if self.awaits_unfencing(host) { Some(error) } else { None }
     }
 }

@@ -57,7 +57,7 @@ impl View<'_> {
         let host = self.hosts.get(id)?;
         // The fencing of a connected host lasts until the host has gone silent.
         let is_being_fenced = self.fencing.runs().get(id).is_some_and(PowerRun::is_fence)
-            || (host.state == HostState::Fencing && host.awaited_silence.is_some());
+            || (host.state == HostState::Fencing && self.fencing.of(id).awaited_silence.is_some());
         if host.is_up() {
             return Some(self.assess_connected(host, is_being_fenced, now));
         }
@@ -125,7 +125,7 @@ impl View<'_> {
 
     fn first_contact(&self, id: &HostId, host: &HostEntry) -> FirstContact {
         let must_answer = self.config.settings.startup_fencing || self.leadership.must_answer(id);
-        if host.was_registered || host.has_interrupted_fencing || must_answer {
+        if host.was_registered || self.fencing.of(id).has_interrupted_fencing || must_answer {
             FirstContact::NotAwaited
         } else if self.state.seen.contains(id) {
             FirstContact::AwaitedUntil(self.leadership.started_at() + FIRST_CONTACT_TIMEOUT)

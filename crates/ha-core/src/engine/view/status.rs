@@ -99,7 +99,9 @@ impl View<'_> {
             since: host.since.0,
             active: self.is_activated(id),
             fenced: self.is_fenced(id),
-            power: host
+            power: self
+                .fencing
+                .of(id)
                 .power
                 .as_ref()
                 .map(|(outcome, at)| PowerStatus { said: outcome.to_string(), at: at.0 }),

@@ -1,15 +1,19 @@
-//! Power runs, calls of fence agents, and the results of device checks.
+//! The state of the fencing: power runs, calls of fence agents, what they have shown about each host, and the
+//! evidence about the devices.
 
 mod checks;
+mod host;
 mod run;
 mod trust;
 mod unfencing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
+use self::host::HostFencing;
 use self::trust::Doubts;
 use self::unfencing::UnfencingNeed;
 
@@ -58,8 +62,7 @@ pub(crate) struct Fencing {
     /// Hosts that their fence devices have reported as on since this manager process started. Such devices
     /// can distinguish on from off.
     reported_on: BTreeSet<HostId>,
-    /// For each host that has not registered since, when its latest fencing first switched a device off.
-    switched_off_at: BTreeMap<HostId, Mono>,
+    hosts: BTreeMap<HostId, HostFencing>,
     doubts: Doubts,
 }
 
@@ -76,10 +79,6 @@ impl Fencing {
     /// The receiver of the answer to a call that has not ended yet.
     pub(crate) fn origin_of(&self, call: CallId) -> Option<&CallOrigin> {
         self.calls.get(&call)
-    }
-
-    pub(crate) fn switched_off_at(&self, host: &HostId) -> Option<Mono> {
-        self.switched_off_at.get(host).copied()
     }
 
     /// Returns true while a fence device of the host is being queried for its UUID.
@@ -134,6 +133,12 @@ impl Fencing {
         self.checks.remove(host);
         self.reported_on.remove(host);
         self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
+
+        let host = self.host_mut(host);
+        host.unfenced = None;
+        host.unfencing_failed = None;
+        host.power_queried_at = None;
+        host.power_query_retry_at = None;
     }
 
     pub(crate) fn schedule_power_on(&mut self, host: HostId) {
@@ -146,7 +151,10 @@ impl Fencing {
 
     /// Adjusts the verification times after the manager was stalled until `now`, because the next messages
     /// that it reads may be old.
-    pub(crate) fn manager_paused(&mut self, now: Mono) {
+    pub(crate) fn manager_paused(&mut self, now: Mono, heartbeat: Duration) {
+        for silence in self.hosts.values_mut().filter_map(|host| host.awaited_silence.as_mut()) {
+            silence.restart(now, heartbeat);
+        }
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks
             .values_mut()

@@ -353,7 +353,8 @@ impl Fencing {
         run.activity = RunActivity::AwaitingDevice;
         if action == DeviceAction::Off {
             run.switched_devices.insert(device.name.clone());
-            self.switched_off_at.insert(host.clone(), *run.switched_at.get_or_insert(now));
+            let switched_at = *run.switched_at.get_or_insert(now);
+            self.hosts.entry(host.clone()).or_default().switched_off_at = Some(switched_at);
         }
         let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))

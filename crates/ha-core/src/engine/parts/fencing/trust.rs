@@ -16,6 +16,12 @@ pub(super) struct Doubts {
     refused_resources: BTreeMap<HostId, BTreeSet<ResourceId>>,
 }
 
+impl Doubts {
+    pub(super) fn forget_refusals_of(&mut self, host: &HostId) {
+        self.refused_resources.remove(host);
+    }
+}
+
 impl Fencing {
     pub(crate) fn shared_devices(&self, host: &HostId) -> &[SharedFenceDevice] {
         self.doubts.shared_devices.get(host).map_or(&[], Vec::as_slice)
@@ -39,11 +45,5 @@ impl Fencing {
     /// Records that a host which is not connected may be using the disk of a resource.
     pub(crate) fn suspect_of_using_disk(&mut self, host: HostId, resource: ResourceId) {
         self.doubts.refused_resources.entry(host).or_default().insert(resource);
-    }
-
-    /// Ends what was only true while the host was absent. Probes now show which disks it uses.
-    pub(crate) fn host_registered(&mut self, host: &HostId) {
-        self.doubts.refused_resources.remove(host);
-        self.switched_off_at.remove(host);
     }
 }

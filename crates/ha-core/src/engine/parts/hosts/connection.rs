@@ -8,7 +8,6 @@ use coordinatool_ha_model::config::Settings;
 
 use super::{AgentFacts, HostEntry, Hosts, LinkStage, OffEvidence, Rejection};
 use crate::engine::event::ConnectError;
-use crate::engine::parts::fencing::PowerOutcome;
 
 /// A proof that a host is off, which was refuted because the host's agent has responded.
 #[derive(Debug, Clone, Copy)]
@@ -166,12 +165,10 @@ impl Hosts {
     pub(crate) fn registered(&mut self, id: &HostId, link: LinkId, now: Mono) {
         let Some(host) = self.entries.get_mut(id) else { return };
         host.link = Some((link, LinkStage::Up));
-        host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.connect_failures = 0;
         host.was_registered = true;
         host.lost_at = None;
         host.boot_deadline = None;
-        host.has_interrupted_fencing = false;
         host.refused_since = None;
         host.last_message_at = Some(now);
     }

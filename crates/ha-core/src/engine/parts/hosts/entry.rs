@@ -5,14 +5,13 @@ use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
-use coordinatool_ha_api::ids::{AgentRun, BootId, CommandId, LinkId};
+use coordinatool_ha_api::ids::{AgentRun, BootId, LinkId};
 use coordinatool_ha_api::reasons::FenceReason;
 use coordinatool_ha_api::status::{HostState, Isolation};
 use coordinatool_ha_model::config::Host;
 use coordinatool_ha_model::protocol::Welcome;
 
 use super::Departure;
-use crate::engine::parts::fencing::PowerOutcome;
 use crate::engine::parts::resources::DefinitionId;
 
 /// A host that is configured, or that is still a candidate from an earlier configuration.
@@ -55,23 +54,8 @@ pub(crate) struct HostEntry {
     pub off_proof: Option<OffProof>,
     /// The evidence of a revoked off-proof. It is kept until the agent reports whether the host has rebooted.
     pub counted_as_off: Option<OffEvidence>,
-    /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
-    /// once the host goes silent.
-    pub awaited_silence: Option<Silence>,
-    /// The latest power state that the fence devices reported, and its time.
-    pub power: Option<(PowerOutcome, Wall)>,
-    /// When the last power run ended.
-    pub power_queried_at: Option<Mono>,
-    /// After a failed power query, the earliest time for the next one.
-    pub power_query_retry_at: Option<Mono>,
     /// After the host was powered on by any means, the deadline for its agent to respond.
     pub boot_deadline: Option<Mono>,
-    /// A previous manager process began to fence the host and did not finish.
-    pub has_interrupted_fencing: bool,
-    /// The boot for which the host was unfenced.
-    pub unfenced: Option<BootId>,
-    /// The error of a failed unfencing, and the time of the next attempt.
-    pub unfencing_failed: Option<(String, Mono)>,
     /// When the latest connection attempt began, or when it was established.
     pub connect_began: Mono,
     /// Why the host must be fenced although it is connected.
@@ -158,18 +142,6 @@ pub(crate) struct MustFence {
     /// The resource definition that cannot be stopped.
     pub definition: DefinitionId,
     pub reason: FenceReason,
-}
-
-/// The wait for a connected host to go silent after its fence devices reported it as off.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(crate) struct Silence {
-    pub received_at: Mono,
-    /// Messages that arrive before this time are ignored, because they may have been sent before the
-    /// power-off.
-    pub tolerate_until: Mono,
-    pub until: Mono,
-    /// The operator command that completes when the wait ends.
-    pub command: Option<CommandId>,
 }
 
 impl From<Welcome> for AgentFacts {

@@ -18,9 +18,7 @@ use coordinatool_ha_model::config::{Host, Settings};
 use coordinatool_ha_model::state::record::CandidateHost;
 
 use coordinatool_ha_api::ids::{HostId, LinkId};
-pub(crate) use entry::{
-    AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection, Silence,
-};
+pub(crate) use entry::{AgentFacts, HostEntry, LinkStage, MustFence, OffEvidence, OffProof, Rejection};
 pub(crate) use liveness::Liveness;
 pub(crate) use shutdown::{Departure, DepartureStage};
 
@@ -140,10 +138,6 @@ impl Hosts {
             // Heartbeats may be queued in the socket, so leave time to read them.
             if let Some(sign) = &mut host.last_message_at {
                 *sign = (*sign).max(now - settings.detection_time / 2);
-            }
-            if let Some(silence) = &mut host.awaited_silence {
-                silence.tolerate_until = now + settings.heartbeat_interval;
-                silence.until = now + settings.heartbeat_interval * 3;
             }
         }
         if let Some(at) = &mut self.cut_off_at {

@@ -1,0 +1,91 @@
+//! The events of the rest of the engine that concern the fencing. Each function here is the only entry point for
+//! its event.
+
+use coordinatool_base::time::Now;
+use coordinatool_ha_api::ids::{BootId, HostId};
+use coordinatool_ha_model::config::Config;
+
+use crate::engine::machine::Engine;
+
+impl Engine {
+    /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
+    /// after the proof was obtained.
+    pub(in crate::engine) fn kernel_answered(&mut self, now: Now, id: &HostId) {
+        let Some(host) = self.hosts.get(id) else { return };
+        let connect_began = host.connect_began;
+        if host.off_proof.as_ref().is_some_and(|off| connect_began > off.obtained_at) {
+            self.handle_host_on(now, id, "but its address is responding");
+        }
+        self.bystander_responded(now, id, connect_began);
+    }
+
+    /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was
+    /// false, and its fence devices are distrusted.
+    pub(in crate::engine) fn handle_reported_boot(&mut self, now: Now, id: &HostId, boot: &BootId) {
+        if let Some(refuted) = self.hosts.boot_reported(id, boot) {
+            if refuted.same_boot {
+                let text = format!(
+                    "the host was considered off ({}), but it reconnected without having rebooted",
+                    refuted.evidence
+                );
+                self.distrust_fence_devices(now, id, &text);
+            }
+            self.groups.mark_groups_of_host(id);
+        }
+        self.clear_confirmation(id);
+    }
+
+    /// Handles any message from a host's agent, which refutes each earlier report that the host is off.
+    pub(in crate::engine) fn refute_off_reports(&mut self, now: Now, host: &HostId) {
+        self.refute_awaited_silence(now, host);
+        self.distrust_refuted_devices(now, host);
+
+        // The message may have been on its way for some time.
+        self.bystander_responded(now, host, now.mono - self.config.settings.heartbeat_interval / 4);
+    }
+
+    /// Handles a host that has registered this manager's epoch.
+    pub(in crate::engine) fn admit_host(&mut self, now: Now, id: &HostId) {
+        self.fencing.host_registered(id);
+        self.cancel_fence_retry(now, id);
+        self.assess_host(now, id);
+        self.unfence_if_needed(now, id);
+
+        // Check that the fence devices control this machine, and not another one.
+        self.query_machine_uuids(id);
+    }
+
+    /// Checks the deadlines that the fencing keeps on a host's timer, and assesses the host.
+    pub(in crate::engine) fn check_fencing_deadlines(&mut self, now: Now, host: &HostId) {
+        self.accept_silence_if_due(now, host);
+        self.assess_host(now, host);
+        self.unfence_if_needed(now, host);
+    }
+
+    /// Applies a reload. It discards the reports of the fence devices that differ from those in `old`.
+    pub(in crate::engine) fn reconfigure_fencing(&mut self, now: Now, old: &Config) {
+        self.find_shared_devices(now);
+
+        for id in self.hosts.keys().cloned().collect::<Vec<_>>() {
+            if old.hosts.get(&id).map(|host| &host.fencing)
+                != self.config.hosts.get(&id).map(|host| &host.fencing)
+            {
+                self.hosts.fence_devices_replaced(&id);
+                self.fencing.devices_replaced(&id);
+                self.query_machine_uuids(&id);
+            }
+        }
+
+        // A fence agent may have been replaced, so find out again which agents need unfencing. Hosts may have
+        // new devices, or the manager may have left observe mode.
+        self.fencing.forget_agent_needs();
+        self.unfence_all(now);
+    }
+
+    /// Handles `ctool ha reset`, after its records have been applied.
+    pub(in crate::engine) fn reset_fencing(&mut self, host: &HostId) {
+        self.hosts.lift_any_required_fencing(host);
+        self.fencing.forget_unfencing_failure(host);
+        self.query_machine_uuids(host);
+    }
+}

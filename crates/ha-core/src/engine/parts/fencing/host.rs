@@ -1,0 +1,164 @@
+//! What the fencing knows about one host, apart from its current power run.
+
+use std::time::Duration;
+
+use coordinatool_base::time::{Mono, Now, Wall};
+use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
+
+use super::{Fencing, PowerOutcome};
+
+/// The fencing state of one host.
+#[derive(Debug, Default)]
+pub(crate) struct HostFencing {
+    /// The latest power state that the fence devices reported, and its time.
+    pub power: Option<(PowerOutcome, Wall)>,
+    /// When the last power run ended.
+    pub power_queried_at: Option<Mono>,
+    /// After a failed power query, the earliest time for the next one.
+    pub power_query_retry_at: Option<Mono>,
+    /// When the latest fencing first switched a device off, unless the host has registered since.
+    pub switched_off_at: Option<Mono>,
+    /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
+    /// once the host goes silent.
+    pub awaited_silence: Option<Silence>,
+    /// A previous manager process began to fence the host and did not finish.
+    pub has_interrupted_fencing: bool,
+    /// The boot for which the host was unfenced.
+    pub unfenced: Option<BootId>,
+    /// The error of a failed unfencing, and the time of the next attempt.
+    pub unfencing_failed: Option<(String, Mono)>,
+}
+
+/// The state of a host for which no fence device was called yet.
+static UNTOUCHED: HostFencing = HostFencing {
+    power: None,
+    power_queried_at: None,
+    power_query_retry_at: None,
+    switched_off_at: None,
+    awaited_silence: None,
+    has_interrupted_fencing: false,
+    unfenced: None,
+    unfencing_failed: None,
+};
+
+/// The wait for a connected host to go silent after its fence devices reported it as off.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) struct Silence {
+    pub received_at: Mono,
+    /// Messages that arrive before this time are ignored, because they may have been sent before the
+    /// power-off.
+    pub tolerate_until: Mono,
+    pub until: Mono,
+    /// The operator command that completes when the wait ends.
+    pub command: Option<CommandId>,
+}
+
+impl Silence {
+    pub(super) fn restart(&mut self, now: Mono, heartbeat: Duration) {
+        self.tolerate_until = now + heartbeat;
+        self.until = now + heartbeat * 3;
+    }
+}
+
+impl Fencing {
+    pub(crate) fn of(&self, host: &HostId) -> &HostFencing {
+        self.hosts.get(host).unwrap_or(&UNTOUCHED)
+    }
+
+    pub(super) fn host_mut(&mut self, host: &HostId) -> &mut HostFencing {
+        self.hosts.entry(host.clone()).or_default()
+    }
+
+    /// Ends what was only true while the host was absent.
+    pub(crate) fn host_registered(&mut self, id: &HostId) {
+        let host = self.host_mut(id);
+        host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
+        host.switched_off_at = None;
+        host.has_interrupted_fencing = false;
+
+        // Probes now show which disks the host uses.
+        self.doubts.forget_refusals_of(id);
+    }
+
+    pub(crate) fn host_removed(&mut self, id: &HostId) {
+        self.hosts.remove(id);
+        self.doubts.forget_refusals_of(id);
+    }
+}
+
+/// Transitions for the reports of fence devices.
+impl Fencing {
+    pub(crate) fn power_run_ended(&mut self, id: &HostId, outcome: PowerOutcome, now: Now) {
+        let host = self.host_mut(id);
+        host.power = Some((outcome, now.wall));
+        host.power_queried_at = Some(now.mono);
+    }
+
+    /// A regular device check reported the host as on.
+    pub(crate) fn note_on_report(&mut self, id: &HostId, now: Wall) {
+        self.host_mut(id).power = Some((PowerOutcome::On, now));
+    }
+
+    pub(crate) fn defer_power_query(&mut self, id: &HostId, until: Mono) {
+        self.host_mut(id).power_query_retry_at = Some(until);
+    }
+
+    /// Starts the wait for a connected host to go silent after its fence devices reported it as off. Returns
+    /// the deadline.
+    pub(crate) fn await_silence(
+        &mut self,
+        id: &HostId,
+        command: Option<CommandId>,
+        now: Mono,
+        heartbeat: Duration,
+    ) -> Mono {
+        let host = self.host_mut(id);
+        let command = command.or(host.awaited_silence.and_then(|silence| silence.command));
+        let silence = host.awaited_silence.insert(Silence {
+            received_at: now,
+            tolerate_until: now,
+            until: now,
+            command,
+        });
+        silence.restart(now, heartbeat);
+        silence.until
+    }
+
+    pub(crate) fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {
+        self.hosts.get_mut(id)?.awaited_silence.take()
+    }
+}
+
+/// Transitions that track whether a host needs another fencing or an unfencing.
+impl Fencing {
+    /// Records that a previous manager process began to fence this host and did not finish. This process may
+    /// repeat the attempt.
+    pub(crate) fn allow_repeated_fencing(&mut self, id: &HostId) {
+        self.host_mut(id).has_interrupted_fencing = true;
+    }
+
+    pub(crate) fn fencing_begun(&mut self, id: &HostId) {
+        self.host_mut(id).has_interrupted_fencing = false;
+    }
+
+    /// The host was fenced, so it must be unfenced before it runs resources again.
+    pub(crate) fn require_unfencing(&mut self, id: &HostId) {
+        self.host_mut(id).unfenced = None;
+    }
+
+    /// Records a successful unfencing. `boot` is the boot of the host that may now run resources. It is
+    /// `None` if the host's fence devices were replaced during the unfencing.
+    pub(crate) fn unfencing_succeeded(&mut self, id: &HostId, boot: Option<BootId>) {
+        let host = self.host_mut(id);
+        host.unfenced = boot;
+        host.unfencing_failed = None;
+    }
+
+    pub(crate) fn unfencing_failed(&mut self, id: &HostId, why: String, retry_at: Mono) {
+        self.host_mut(id).unfencing_failed = Some((why, retry_at));
+    }
+
+    pub(crate) fn forget_unfencing_failure(&mut self, id: &HostId) {
+        self.host_mut(id).unfencing_failed = None;
+    }
+}
