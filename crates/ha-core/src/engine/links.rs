@@ -135,6 +135,9 @@ impl Engine {
             }
             ConnectError::Local(_) => {}
         }
+        if let ConnectError::Refused(_) = error {
+            self.connection_refused(now, id);
+        }
         self.hosts.note_connect_error(id, error, now.mono, &self.config.settings);
     }
 

@@ -701,6 +701,8 @@ impl Engine {
                 MissingProof::NeedsProbe(host, definition) => self.probe(now, definition, &host),
                 MissingProof::OffProofOutdated(host) => self.renew_off_proof(pass, host),
                 MissingProof::NotRegistered(host) => pass.waits.push(WaitReason::HostNotRegistered { host }),
+                // The resource may turn out to be running, and then no host needs to be fenced.
+                MissingProof::Unreachable(_) if self.is_unknown_on_a_connected_host(definition) => {}
                 MissingProof::Unreachable(host) => self.wait_for_fencing(pass, &host),
                 MissingProof::OperationInProgress(host, definition) => {
                     self.wait_for_operation(pass, definition, &host)
@@ -721,6 +723,17 @@ impl Engine {
             }
         }
         proofs
+    }
+
+    /// Returns true if a connected host has yet to answer its first probe of a definition, for example after a
+    /// maintenance.
+    fn is_unknown_on_a_connected_host(&self, definition: DefinitionId) -> bool {
+        let mut candidates = self.resources.get(&definition).into_iter().flat_map(|entry| &entry.candidates);
+        candidates.any(|(host, observed)| {
+            observed.state == ObservedState::Unknown
+                && observed.unfinished.is_empty()
+                && self.hosts.is_up(host)
+        })
     }
 
     fn needs_cleanup(&self, definition: DefinitionId, host: &HostId) -> bool {

@@ -12,11 +12,16 @@ impl Engine {
     /// after the proof was obtained.
     pub(in crate::engine) fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id) else { return };
-        let connect_began = host.connect_began;
-        if host.off_proof.as_ref().is_some_and(|off| connect_began > off.obtained_at) {
+        if host.off_proof.as_ref().is_some_and(|off| host.connect_began > off.obtained_at) {
             self.handle_host_on(now, id, "but its address is responding");
         }
-        self.bystander_responded(now, id, connect_began);
+    }
+
+    /// Handles a refused connection. It shows that the host is on, and that it is silent because its agent has
+    /// exited.
+    pub(in crate::engine) fn connection_refused(&mut self, now: Now, id: &HostId) {
+        let Some(host) = self.hosts.get(id) else { return };
+        self.bystander_responded(now, id, host.connect_began);
     }
 
     /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was

@@ -75,6 +75,9 @@ impl Engine {
                 // The hosts may already be off, for example after a rack lost power. They then need no
                 // fencing.
                 self.poll_power(now, id, group);
+                if self.fencing.runs().contains_key(id) {
+                    self.query_power_of_lost_hosts(now);
+                }
                 wait
             }
             FenceDelay::Indefinite(wait) => {
@@ -84,6 +87,15 @@ impl Engine {
                 }
                 wait
             }
+        }
+    }
+
+    /// Queries the lost hosts whose groups do not ask for that, for example because their whole pair is lost.
+    /// Each host that is off makes it less likely that this manager is cut off.
+    fn query_power_of_lost_hosts(&mut self, now: Now) {
+        let unproven = self.hosts.iter().filter(|(_, host)| !host.is_up() && host.off_proof.is_none());
+        for id in unproven.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.query_power_if_allowed(now, &id);
         }
     }
 
@@ -114,9 +126,8 @@ impl Engine {
         }
     }
 
-    /// Queries a host's power state for a job, if that is allowed and due. Jobs are polled, so no timer is
-    /// needed.
-    pub(in crate::engine) fn query_power_for_job(&mut self, now: Now, id: &HostId) {
+    /// Queries a host's power state if that is allowed and due. It sets no timer, so the caller must poll.
+    pub(in crate::engine) fn query_power_if_allowed(&mut self, now: Now, id: &HostId) {
         if self.view().may_query_power(now, id) {
             self.query_power_if_due(now, id);
         }

@@ -15,6 +15,9 @@ use crate::engine::parts::fencing::{
     AttemptProcedure, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
 };
 
+/// How often the manager tries to power a fenced host on, if the host stays off.
+const MAX_POWER_ON_ATTEMPTS: u32 = 3;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SiteShutdown {
     InProgress,
@@ -48,6 +51,13 @@ impl Engine {
             // host is off.
             self.hosts.power_on_failed(host, now.mono);
             self.query_power(now, host);
+
+            if matches!(run.request().reason, PowerReason::NoLongerNeededOff) {
+                self.fencing.automatic_power_on_failed(host);
+                if self.fencing.of(host).failed_power_ons < MAX_POWER_ON_ATTEMPTS {
+                    self.fencing.schedule_power_on(host.clone());
+                }
+            }
         }
     }
 
@@ -65,7 +75,7 @@ impl Engine {
         }
     }
 
-    /// Powers on each automatically fenced host once, as soon as no group needs it to stay off.
+    /// Powers on each automatically fenced host, as soon as no group needs it to stay off.
     pub(in crate::engine) fn power_on_fenced_hosts(&mut self, now: Now) {
         if self.fencing.to_power_on().is_empty() || !self.view().may_act() {
             return;

@@ -169,7 +169,7 @@ impl Engine {
         }
 
         // A job never fences, but the host may turn out to be off already.
-        self.query_power_for_job(context.now, &host);
+        self.query_power_if_allowed(context.now, &host);
         Err(JobHalt::Waits(JobWait::MayRunOnDisconnectedHost { resource: resource.clone(), host }))
     }
 

@@ -159,7 +159,7 @@ impl Engine {
         match self.view().off_proof(id, ProofWindow { since, now: now.mono }) {
             OffProofState::Valid => return Ok(()),
             OffProofState::Stale => self.query_power(now, id),
-            OffProofState::Absent => self.query_power_for_job(now, id),
+            OffProofState::Absent => self.query_power_if_allowed(now, id),
         }
         Err(JobHalt::Waits(JobWait::NoOffProof { host: id.clone() }))
     }

@@ -238,7 +238,7 @@ impl Engine {
                 Some(host) if host.is_up() && host.heartbeat > 0 => {
                     self.mark_step_as_lost(now, command, index, "the agent has no record of the step");
                 }
-                Some(_) => self.query_power_for_job(now, &id),
+                Some(_) => self.query_power_if_allowed(now, &id),
             }
         }
     }

@@ -9,7 +9,7 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::FromAgent;
 
 use super::configs::four;
-use super::harness::{Harness, pair};
+use super::harness::{Harness, add_group, add_host, pair};
 use crate::engine::LostState;
 
 const MINUTE: Duration = Duration::from_secs(60);
@@ -115,6 +115,50 @@ fn a_host_in_maintenance_is_not_fenced_for_a_group_of_its_partner() {
 
     harness.runs_on("h0", "h0");
     assert_eq!(count(&harness.calls, "off h1"), 1);
+}
+
+#[test]
+fn the_end_of_a_maintenance_fences_no_idle_host() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Deactivate { host: "h1".into(), force: false }).unwrap();
+    harness.runs_on("h0", "h0");
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
+
+    harness.host("h1").silent = true;
+    harness.run(2 * MINUTE);
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+}
+
+#[test]
+fn a_pair_without_power_does_not_block_the_fencing_in_another_pair() {
+    let mut config = pair();
+    for (number, partner) in [(2, "h3"), (3, "h2")] {
+        add_host(&mut config, number);
+        add_group(&mut config, number, &format!("h{number}"), &[partner]);
+    }
+    let mut harness = Harness::at_home(config);
+    harness.run(MINUTE);
+
+    harness.crash("h2");
+    harness.crash("h3");
+    harness.host("h1").silent = true;
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn a_failed_power_on_is_repeated() {
+    let mut config = pair();
+    config.settings.power_on_after_fence = true;
+    let mut harness = Harness::at_home(config);
+    harness.hold.insert(DeviceAction::On);
+    harness.crash("h1");
+
+    for _ in 0..3 {
+        harness.until("the power-on", |harness| !harness.held.is_empty());
+        harness.answer(DeviceAnswer::TimedOut);
+    }
+    harness.run(10 * MINUTE);
+    assert_eq!(count(&harness.calls, "on h1"), 3);
 }
 
 #[test]

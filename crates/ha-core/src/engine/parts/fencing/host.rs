@@ -23,6 +23,8 @@ pub(crate) struct HostFencing {
     pub awaited_silence: Option<Silence>,
     /// A previous manager process began to fence the host and did not finish.
     pub has_interrupted_fencing: bool,
+    /// How many automatic power-ons have failed since the last fencing began.
+    pub failed_power_ons: u32,
     /// The boot for which the host was unfenced.
     pub unfenced: Option<BootId>,
     /// The error of a failed unfencing, and the time of the next attempt.
@@ -37,6 +39,7 @@ static UNTOUCHED: HostFencing = HostFencing {
     switched_off_at: None,
     awaited_silence: None,
     has_interrupted_fencing: false,
+    failed_power_ons: 0,
     unfenced: None,
     unfencing_failed: None,
 };
@@ -138,7 +141,13 @@ impl Fencing {
     }
 
     pub(crate) fn fencing_begun(&mut self, id: &HostId) {
-        self.host_mut(id).has_interrupted_fencing = false;
+        let host = self.host_mut(id);
+        host.has_interrupted_fencing = false;
+        host.failed_power_ons = 0;
+    }
+
+    pub(crate) fn automatic_power_on_failed(&mut self, id: &HostId) {
+        self.host_mut(id).failed_power_ons += 1;
     }
 
     /// The host was fenced, so it must be unfenced before it runs resources again.

@@ -68,6 +68,11 @@ impl Resources {
         if observed.cleanup == Cleanup::Sent {
             observed.cleanup = Cleanup::Failed;
         }
+
+        // A start that followed a cleanup has not run, and the failing probe cannot show that.
+        if sent.action == Action::Start && observed.is_failed() {
+            observed.was_last_active = false;
+        }
     }
 
     /// Accepts a successful monitor if it changes only the timestamps. Returns false, without a change,
