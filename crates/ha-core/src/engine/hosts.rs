@@ -18,6 +18,8 @@ impl Engine {
     pub(super) fn assess_host(&mut self, now: Now, id: &HostId) {
         if let Some(silent) = self.view().heartbeat_timeout(id, now.mono) {
             self.close_and_reconnect(now, id, &format!("no heartbeat for {:.1} s", silent.as_secs_f64()));
+            // The host may be fenced soon, so try a new connection at once.
+            self.timers.set(Timer::Connect(id.clone()), now.mono);
         }
 
         let Some(Assessment { liveness, recheck_at }) = self.view().assess(id, now.mono) else { return };
@@ -29,7 +31,9 @@ impl Engine {
         if handshake_deadline.is_some_and(|deadline| now.mono >= deadline) {
             return self.close_and_reconnect(now, id, "the agent did not complete the handshake in time");
         }
-        if let Some(wake) = earlier(recheck_at, handshake_deadline) {
+        // The host has only one timer, so setting it must not drop the end of the wait for its silence.
+        let silence_deadline = self.fencing.of(id).awaited_silence.map(|silence| silence.until);
+        if let Some(wake) = earlier(earlier(recheck_at, handshake_deadline), silence_deadline) {
             self.timers.set(Timer::Host(id.clone()), wake.max(now.mono + Duration::from_millis(1)));
         }
     }

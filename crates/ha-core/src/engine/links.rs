@@ -55,7 +55,8 @@ impl Engine {
         }
         let failures = self.hosts.count_connect_failure(id);
 
-        let backoff = (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(failures.min(8))).min(MAX_RECONNECT_DELAY);
+        let backoff =
+            (MIN_RECONNECT_DELAY * 2_u32.saturating_pow(failures.clamp(1, 8) - 1)).min(MAX_RECONNECT_DELAY);
         let delay = backoff + spread(id.as_str(), backoff / 4);
         self.timers.set(Timer::Connect(id.clone()), now.mono + delay);
     }

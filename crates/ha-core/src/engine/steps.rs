@@ -285,7 +285,10 @@ impl Engine {
         } else {
             MemberState::Changing
         };
-        if self.wait_for_retry(pass, member, host) {
+        // The retry delay is for starts. It must not postpone the fencing of a host whose stops keep failing.
+        let cannot_be_stopped = must_be_stopped_first
+            && self.resources.state_of(member, host).is_some_and(|it| it.failed_stops >= MAX_FAILED_STOPS);
+        if !cannot_be_stopped && self.wait_for_retry(pass, member, host) {
             return state;
         }
         if must_be_stopped_first {

@@ -204,6 +204,16 @@ fn a_host_that_is_fenced_while_connected_is_powered_on_again() {
 }
 
 #[test]
+fn a_suspended_pool_fails_over_three_heartbeats_after_its_monitor_has_failed() {
+    let mut harness = Harness::at_home(pair());
+    suspend(&mut harness, "pool1", "h1");
+    harness.until("a stop has failed", |harness| count(&harness.log, "stop pool1 h1") > 0);
+
+    harness.run(Duration::from_millis(3100));
+    assert!(harness.is_on("pool1", "h0"), "{:?}", harness.waits("pool1"));
+}
+
+#[test]
 fn a_new_manager_fences_a_host_with_a_suspended_pool() {
     let mut harness = Harness::at_home(pair());
     suspend(&mut harness, "pool1", "h1");

@@ -23,7 +23,8 @@ const MAX_CONCURRENT_FENCINGS: usize = 10;
 /// How long a host that has announced a shutdown is protected from fencing, even if it goes silent.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(120);
 
-/// How long a lost host has to respond on a new connection. The manager connects within 100 ms.
+/// How long a lost host has to respond on a new connection. That is enough for two attempts that
+/// fail at once.
 const RECONNECT_GRACE: Duration = Duration::from_millis(130);
 
 /// Why a host is not fenced now, and what the manager does instead.
