@@ -76,9 +76,9 @@ impl Engine {
             self.state.fence_attempts(host).iter().filter(|attempt| attempt.is_open()).cloned().collect();
         for attempt in open {
             let was_fencing = attempt.is(FenceAction::Off);
-            if was_fencing && !is_off && !self.hosts.is_up(host) {
-                // The previous manager considered the host lost, and its attempt did not power it off. Allow
-                // this manager to repeat the attempt.
+            if was_fencing && !is_off {
+                // The attempt of the previous manager did not power the host off. Allow this manager to repeat
+                // it, also if the host is connected: it may have a resource that cannot be stopped.
                 self.fencing.allow_repeated_fencing(host);
             }
             // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the

@@ -224,6 +224,19 @@ fn a_new_manager_fences_a_host_with_a_suspended_pool() {
 }
 
 #[test]
+fn a_new_manager_repeats_the_interrupted_fencing_of_a_connected_host() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Off);
+    suspend(&mut harness, "pool1", "h1");
+    harness.host("h1").started.insert("pool1".into());
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+
+    harness.hold.clear();
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
 fn a_busy_pool_gets_time_to_stop() {
     let mut harness = Harness::at_home(pair());
     harness.host("h1").codes.insert(("stop", "pool1".into()), 1);

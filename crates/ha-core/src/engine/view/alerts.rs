@@ -210,6 +210,11 @@ impl View<'_> {
 
     /// Describes whether a previously fenced host can be fenced again automatically.
     fn state_of_automatic_fencing(&self, now: Now, id: &HostId) -> String {
+        if self.fencing.of(id).has_interrupted_fencing {
+            return "a restart of the manager has interrupted the attempt, which is repeated if necessary"
+                .to_owned();
+        }
+
         let FenceAttempts::Within { count, window } = self.config.settings.fence_attempts else {
             return format!("automatic fencing of this host is disabled until you run `ctool ha reset {id}`");
         };

@@ -77,7 +77,6 @@ impl Fencing {
         let host = self.host_mut(id);
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.switched_off_at = None;
-        host.has_interrupted_fencing = false;
 
         // Probes now show which disks the host uses.
         self.doubts.forget_refusals_of(id);
