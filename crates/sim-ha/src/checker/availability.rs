@@ -150,7 +150,7 @@ impl World {
         }
 
         // `fence_attempts` may forbid a second fencing.
-        let may_be_fenced = machine.boot == 1 && self.do_settings_allow_fencing();
+        let may_be_fenced = machine.boot == 1 && self.do_settings_allow_fencing(&BTreeSet::new());
         self.is_provably_off(host) || (self.has_working_fence_level(host) && may_be_fenced)
     }
 
@@ -163,11 +163,13 @@ impl World {
         machine.kernel == Kernel::Off && self.has_working_fence_level(host) && is_shown
     }
 
-    /// Returns whether so few hosts are missing that `blast_radius` and the majority rule allow a fencing.
-    fn do_settings_allow_fencing(&self) -> bool {
+    /// Returns whether so few hosts are missing that `blast_radius` and the majority rule allow a fencing. The
+    /// `doubted` hosts count as missing even if they are off.
+    fn do_settings_allow_fencing(&self, doubted: &BTreeSet<usize>) -> bool {
         let hosts = self.hosts.len();
-        let missing =
-            (0..hosts).filter(|host| !self.has_reachable_agent(*host) && !self.is_provably_off(*host));
+        let missing = (0..hosts).filter(|host| {
+            !self.has_reachable_agent(*host) && (!self.is_provably_off(*host) || doubted.contains(host))
+        });
         let limit = hosts * usize::from(self.scenario.config.settings.blast_radius_percent) / 100;
         missing.count() <= limit.max(1).min(hosts / 2)
     }
@@ -188,11 +190,17 @@ impl World {
             };
             machine.failing_probes.keys().any(has_ended_here)
         });
-        let has_doubtful_fencing = absent.iter().any(|host| outage.facts.doubtful_fencings.contains(host));
-        let shares_a_refusal = self.scenario.config.groups.values().any(|other| {
-            let has_refusal = other.members.iter().any(|member| self.checker.refused.contains(member));
-            has_refusal && self.hosts_of(other).iter().any(|host| absent.contains(host))
-        });
+
+        // A doubted host blocks its own groups, and counts toward `blast_radius` for all others.
+        let is_blocked_by = |doubted: &BTreeSet<usize>| {
+            let needs_fencing = absent.iter().any(|host| !self.is_provably_off(*host));
+            let is_suspended = !doubted.is_empty() && !self.do_settings_allow_fencing(doubted);
+            absent.iter().any(|host| doubted.contains(host)) || (needs_fencing && is_suspended)
+        };
+        let groups = self.scenario.config.groups.values();
+        let refused = groups.filter(|other| other.members.iter().any(|it| self.checker.refused.contains(it)));
+        let has_doubtful_fencing = is_blocked_by(&outage.facts.doubtful_fencings);
+        let shares_a_refusal = is_blocked_by(&refused.flat_map(|other| self.hosts_of(other)).collect());
 
         Exemption::ProbeFailsOnSpareHost.count_if(has_failing_probe)
             || Exemption::StopCannotBeVerified.count_if(has_unverifiable_stop)

@@ -58,7 +58,11 @@ pub(crate) fn generate(seed: u64) -> (Scenario, Outage) {
 
     draft.steps.push((FIRST_INCIDENT_AT - MILLI, OutageStep::CheckWarnings));
     let mut last_incident_at = FIRST_INCIDENT_AT;
-    draft.add_incident(last_incident_at);
+    if draft.wiring.len() > 2 && draft.rng.one_in(8) {
+        draft.add_fabric_fault(last_incident_at);
+    } else {
+        draft.add_incident(last_incident_at);
+    }
     if draft.rng.one_in(2) {
         last_incident_at += draft.rng.below(40 * SECOND);
         draft.add_incident(last_incident_at);
@@ -208,6 +212,14 @@ impl Draft {
         if self.rng.one_in(2) {
             self.steps.push((65 * SECOND, OutageStep::BeginMaintenance(host)));
             self.steps.push((70 * SECOND, OutageStep::Fault(host, HostFault::AgentCrash)));
+        }
+    }
+
+    /// Suspends the volumes of one host in each pair. Frequent monitors make the fencings overlap.
+    fn add_fabric_fault(&mut self, at: u64) {
+        self.config.settings.monitor_interval = Duration::from_secs(2);
+        for host in (0..self.wiring.len()).step_by(2) {
+            self.steps.push((at, OutageStep::Fault(host, HostFault::SuspendedVolumes)));
         }
     }
 
