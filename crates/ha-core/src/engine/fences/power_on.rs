@@ -61,17 +61,14 @@ impl Engine {
         }
     }
 
-    /// Schedules the power-on of hosts that a previous manager process fenced automatically and had not yet
+    /// Schedules the power-on of a host that a previous manager process fenced automatically and had not yet
     /// powered on.
-    pub(super) fn recover_power_on(&mut self) {
-        if !self.config.settings.power_on_after_fence {
-            return;
-        }
-
-        for (host, attempts) in &self.state.fences {
-            if is_off_after_automatic_fencing(attempts) && self.hosts.contains_key(host) {
-                self.fencing.schedule_power_on(host.clone());
-            }
+    pub(super) fn recover_power_on(&mut self, host: &HostId) {
+        if self.config.settings.power_on_after_fence
+            && is_off_after_automatic_fencing(self.state.fence_attempts(host))
+            && self.hosts.contains_key(host)
+        {
+            self.fencing.schedule_power_on(host.clone());
         }
     }
 

@@ -44,7 +44,9 @@ impl Engine {
         for (host, until) in open_until {
             self.wait_for_earlier_attempts(now, host, until);
         }
-        self.recover_power_on();
+        for host in self.state.fences.keys().cloned().collect::<Vec<_>>() {
+            self.recover_power_on(&host);
+        }
     }
 
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
@@ -91,6 +93,8 @@ impl Engine {
                 at: now.wall.0,
             });
         }
+
+        self.recover_power_on(host);
 
         let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
         let comment = format!(

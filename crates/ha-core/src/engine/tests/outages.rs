@@ -146,6 +146,20 @@ fn a_pair_without_power_does_not_block_the_fencing_in_another_pair() {
 }
 
 #[test]
+fn a_new_manager_powers_on_a_host_whose_fencing_had_no_result_yet() {
+    let mut config = pair();
+    config.settings.power_on_after_fence = true;
+    let mut harness = Harness::at_home(config);
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+
+    harness.crash("h1");
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.until("h1 is powered on", |harness| count(&harness.calls, "on h1") == 1);
+}
+
+#[test]
 fn a_failed_power_on_is_repeated() {
     let mut config = pair();
     config.settings.power_on_after_fence = true;
