@@ -2,10 +2,9 @@
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent, EventDetail, EventKind};
-use coordinatool_ha_api::ids::{CallId, Epoch, HostId, ReplyToken};
+use coordinatool_ha_api::ids::{Epoch, HostId, ReplyToken};
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::fencing::DeviceAnswer;
 use coordinatool_ha_model::jobs::task::ListingQuery;
 use coordinatool_ha_model::state::{EventDetails, Record, State};
 
@@ -13,7 +12,7 @@ use super::event::{Effect, Effects, Event, Start};
 use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
-use super::parts::fencing::{CallOrigin, Fencing};
+use super::parts::fencing::Fencing;
 use super::parts::groups::Groups;
 use super::parts::hosts::{Hosts, OffEvidence};
 use super::parts::hsm::HsmState;
@@ -83,7 +82,6 @@ impl Engine {
         engine.groups.configure(&engine.config, now);
         engine.migrate_stored_candidates();
         engine.apply_configuration(now);
-
         engine.resume_previous_process(now);
         engine.finish_event(now);
         engine.drain_effects(effects);
@@ -94,7 +92,7 @@ impl Engine {
     fn resume_previous_process(&mut self, now: Now) {
         self.load_absent_hosts();
         self.begin_succession(now);
-        self.recover_power_intents(now);
+        self.recover_fencing(now);
 
         self.end_interrupted_commands();
         self.resume_jobs(now);
@@ -280,19 +278,8 @@ impl Engine {
 
     /// A host has one timer for all its deadlines, so this checks each of them.
     fn host_timer_fired(&mut self, now: Now, host: &HostId) {
-        self.accept_silence_if_due(now, host);
-        self.assess_host(now, host);
-        self.unfence_if_needed(now, host);
+        self.check_fencing_deadlines(now, host);
         self.groups.mark_unsteady_groups_of_host(host);
-    }
-
-    fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
-        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
-        match caller {
-            CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
-            CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
-            CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
-        }
     }
 
     /// Reconciles all marked groups until none remain, then runs the checks that follow every event.

@@ -4,17 +4,13 @@
 //! *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's confirmation,
 //! or the expiry of its watchdog.
 
-use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
-use coordinatool_ha_model::state::{FenceAction, Record};
+use coordinatool_ha_model::state::Record;
 
 use super::{CommandPlan, FollowUp};
-use crate::engine::fences::AttemptLimit;
-use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerRun};
-use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::view::View;
 use crate::engine::view::management::{conflict, not_found};
 
@@ -49,17 +45,25 @@ impl View<'_> {
 
         let has_something_to_reset = self.state.fences.contains_key(&host)
             || self.state.distrusted_devices.contains_key(&host)
-            || self
-                .hosts
-                .get(&host)
-                .is_some_and(|host| host.distrust_reason.is_some() || host.must_fence.is_some());
+            || self.state.distrusted.contains_key(&host)
+            || self.hosts.get(&host).is_some_and(|host| host.must_fence.is_some());
         if !has_something_to_reset {
             return Err(DeniedOperation::Reset { host }.because("Host has not been fenced."));
         }
 
+        let mut consequences = vec![format!("automatic fencing of {host} will be enabled again")];
+        let mut records = vec![Record::Reset { host: host.clone() }];
+        for wrong in self.unrefuted_wrong_machines(&host) {
+            let device = wrong.device;
+            consequences.push(format!(
+                "{device} will be checked again, and stays unused until it reports the UUID of {host}"
+            ));
+            records.extend(wrong.records(&host));
+        }
+
         Ok(CommandPlan {
-            consequences: vec![format!("automatic fencing of {host} will be enabled again")],
-            records: vec![Record::Reset { host: host.clone() }],
+            consequences,
+            records,
             follow_up: FollowUp::ResetHost(host.clone()),
             ..CommandPlan::new(EventKind::Reset, host)
         })
@@ -77,6 +81,9 @@ impl View<'_> {
         }
         if !self.hosts.can_be_fenced(host) {
             return conflict(format!("'{host}' has no fence device."));
+        }
+        if let Some(why) = self.objection_to_all_levels(host) {
+            return conflict(format!("'{host}' has no usable fence device: {why}."));
         }
 
         // A manager that only observes may still query the power state.
@@ -146,26 +153,5 @@ impl View<'_> {
             follow_up: FollowUp::ConfirmOff(host.clone()),
             ..CommandPlan::new(EventKind::ConfirmOff, host)
         })
-    }
-}
-
-impl Engine {
-    pub(super) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
-        // The confirmation is stored as a successful attempt, so that the next manager process restores it.
-        let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
-        let result = format!("{by} confirmed that the host is off");
-        self.state.record(Record::FenceResult {
-            id,
-            host: host.clone(),
-            success: true,
-            result,
-            at: now.wall.0,
-        });
-
-        let why = "an operator confirmed that the host is off";
-        self.abort_power_run(now, host, why);
-        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
-        self.close_and_reconnect(now, host, why);
-        self.handle_host_off(now, host);
     }
 }

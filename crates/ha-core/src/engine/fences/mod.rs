@@ -9,7 +9,15 @@
 //! *bystanders* are the other hosts that were connected when its current attempt began. An *off-proof* is the
 //! evidence that a host is off: a report of its fence devices, an operator's confirmation, or the expiry of
 //! its watchdog.
+//!
+//! The fencing owns [`super::parts::fencing`], and only this module changes a power run. The rest of the engine
+//! reports its events through [`notifications`], `device_answered` and `doubt_absent_hosts_of`. It asks for work
+//! with `fence_if_allowed`, `require_fencing`, `query_power`, `begin_power` and `confirm_off`.
 
+mod devices;
+mod evidence;
+mod identity;
+mod notifications;
 mod off_proofs;
 mod policy;
 mod power_on;
@@ -22,7 +30,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::{EventDetail, EventKind};
-use coordinatool_ha_api::ids::{FenceId, HostId};
+use coordinatool_ha_api::ids::{CallId, FenceId, HostId};
 use coordinatool_ha_api::reasons::FenceReason;
 use coordinatool_ha_model::config::FenceDevice;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, Goal, Verdict};
@@ -32,8 +40,8 @@ use self::off_proofs::OffReport;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
-    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
-    RunActivity, RunConditions, RunNumber,
+    AttemptProcedure, CallOrigin, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
+    PowerStep, RunActivity, RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -46,7 +54,7 @@ const RETRY_DELAYS: [Duration; 3] =
 
 /// Whether a power change counts against the limit `fence_attempts`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
-pub(super) enum AttemptLimit {
+enum AttemptLimit {
     /// The power change counts, because it is the first attempt of an automatic fencing.
     Applies,
     Exempt,
@@ -85,7 +93,7 @@ impl Engine {
         let intent = intended_action.map(|action| self.record_intent(now, host, action, limit, reason));
 
         if matches!(request.kind, PowerKind::Fence { .. }) {
-            self.hosts.fencing_begun(host);
+            self.fencing.fencing_begun(host);
             let comment = Some(request.reason.to_string());
             self.record_event_by(now, EventKind::Fencing, host.as_str(), None, &request.by, comment);
             self.add_reason_to_last_event(&request.reason);
@@ -127,7 +135,7 @@ impl Engine {
         AttemptProcedure::Change(change.ending_by(end))
     }
 
-    pub(in crate::engine) fn record_intent(
+    fn record_intent(
         &mut self,
         now: Now,
         host: &HostId,
@@ -150,14 +158,18 @@ impl Engine {
         id
     }
 
+    /// Handles the result of a call of a fence agent.
+    pub(in crate::engine) fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
+        let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
+        match caller {
+            CallOrigin::Power(host, number) => self.power_answered(now, &host, number, answer),
+            CallOrigin::Check(host, slot) => self.device_checked(now, &host, slot, &answer),
+            CallOrigin::Identify(host, slot) => self.machine_identified(now, &host, slot, &answer),
+        }
+    }
+
     /// Passes a fence device's response to the host's power run.
-    pub(in crate::engine) fn power_answered(
-        &mut self,
-        now: Now,
-        host: &HostId,
-        number: RunNumber,
-        answer: DeviceAnswer,
-    ) {
+    fn power_answered(&mut self, now: Now, host: &HostId, number: RunNumber, answer: DeviceAnswer) {
         // Ignore a response that belongs to a replaced run.
         if self.fencing.runs().get(host).is_some_and(|run| run.number() == number) {
             self.drive_power(now, host, Some(answer));
@@ -171,8 +183,12 @@ impl Engine {
 
     /// Advances a host's power run by one step.
     fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
-        let conditions =
-            RunConditions { levels: self.view().trusted_fence_levels(host), may_act: self.view().may_act() };
+        let view = self.view();
+        let conditions = RunConditions {
+            levels: view.trusted_fence_levels(host),
+            may_act: view.may_act(),
+            is_in_maintenance: view.in_maintenance(host),
+        };
         match self.fencing.advance(host, answer, conditions, now.mono) {
             None => {}
             Some(PowerStep::Call(device, action)) => self.call_device(now, host, device, action),
@@ -184,7 +200,9 @@ impl Engine {
     }
 
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
-        let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else { return };
+        let Some((call, intent)) = self.fencing.begin_run_call(host, &device, action, now.mono) else {
+            return;
+        };
 
         // Store the time until which this call can switch the host's power. The next manager must not trust
         // the power state before that time.
@@ -206,7 +224,7 @@ impl Engine {
     fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
         let outcome = PowerOutcome::from(&verdict);
-        self.hosts.power_run_ended(host, outcome.clone(), now);
+        self.fencing.power_run_ended(host, outcome.clone(), now);
 
         let mut command_to_complete = run.request().command;
         match (run.kind(), verdict) {
@@ -215,14 +233,16 @@ impl Engine {
                 // before the result counts. This function is then called again.
                 let unheard = self.bystanders_to_hear(&run);
                 if was_switched && !unheard.is_empty() {
-                    self.fencing.verify(host.clone(), run, unheard, now.mono);
-                    return self.await_bystanders(now, host);
+                    return self.begin_verification(now, host, run, unheard);
                 }
 
                 // A host that is still connected must first stop sending messages. The operator's command
                 // completes when that wait ends.
                 self.fence_succeeded(now, host, &run, was_switched);
-                if self.handle_off_report(now, host, command_to_complete) == OffReport::AwaitsSilence {
+                let reported_at = run.reported_off_at().unwrap_or(now.mono);
+                if self.handle_off_report(now, host, reported_at, command_to_complete)
+                    == OffReport::AwaitsSilence
+                {
                     command_to_complete = None;
                 }
             }
@@ -264,6 +284,7 @@ impl Engine {
             && run.retries() < RETRY_DELAYS.len()
             && view.may_act()
             && !view.is_distrusted(host)
+            && !view.in_maintenance(host)
             && !view.needs_no_fencing(host)
     }
 
@@ -314,12 +335,12 @@ impl Engine {
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());
         }
-        self.hosts.require_unfencing(host);
+        self.fencing.require_unfencing(host);
     }
 
     /// Aborts this manager's power run for a host, because the host has reconnected or an operator confirmed
     /// that it is off.
-    pub(in crate::engine) fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
+    fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
         // A fence call of a dead manager cannot be cancelled. It could still switch the host off after the
         // host has been powered on again. So keep waiting until that call has expired.
         if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::AwaitEarlierAttempt) {
@@ -392,21 +413,11 @@ impl Engine {
     }
 
     /// Cancels the pending retry of an automatic fencing if the host has reconnected.
-    pub(in crate::engine) fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
+    fn cancel_fence_retry(&mut self, now: Now, host: &HostId) {
         if self.view().needs_no_fencing(host)
             && self.fencing.runs().get(host).is_some_and(PowerRun::awaits_retry)
         {
             self.abort_power_run(now, host, "the host reconnected before the next attempt to fence it");
         }
-    }
-
-    /// Stops trusting the fence devices of a host until an operator runs `ctool ha reset`.
-    pub(in crate::engine) fn distrust_fence_devices(&mut self, now: Now, host: &HostId, why: String) {
-        if !self.hosts.distrust_fence_devices(host, &why) {
-            return;
-        }
-        self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
-        self.record_host_event(now, EventKind::FenceFailed, host, why);
-        self.groups.mark_groups_of_host(host);
     }
 }

@@ -25,7 +25,11 @@ impl Engine {
         // host counts as proven off, even if its fence devices never respond.
         let is_lost =
             self.hosts.get(id).is_some_and(|host| host.lost_at.is_some() && host.off_proof.is_none());
-        if is_lost && let Some(reset_by) = self.view().watchdog_reset_deadline(id) {
+        let is_refuted = self.view().disk_used_by(id).is_some();
+        if is_lost
+            && !is_refuted
+            && let Some(reset_by) = self.view().watchdog_reset_deadline(id)
+        {
             if now.mono >= reset_by {
                 self.accept_watchdog_reset(now, id);
                 return FenceWait::WatchdogExpired;
@@ -35,7 +39,7 @@ impl Engine {
 
         // The fence devices have already reported the host as off. It only remains to wait until the host
         // stops sending messages.
-        if self.hosts.get(id).is_some_and(|host| host.awaited_silence.is_some()) {
+        if self.fencing.of(id).awaited_silence.is_some() {
             return FenceWait::AwaitingSilence;
         }
         // Let an earlier power run finish, because a host has only one at a time.
@@ -71,6 +75,9 @@ impl Engine {
                 // The hosts may already be off, for example after a rack lost power. They then need no
                 // fencing.
                 self.poll_power(now, id, group);
+                if self.fencing.runs().contains_key(id) {
+                    self.query_power_of_lost_hosts(now);
+                }
                 wait
             }
             FenceDelay::Indefinite(wait) => {
@@ -80,6 +87,15 @@ impl Engine {
                 }
                 wait
             }
+        }
+    }
+
+    /// Queries the lost hosts whose groups do not ask for that, for example because their whole pair is lost.
+    /// Each host that is off makes it less likely that this manager is cut off.
+    fn query_power_of_lost_hosts(&mut self, now: Now) {
+        let unproven = self.hosts.iter().filter(|(_, host)| !host.is_up() && host.off_proof.is_none());
+        for id in unproven.map(|(id, _)| id.clone()).collect::<Vec<_>>() {
+            self.query_power_if_allowed(now, &id);
         }
     }
 
@@ -110,9 +126,8 @@ impl Engine {
         }
     }
 
-    /// Queries a host's power state for a job, if that is allowed and due. Jobs are polled, so no timer is
-    /// needed.
-    pub(in crate::engine) fn query_power_for_job(&mut self, now: Now, id: &HostId) {
+    /// Queries a host's power state if that is allowed and due. It sets no timer, so the caller must poll.
+    pub(in crate::engine) fn query_power_if_allowed(&mut self, now: Now, id: &HostId) {
         if self.view().may_query_power(now, id) {
             self.query_power_if_due(now, id);
         }
@@ -122,8 +137,11 @@ impl Engine {
     /// is due.
     pub(in crate::engine) fn query_power_if_due(&mut self, now: Now, id: &HostId) -> Option<Mono> {
         let every = self.config.settings.detection_time;
-        let host = self.hosts.get(id).filter(|host| host.can_be_fenced())?;
-        let due = host.power_queried_at.map_or(now.mono, |read| read + every);
+        if !self.hosts.can_be_fenced(id) {
+            return None;
+        }
+
+        let due = self.fencing.of(id).power_queried_at.map_or(now.mono, |read| read + every);
         if due <= now.mono {
             self.query_power(now, id);
         }

@@ -15,6 +15,9 @@ use crate::engine::parts::fencing::{
     AttemptProcedure, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
 };
 
+/// How often the manager tries to power a fenced host on, if the host stays off.
+const MAX_POWER_ON_ATTEMPTS: u32 = 3;
+
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 enum SiteShutdown {
     InProgress,
@@ -48,24 +51,28 @@ impl Engine {
             // host is off.
             self.hosts.power_on_failed(host, now.mono);
             self.query_power(now, host);
-        }
-    }
 
-    /// Schedules the power-on of hosts that a previous manager process fenced automatically and had not yet
-    /// powered on.
-    pub(super) fn recover_power_on(&mut self) {
-        if !self.config.settings.power_on_after_fence {
-            return;
-        }
-
-        for (host, attempts) in &self.state.fences {
-            if is_off_after_automatic_fencing(attempts) && self.hosts.contains_key(host) {
-                self.fencing.schedule_power_on(host.clone());
+            if matches!(run.request().reason, PowerReason::NoLongerNeededOff) {
+                self.fencing.automatic_power_on_failed(host);
+                if self.fencing.of(host).failed_power_ons < MAX_POWER_ON_ATTEMPTS {
+                    self.fencing.schedule_power_on(host.clone());
+                }
             }
         }
     }
 
-    /// Powers on each automatically fenced host once, as soon as no group needs it to stay off.
+    /// Schedules the power-on of a host that a previous manager process fenced automatically and had not yet
+    /// powered on.
+    pub(super) fn recover_power_on(&mut self, host: &HostId) {
+        if self.config.settings.power_on_after_fence
+            && is_off_after_automatic_fencing(self.state.fence_attempts(host))
+            && self.hosts.contains_key(host)
+        {
+            self.fencing.schedule_power_on(host.clone());
+        }
+    }
+
+    /// Powers on each automatically fenced host, as soon as no group needs it to stay off.
     pub(in crate::engine) fn power_on_fenced_hosts(&mut self, now: Now) {
         if self.fencing.to_power_on().is_empty() || !self.view().may_act() {
             return;
@@ -80,6 +87,8 @@ impl Engine {
             // Postpone the power-on. The host stays scheduled and is checked again after every event, because
             // even a site shutdown that is in progress may be cancelled.
             if self.fencing.runs().contains_key(&host)
+                || self.hosts.is_up(&host)
+                || self.view().disk_used_by(&host).is_some()
                 || self.view().in_maintenance(&host)
                 || site_shutdown == Some(SiteShutdown::InProgress)
             {
@@ -125,11 +134,13 @@ impl Engine {
     /// Returns false if a fenced host is on again or was reset, or if the manager may no longer power it on.
     fn still_needs_power_on(&self, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
-        let is_on = host.is_up() || host.boot_deadline.is_some();
+        // A power loss closes no connection, so a host that was reported as off can still count as connected.
+        let is_connected = host.is_up() && self.fencing.of(id).awaited_silence.is_none();
+        let is_on = is_connected || host.boot_deadline.is_some();
         self.config.settings.power_on_after_fence
             && !is_on
             && self.view().is_fenced(id)
-            && host.distrust_reason.is_none()
+            && self.view().objection_to_devices(id).is_none()
     }
 }
 

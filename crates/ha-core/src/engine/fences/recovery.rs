@@ -22,9 +22,11 @@ use crate::engine::timers::Timer;
 use crate::power_change::PowerChange;
 
 impl Engine {
-    /// Restores operator confirmations and distrust of fence devices. For each attempt without a recorded
+    /// Restores operator confirmations and the evidence of disks. For each attempt without a recorded
     /// result, waits until its calls have expired and then queries the power state.
-    pub(in crate::engine) fn recover_power_intents(&mut self, now: Now) {
+    pub(in crate::engine) fn recover_fencing(&mut self, now: Now) {
+        self.find_shared_devices(now);
+
         let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
             for attempt in attempts {
@@ -37,14 +39,14 @@ impl Engine {
             }
         }
 
-        for (host, why) in &self.state.distrusted {
-            self.hosts.distrust_fence_devices(host, why);
-        }
+        self.recover_disk_doubts();
 
         for (host, until) in open_until {
             self.wait_for_earlier_attempts(now, host, until);
         }
-        self.recover_power_on();
+        for host in self.state.fences.keys().cloned().collect::<Vec<_>>() {
+            self.recover_power_on(&host);
+        }
     }
 
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
@@ -77,9 +79,9 @@ impl Engine {
         for attempt in open {
             let was_fencing = attempt.is(FenceAction::Off);
             if was_fencing && !is_off {
-                // The previous manager considered the host lost, and its attempt did not power it off. Allow
-                // this manager to repeat the attempt.
-                self.hosts.allow_repeated_fencing(host);
+                // The attempt of the previous manager did not power the host off. Allow this manager to repeat
+                // it, also if the host is connected: it may have a resource that cannot be stopped.
+                self.fencing.allow_repeated_fencing(host);
             }
             // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the
             // host is on.
@@ -91,6 +93,8 @@ impl Engine {
                 at: now.wall.0,
             });
         }
+
+        self.recover_power_on(host);
 
         let kind = if is_off { EventKind::Fence } else { EventKind::FenceFailed };
         let comment = format!(
@@ -105,7 +109,7 @@ impl Engine {
             .and_then(|entry| entry.off_proof.as_ref())
             .is_some_and(OffProof::never_expires);
         if is_off && !has_non_expiring_proof {
-            self.handle_off_report(now, host, None);
+            self.handle_off_report(now, host, now.mono, None);
         }
     }
 }

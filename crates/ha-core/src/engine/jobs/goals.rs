@@ -169,7 +169,7 @@ impl Engine {
         }
 
         // A job never fences, but the host may turn out to be off already.
-        self.query_power_for_job(context.now, &host);
+        self.query_power_if_allowed(context.now, &host);
         Err(JobHalt::Waits(JobWait::MayRunOnDisconnectedHost { resource: resource.clone(), host }))
     }
 
@@ -403,7 +403,7 @@ impl Engine {
                 PowerRequest::by_manager(PowerKind::On, PowerReason::SiteStart),
             );
         } else if host.boot_deadline.is_none() {
-            let power = host.power.as_ref().map(|(outcome, _)| outcome.to_string());
+            let power = self.fencing.of(id).power.as_ref().map(|(outcome, _)| outcome.to_string());
             return Err(JobHalt::Fails(JobFailure::HostDidNotBoot { power }));
         }
 

@@ -10,7 +10,7 @@ use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceReason, FenceWait, MAX_LISTED, WidespreadOutage};
 use coordinatool_ha_api::status::{HostState, Phase};
 use coordinatool_ha_model::command::{Denial, DeniedOperation};
-use coordinatool_ha_model::config::{FenceAttempts, FenceLevel, Group};
+use coordinatool_ha_model::config::{FenceAttempts, Group};
 use coordinatool_ha_model::state::FenceAction;
 use coordinatool_ha_model::state::record::FenceAttempt;
 
@@ -22,6 +22,10 @@ use crate::engine::parts::hosts::{HostEntry, LinkStage, OffEvidence};
 const MAX_CONCURRENT_FENCINGS: usize = 10;
 /// How long a host that has announced a shutdown is protected from fencing, even if it goes silent.
 const SHUTDOWN_GRACE: Duration = Duration::from_secs(120);
+
+/// How long a lost host has to respond on a new connection. That is enough for two attempts that
+/// fail at once.
+const RECONNECT_GRACE: Duration = Duration::from_millis(130);
 
 /// Why a host is not fenced now, and what the manager does instead.
 pub(crate) enum FenceDelay {
@@ -46,12 +50,15 @@ impl View<'_> {
     /// fencing it.
     pub(crate) fn may_fence(&self, now: Now, id: &HostId, group: &Group) -> Result<FenceReason, FenceDelay> {
         let host = self.hosts.get(id).ok_or(FenceDelay::Indefinite(FenceWait::UnknownHost))?;
+        if let Some(resource) = self.disk_used_by(id) {
+            return Err(FenceDelay::Indefinite(FenceWait::DiskInUse { resource: resource.clone() }));
+        }
         let reason = self.reason_to_fence(id, host, group).map_err(FenceDelay::Indefinite)?;
 
         self.check_grace_periods(now, id, host)?;
         self.check_devices_and_groups(id, host, &reason).map_err(FenceDelay::Indefinite)?;
         self.check_failover_host(now, id, host, group)
-            .and_then(|()| self.check_attempts(now, id, host))
+            .and_then(|()| self.check_attempts(now, id))
             .map_err(|blocker| FenceDelay::Indefinite(blocked(&reason, blocker)))?;
         self.check_other_hosts(now, &reason)?;
         Ok(reason)
@@ -95,10 +102,16 @@ impl View<'_> {
         let settings = &self.config.settings;
 
         if host.must_fence.is_none() {
-            // Wait one heartbeat interval. If other hosts are lost in that time, the cause may be a network
-            // outage.
+            // If other hosts are lost within one heartbeat interval, the cause may be a network outage. If none
+            // can be, wait only for the new connection that replaces the silent one.
             if let Some(lost_at) = host.lost_at {
-                wait_until(now, lost_at + settings.heartbeat_interval, FenceWait::JustLost)?;
+                let interval = settings.heartbeat_interval;
+                let delay = if self.is_only_silent_host(now, id, host) {
+                    RECONNECT_GRACE.min(interval)
+                } else {
+                    interval
+                };
+                wait_until(now, lost_at + delay, FenceWait::JustLost)?;
             }
 
             // The agent has responded on a new connection. Wait until the registration completes or times
@@ -114,7 +127,20 @@ impl View<'_> {
         }
     }
 
-    /// Fencing needs trusted devices, and must not take an unmanaged group down.
+    /// Returns true if the heartbeats of all other hosts have been punctual since a host went silent. Hosts that
+    /// are already lost or have shut down do not count.
+    fn is_only_silent_host(&self, now: Now, id: &HostId, host: &HostEntry) -> bool {
+        let Some(silent_since) = host.last_message_at else { return false };
+        let recently = now.mono - self.config.settings.heartbeat_interval * 2;
+
+        let others = self.hosts.iter().filter(|(other, _)| *other != id).map(|(_, other)| other);
+        others.filter(|other| other.lost_at.is_none() && !other.has_left()).all(|other| {
+            other.punctual_since.is_some_and(|since| since <= silent_since)
+                && other.last_message_at.is_some_and(|at| at >= recently)
+        })
+    }
+
+    /// Fencing needs trusted devices, and must disturb neither an unmanaged group nor a maintenance.
     fn check_devices_and_groups(
         &self,
         id: &HostId,
@@ -124,11 +150,14 @@ impl View<'_> {
         if !host.can_be_fenced() {
             return Err(blocked(reason, FenceBlocker::NoFenceDevice));
         }
-        if let Some(why) = &host.distrust_reason {
-            return Err(FenceWait::DevicesDistrusted { why: why.clone() });
+        if let Some(why) = self.objection_to_devices(id) {
+            return Err(FenceWait::DevicesDistrusted { why });
         }
         if let Some(group) = self.unmanaged_group_on(id) {
             return Err(blocked(reason, FenceBlocker::UnmanagedGroup { group: group.clone() }));
+        }
+        if self.in_maintenance(id) {
+            return Err(blocked(reason, FenceBlocker::Maintenance));
         }
         Ok(())
     }
@@ -159,8 +188,8 @@ impl View<'_> {
     }
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.
-    fn check_attempts(&self, now: Now, id: &HostId, host: &HostEntry) -> Result<(), FenceBlocker> {
-        if host.has_interrupted_fencing {
+    fn check_attempts(&self, now: Now, id: &HostId) -> Result<(), FenceBlocker> {
+        if self.fencing.of(id).has_interrupted_fencing {
             return Ok(());
         }
         let Some(limit) = self.fence_limit(now, id) else { return Ok(()) };
@@ -230,6 +259,9 @@ impl View<'_> {
         if !self.hosts.can_be_fenced(host) {
             return Err(fence.because("Host has no fence device."));
         }
+        if let Some(why) = self.objection_to_all_levels(host) {
+            return Err(fence.because(format!("Host has no usable fence device: {why}.")));
+        }
         Ok(())
     }
 
@@ -244,7 +276,7 @@ impl View<'_> {
     pub(crate) fn may_query_power(&self, now: Now, id: &HostId) -> bool {
         let Some(host) = self.hosts.get(id) else { return false };
         let is_unreachable = matches!(host.state, HostState::Lost | HostState::Unseen) || host.has_left();
-        if host.distrust_reason.is_some() || !is_unreachable {
+        if !is_unreachable || self.is_distrusted(id) {
             return false;
         }
 
@@ -341,26 +373,9 @@ impl View<'_> {
         Some(self.hosts.get(id)?.departure?.since + SHUTDOWN_GRACE)
     }
 
-    /// Returns the configured fence levels of a host, except those that contain a distrusted device.
-    pub(crate) fn trusted_fence_levels(&self, host: &HostId) -> Vec<FenceLevel> {
-        let Some(config) = self.hosts.get(host).and_then(|host| host.config.as_ref()) else {
-            return Vec::new();
-        };
-
-        let mut levels = config.fencing.clone();
-        if let Some(distrusted) = self.state.distrusted_devices.get(host) {
-            levels.retain(|level| !level.devices.iter().any(|device| distrusted.contains_key(&device.name)));
-        }
-        levels
-    }
-
     /// Returns true if a host is connected and no resource requires it to be fenced.
     pub(crate) fn needs_no_fencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| entry.is_up() && entry.must_fence.is_none())
-    }
-
-    pub(crate) fn is_distrusted(&self, host: &HostId) -> bool {
-        self.hosts.get(host).is_some_and(|entry| entry.distrust_reason.is_some())
     }
 
     /// Returns true if a group is still failing over and needs this host to stay off.
@@ -382,19 +397,18 @@ impl View<'_> {
     pub(crate) fn awaits_unfencing(&self, host: &HostId) -> bool {
         self.hosts.get(host).is_some_and(|entry| {
             let boot = entry.agent.as_ref().map(|agent| &agent.boot);
-            boot.is_some() && entry.unfenced.as_ref() != boot && entry.can_be_fenced()
+            boot.is_some() && self.fencing.of(host).unfenced.as_ref() != boot && entry.can_be_fenced()
         })
     }
 
     /// Returns true if a host's unfencing is pending and has not failed.
     pub(crate) fn is_being_unfenced(&self, host: &HostId) -> bool {
-        self.awaits_unfencing(host)
-            && self.hosts.get(host).is_some_and(|host| host.unfencing_failed.is_none())
+        self.awaits_unfencing(host) && self.fencing.of(host).unfencing_failed.is_none()
     }
 
     /// Returns the error if a host needs unfencing and the last attempt failed.
     pub(crate) fn unfencing_error(&self, host: &HostId) -> Option<&str> {
-        let (error, _) = self.hosts.get(host)?.unfencing_failed.as_ref()?;
+        let (error, _) = self.fencing.of(host).unfencing_failed.as_ref()?;
         if self.awaits_unfencing(host) { Some(error) } else { None }
     }
 }

@@ -1,17 +1,23 @@
-//! Power runs, calls of fence agents, and the results of device checks.
+//! The state of the fencing: power runs, calls of fence agents, what they have shown about each host, and the
+//! evidence about the devices.
 
 mod checks;
+mod host;
 mod run;
+mod trust;
 mod unfencing;
 
 use std::collections::{BTreeMap, BTreeSet};
+use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
+use self::host::HostFencing;
+use self::trust::Doubts;
 use self::unfencing::UnfencingNeed;
 
-pub(crate) use checks::{DeviceCheck, DeviceSlot};
+pub(crate) use checks::{DeviceCheck, DeviceSlot, MachineIdentity};
 use coordinatool_ha_api::ids::{CallId, HostId};
 pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
@@ -30,7 +36,7 @@ pub(crate) enum CallOrigin {
 }
 
 impl CallOrigin {
-    fn host(&self) -> &HostId {
+    pub(crate) fn host(&self) -> &HostId {
         match self {
             Self::Power(host, _) | Self::Check(host, _) | Self::Identify(host, _) => host,
         }
@@ -56,6 +62,8 @@ pub(crate) struct Fencing {
     /// Hosts that their fence devices have reported as on since this manager process started. Such devices
     /// can distinguish on from off.
     reported_on: BTreeSet<HostId>,
+    hosts: BTreeMap<HostId, HostFencing>,
+    doubts: Doubts,
 }
 
 /// Read-only accessors.
@@ -71,6 +79,11 @@ impl Fencing {
     /// The receiver of the answer to a call that has not ended yet.
     pub(crate) fn origin_of(&self, call: CallId) -> Option<&CallOrigin> {
         self.calls.get(&call)
+    }
+
+    /// Returns true while a fence device of the host is being queried for its UUID.
+    pub(crate) fn awaits_uuid(&self, host: &HostId) -> bool {
+        self.calls.values().any(|caller| matches!(caller, CallOrigin::Identify(own, _) if own == host))
     }
 
     /// Fenced hosts that are powered on again once no group needs them to be off.
@@ -120,6 +133,12 @@ impl Fencing {
         self.checks.remove(host);
         self.reported_on.remove(host);
         self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
+
+        let host = self.host_mut(host);
+        host.unfenced = None;
+        host.unfencing_failed = None;
+        host.power_queried_at = None;
+        host.power_query_retry_at = None;
     }
 
     pub(crate) fn schedule_power_on(&mut self, host: HostId) {
@@ -132,7 +151,10 @@ impl Fencing {
 
     /// Adjusts the verification times after the manager was stalled until `now`, because the next messages
     /// that it reads may be old.
-    pub(crate) fn manager_paused(&mut self, now: Mono) {
+    pub(crate) fn manager_paused(&mut self, now: Mono, heartbeat: Duration) {
+        for silence in self.hosts.values_mut().filter_map(|host| host.awaited_silence.as_mut()) {
+            silence.restart(now, heartbeat);
+        }
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks
             .values_mut()
