@@ -171,11 +171,17 @@ impl Mdt {
             "request failed; checking whether the MDT received the completion"
         );
         // An MDT that was only briefly unreachable still has the request, so send a keepalive first.
-        Some(Investigation::new(if may_be_evicted && !lost_at_mdt {
-            InvestigationStage::ConfirmLoss
-        } else {
-            InvestigationStage::CheckFileAfterAttempt
-        }))
+        if may_be_evicted && !lost_at_mdt {
+            return Some(Investigation::new(InvestigationStage::ConfirmLoss));
+        }
+
+        // The MDT may have delivered the request again after it had rejected the completion. A resubmission would
+        // then leave the original to time out.
+        let was_redelivered = cx.table.at(handle).has(REDELIVERED);
+        Some(Investigation {
+            was_redelivered,
+            ..Investigation::new(InvestigationStage::CheckFileAfterAttempt)
+        })
     }
 
     /// Returns an investigation for a failed restore that the MDT may still be waiting for.

@@ -163,6 +163,21 @@ fn a_redelivery_during_an_investigation_is_verified() {
     }
 }
 
+/// The mover's `done` was delayed, so that the MDT had delivered the ARCHIVE again before it arrived.
+#[test]
+fn a_redelivery_before_an_investigation_is_verified() {
+    let mut s = Session::with_mover(with_keepalives());
+    s.runs(archive(1, ""));
+    s.lustre(vec![archive(1, "")]);
+    s.done(1, 1, 1, ENOENT);
+    assert_eq!(state_queries(&s.pass_ms(1)), [1]);
+    s.answer_state(1, Ok(HS_EXISTS));
+    assert_eq!(keepalives(&s.pass_ms(1)), [1]);
+
+    s.alive(1, 0);
+    assert_eq!((s.work(1, ANY), requested(&s.visible).len()), (vec![1], 0));
+}
+
 /// The copytool reports to the wrong MDT, so the right one keeps waiting.
 #[test]
 fn a_restore_with_a_rejected_completion_is_rerun_once_and_then_failed() {
