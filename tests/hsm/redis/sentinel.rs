@@ -38,6 +38,8 @@ fn a_killed_master_is_replaced_with_tls_and_passwords() {
     assert_eq!(queue(&daemon, 10..20)["enqueued"], 10);
     let master = group.wait_new_master(1, 0);
     bed.wait("the new master has all requests", || stored(&group, master) == Some(20));
+    // On a busy host Sentinel can fail over again, to a replica that has not followed the new master yet.
+    bed.wait("its replica has them too", || [1, 2].iter().all(|node| stored(&group, *node) == Some(20)));
     group.process(Sentinel(0)).kill();
     daemon.crash_and_restart();
     daemon.wait_known(20);
