@@ -167,6 +167,14 @@ impl Mdt {
                 }
             },
 
+            // Only a mover has ever reported this REMOVE, so it may have completed long ago and the file may
+            // have a newer copy. If the mover has deleted a copy, however, the MDT must learn of that.
+            InvestigationStage::CheckFileAfterAttempt
+                if request.has(UNCONFIRMED_BY_MDT) && !self.is_copy_gone(cx, handle) =>
+            {
+                self.enter_stage(cx, handle, InvestigationStage::CheckLogForUnconfirmed)
+            }
+
             // The remaining stage is `CheckFileAfterAttempt`: a mover has run the request, and the MDT has
             // not accepted its result.
             _ => {

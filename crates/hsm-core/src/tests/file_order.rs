@@ -171,16 +171,29 @@ fn a_remove_that_only_a_mover_reports_is_resubmitted_only_if_the_mdt_logs_it() {
         s.disconnect(1);
         s.join(2, ours("frozen", Some(Vec::new())));
         s.recv(2, ANY);
-
-        // The MDT does not know the request, and the file has a copy.
-        let mut effects = Vec::new();
-        for _ in 0..4 {
-            effects.extend(answer(&mut s, 10, ENOENT, CLEAN));
-            s.mdt_reply(LustreAnswer::Logged { key: of_file(1, 10), number: u64::MAX, logged: Ok(logged) });
-            effects.extend(s.pass(30));
-        }
-        assert_eq!(resubmitted_cookies(&effects), resubmissions);
+        assert_eq!(resubmissions_of_unknown_remove(&mut s, logged), resubmissions);
     }
+}
+
+#[test]
+fn a_failed_remove_that_only_a_mover_reports_is_resubmitted_only_if_the_mdt_logs_it() {
+    for (logged, resubmissions) in [(None, vec![]), (Some(Action::Remove), vec![10])] {
+        let mut s = Session::new(with_lustre());
+        s.join(1, ours("frozen", Some(vec![remove_of_file(10)])));
+        s.done(1, 1, 10, ENOENT);
+        assert_eq!(resubmissions_of_unknown_remove(&mut s, logged), resubmissions);
+    }
+}
+
+/// Answers all queries about REMOVE 10: the MDT does not know the request, and the file has a copy.
+fn resubmissions_of_unknown_remove(s: &mut Session, logged: Option<Action>) -> Vec<u64> {
+    let mut effects = Vec::new();
+    for _ in 0..4 {
+        effects.extend(answer(s, 10, ENOENT, CLEAN));
+        s.mdt_reply(LustreAnswer::Logged { key: of_file(1, 10), number: u64::MAX, logged: Ok(logged) });
+        effects.extend(s.pass(30));
+    }
+    resubmitted_cookies(&effects)
 }
 
 #[test]
