@@ -44,6 +44,10 @@ enum StreamEnd {
     Failed,
 }
 
+/// A reset from another host shows an exit only this soon after the peer has closed its side. Later it can be the answer
+/// to a TCP keepalive, from a firewall that has forgotten the half-closed connection.
+const PROMPT_EXIT_TIME: Duration = Duration::from_secs(10);
+
 /// The socket of a peer that has closed its side of the connection.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum PeerSocket {
@@ -55,6 +59,12 @@ pub(crate) enum PeerSocket {
 }
 
 impl PeerSocket {
+    /// Returns whether the peer's processes have exited, if the socket reached this state `delay` after it was
+    /// half closed.
+    pub(crate) fn shows_exit(self, trusts_resets: bool, delay: Duration) -> bool {
+        self == Self::Gone && (trusts_resets || delay <= PROMPT_EXIT_TIME)
+    }
+
     fn after(error: &io::Error) -> Self {
         match error.kind() {
             io::ErrorKind::WouldBlock | io::ErrorKind::Interrupted => Self::MayBeOpen,
@@ -338,6 +348,24 @@ impl Transport {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_late_reset_shows_an_exit_only_if_no_firewall_can_have_sent_it() {
+        let (prompt, late) = (Duration::from_secs(1), Duration::from_secs(60));
+        for (state, trusts_resets, delay, expected) in [
+            (PeerSocket::Gone, false, prompt, true),
+            (PeerSocket::Gone, false, late, false),
+            (PeerSocket::Gone, true, late, true),
+            (PeerSocket::Unreachable, true, prompt, false),
+            (PeerSocket::MayBeOpen, true, prompt, false),
+        ] {
+            assert_eq!(
+                state.shows_exit(trusts_resets, delay),
+                expected,
+                "{state:?} {trusts_resets} {delay:?}"
+            );
+        }
+    }
 
     /// Returns whether a reset counts as the peer's exit, on a connection that seems to come from `peer`.
     async fn is_reset_an_exit(peer: &str, is_write_first: bool) -> bool {

@@ -301,7 +301,8 @@ impl Mdt {
                 }
             }
 
-            // Otherwise the requests behind a stalled one would keep the MDT's slots from restores for good.
+            // The file is held by a mover that is not alive, possibly for good. Requests that wait for it must
+            // not keep the MDT's slots from restores.
             State::WaitsForFile
                 if request.kind != Kind::Restore
                     && cx.table.running_for(request.fid).any(|running| !is_mover_alive(running.mover)) =>

@@ -52,10 +52,6 @@ const PROBE_DURATION: Duration = Duration::from_secs(3);
 /// The longest time between two checks whether a copytool that has closed its connection has exited.
 const EXIT_POLL_INTERVAL: Duration = Duration::from_millis(500);
 
-/// A reset from another host shows an exit only this soon after the peer has closed its side. Later it can be the answer
-/// to a TCP keepalive, from a firewall that has forgotten the half-closed connection.
-const PROMPT_EXIT_TIME: Duration = Duration::from_secs(10);
-
 /// The result of an attempt to send queued output.
 #[derive(Clone, Copy, PartialEq, Eq)]
 enum WriteOutcome {
@@ -153,8 +149,7 @@ async fn report_exit(shell: &Shell, connection: &Connection) {
         state = connection.transport.closed_peer_state();
     }
 
-    let may_be_firewall = !connection.transport.trusts_resets() && probed_at.elapsed() > PROMPT_EXIT_TIME;
-    if state != PeerSocket::Gone || may_be_firewall {
+    if !state.shows_exit(connection.transport.trusts_resets(), probed_at.elapsed()) {
         shell.exit_is_unknown(connection.id);
     } else if shell.awaits_exit(connection.id) {
         shell.handle(Event::Disconnected { conn: connection.id });

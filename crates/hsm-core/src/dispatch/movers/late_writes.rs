@@ -113,8 +113,7 @@ impl Movers {
     /// late write, its exit is awaited.
     pub(crate) fn await_exit(&mut self, cx: &Context, conn: ConnId) {
         let Some(&mover) = self.conns.get(&conn) else { return };
-        let entry = self.entries.at(mover);
-        let has_writes = entry.load() > u64::from(entry.running[Kind::Restore.array_index()]);
+        let has_writes = self.entries.at(mover).archives_and_removes() > 0;
         if has_writes && self.may_still_write(mover) && self.can_show_exit(cx, conn, mover) {
             self.late_writers.awaited_exits.insert(conn, mover);
         }
@@ -232,7 +231,7 @@ impl MoversView<'_> {
             .map(|entry| StalledMover {
                 id: entry.id.to_string(),
                 is_connected: entry.is_connected(),
-                requests: entry.load() - u64::from(entry.running[Kind::Restore.array_index()]),
+                requests: entry.archives_and_removes(),
             })
             .filter(|mover| mover.requests > 0)
             .collect()

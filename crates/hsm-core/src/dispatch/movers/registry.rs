@@ -4,6 +4,7 @@ use std::collections::{BTreeSet, VecDeque};
 use std::sync::Arc;
 
 use coordinatool_base::time::{Mono, Wall};
+use coordinatool_hsm_protocol::action::Kind;
 use coordinatool_hsm_protocol::message::{Features, Recv};
 use coordinatool_hsm_protocol::report::MoverReport;
 
@@ -97,6 +98,11 @@ impl Mover {
 
     pub(crate) fn load(&self) -> u64 {
         self.running.iter().map(|&running| u64::from(running)).sum()
+    }
+
+    /// Returns the number of running requests that change the archive.
+    pub(crate) fn archives_and_removes(&self) -> u64 {
+        self.load() - u64::from(self.running[Kind::Restore.array_index()])
     }
 
     /// Returns how many more requests of this kind the mover can take.
