@@ -61,6 +61,7 @@ impl World {
             Fault::LoseMaster(replica) => self.lose_master(replica),
             Fault::Promote(replica) => {
                 self.redis.promote(*replica);
+                self.note_lost_resubmissions();
                 self.note(format_args!("fault: Sentinel promotes {:?}", self.redis.current));
             }
             Fault::Demote(master) => {

@@ -18,7 +18,6 @@ use lustreapi_sys::kuc::{self, Frame};
 
 use super::Exemption;
 use super::daemon::name_of;
-use super::redis::MasterId;
 use super::scenario::{FSNAME, MILLI, SECOND, Scenario};
 use super::term::{Phase, TermTask};
 use super::world::{START_WALL, Step, Task, World};
@@ -47,9 +46,15 @@ struct UserFile {
     fid: Fid,
     /// The user's last request, and the number of earlier entries in the ledger.
     request: Option<(Action, usize)>,
-    /// A daemon has failed that request as a restore that is bound to a mover with the C library. Only this redis
-    /// master is sure to know that the restore must be submitted again.
-    owes_resubmission: Option<MasterId>,
+    resubmission: Option<OwedResubmission>,
+}
+
+/// A daemon has failed a user's restore that was bound to a mover with the C library, and must submit it again.
+#[derive(Clone, Copy)]
+enum OwedResubmission {
+    /// Each redis master since has had the restore and its mover.
+    Stored(RequestKey),
+    LostByRedis,
 }
 
 fn time(now: u64) -> Time {
@@ -90,7 +95,7 @@ impl World {
             let set = StateSet { set: u64::from(HS_EXISTS | HS_ARCHIVED), clear: 0, archive_id: Some(1) };
             assert!(self.call(USERS, Call::StateSet { fid, set }).is_ok(), "root may set a file's state");
         }
-        self.lustre.files.push(UserFile { fid, request: None, owes_resubmission: None });
+        self.lustre.files.push(UserFile { fid, request: None, resubmission: None });
     }
 
     /// Makes a call that the MDT answers at once.
@@ -168,9 +173,7 @@ impl World {
 
     /// Carries out an effect of a coordinator other than a message. Calls block while the MDT is unreachable.
     pub fn call_for_term(&mut self, node: usize, effect: Effect) -> Step {
-        let Some((id, master)) = self.nodes[node].term().map(|term| (term.id, term.master)) else {
-            return Ok(());
-        };
+        let Some(id) = self.nodes[node].term().map(|term| term.id) else { return Ok(()) };
         let reachable_at = self.nodes[node].lustre_cut_until;
         if reachable_at > self.now {
             self.at(reachable_at, Task::Term(id, TermTask::Call(Box::new(effect))));
@@ -191,7 +194,8 @@ impl World {
                     && result.is_ok()
                     && errno == ETIMEDOUT
                 {
-                    file.owes_resubmission = Some(master);
+                    file.resubmission = Some(OwedResubmission::Stored(item.key()));
+                    self.note_lost_resubmissions();
                 }
                 Event::LustreEnded {
                     key: item.key(),
@@ -279,7 +283,7 @@ impl World {
 
         self.note(format_args!("user: {action:?} {fid}"));
         self.lustre.files[number].request = Some((action, self.lustre.fs.ledger().count()));
-        self.lustre.files[number].owes_resubmission = None;
+        self.lustre.files[number].resubmission = None;
         let request = UserRequest { archive_id: 1, ..UserRequest::new(action, [fid], b"") };
         let result = self.call(USERS, Call::Request(request));
         result.map(drop).map_err(|errno| format!("the MDT rejects {action:?} {fid}: {errno}").into())
@@ -295,11 +299,22 @@ impl World {
         })
     }
 
+    /// Finds the owed resubmissions of which the current redis master has no record.
+    pub fn note_lost_resubmissions(&mut self) {
+        let Some(data) = self.redis.current.and_then(|master| self.redis.data(master)) else { return };
+        for file in &mut self.lustre.files {
+            if let Some(OwedResubmission::Stored(key)) = file.resubmission
+                && !matches!(data.queue.requests.get(&key), Some((_, Some(_mover))))
+            {
+                file.resubmission = Some(OwedResubmission::LostByRedis);
+            }
+        }
+    }
+
     pub fn users_are_satisfied(&self, is_overdue: bool) -> bool {
         let is_excused = |file: &UserFile| {
-            let is_store_lost =
-                file.owes_resubmission.is_some_and(|master| self.redis.current != Some(master));
-            Exemption::BoundRestoreLostByRedis.count_if(is_overdue && is_store_lost)
+            let is_lost = matches!(file.resubmission, Some(OwedResubmission::LostByRedis));
+            Exemption::BoundRestoreLostByRedis.count_if(is_overdue && is_lost)
         };
         self.lustre.fs.ledger().all(|entry| entry.status.is_final())
             && self.lustre.files.iter().all(|file| self.is_satisfied(file) || is_excused(file))
