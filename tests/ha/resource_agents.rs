@@ -196,7 +196,7 @@ fn a_file_system_fails_over() {
 }
 
 /// A device that is mounted on a host counts as in use there, even if its resource agent reports "not
-/// running".
+/// running" and a successful stop.
 #[test]
 fn a_mounted_device_is_not_stopped() {
     if !rustix::process::geteuid().is_root() {
@@ -218,11 +218,48 @@ fn a_mounted_device_is_not_stopped() {
     let status =
         cluster.wait("the resource is in the error state", |status| status.seen("g0", "h0") == "error");
     let comment = status.resource("g0").on["h0"].comment.clone().unwrap_or_default();
-    let unmounted = run("umount", &[point.to_str().unwrap()]);
     assert!(comment.contains("not running (7), but") && comment.contains(" is mounted on "), "{comment}");
+
+    // The manager tries one stop. A start would follow the next probe.
+    cluster.wait_until("the stop has begun", |cluster| cluster.count("stop", "g0", "h0") > 0);
+    let probes = cluster.count("probe", "g0", "h0");
+    cluster.wait_until("more probes have run", |cluster| {
+        cluster.count("probe", "g0", "h0") > probes + 2 || cluster.is_active("g0", "h0")
+    });
     assert_eq!(cluster.count("start", "g0", "h0"), 0);
-    unmounted.unwrap();
+
+    run("umount", &[point.to_str().unwrap()]).unwrap();
     cluster.wait_phase(&["g0"], "running");
+}
+
+/// After `umount -l`, the kernel keeps a target mounted for as long as a file on it is open.
+#[test]
+fn a_lazily_unmounted_target_is_not_stopped() {
+    if !rustix::process::geteuid().is_root() {
+        return harness::skip("needs root, to mount");
+    }
+    let scratch = harness::TestDirectory::new("lazy");
+    let disk = match Disk::make(&scratch.join("image")) {
+        Ok(disk) => disk,
+        Err(why) => return harness::skip(&format!("no loop device: {why}")),
+    };
+    let point = scratch.subdirectory("mounted");
+    let point_name = point.to_str().unwrap();
+    run("mount", &[&disk.0, point_name]).unwrap();
+    let _open_file = fs::File::create(point.join("open")).unwrap();
+    run("umount", &["--lazy", point_name]).unwrap();
+
+    let mut target = GroupShape::new("ost0", "h0", &[]);
+    target.children.clear();
+    target.kind = "lustre/Lustre".to_owned();
+    target.parameters.insert("target".to_owned(), disk.0.clone());
+    target.parameters.insert("mountpoint".to_owned(), point_name.to_owned());
+    let cluster = Cluster::start(Shape::hosts(1).group(target));
+
+    let status =
+        cluster.wait("the target is in the error state", |status| status.seen("ost0", "h0") == "error");
+    let comment = status.resource("ost0").on["h0"].comment.clone().unwrap_or_default();
+    assert!(comment.contains(&format!("the kernel still has {} mounted", disk.0)), "{comment}");
 }
 
 /// `heartbeat/ZFS` reports "not running" for a pool that is imported but faulted. Such a pool must be

@@ -1,15 +1,17 @@
 //! Checks directly whether a resource's storage is mounted or imported on this machine.
 //!
-//! The result overrides a resource agent that reports "not running". `lustre/Lustre` compares device names as
-//! text, and `heartbeat/ZFS` reports a faulted pool as "not running".
+//! The result overrides a resource agent that reports "not running" or a successful stop. `lustre/Lustre`
+//! compares device names as text, and `heartbeat/ZFS` reports a faulted pool as "not running".
 
 use std::path::{Path, PathBuf};
 use std::time::Duration;
+use std::{fs, io};
 
 use coordinatool_ha_model::protocol::ResourceSpec;
 use coordinatool_ha_model::storage;
 use coordinatool_system::program;
 use coordinatool_system::program::RunError;
+use tokio::time::{Instant, sleep};
 
 use super::mounts::Mount;
 use super::pools::{self, PoolState};
@@ -26,7 +28,7 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
     {
         return Some(how);
     }
-    let mount = mounted(root, resource).await?;
+    let Some(mount) = mounted(root, resource).await else { return hidden_mount(root, resource).await };
 
     // A dataset that is mounted as an ordinary file system is not a Lustre target. `lustre/Lustre` could
     // never unmount it, which would get the host fenced. The pool's own resource keeps other hosts away from
@@ -35,6 +37,45 @@ pub(crate) async fn in_use(root: &Root, resource: &ResourceSpec) -> Option<Strin
         return None;
     }
     Some(format!("{} is mounted on {}", mount.source, mount.point))
+}
+
+/// Describes a target that the kernel still has mounted, although this process's mount table does not list it.
+async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
+    if resource.kind != "lustre/Lustre" {
+        return None;
+    }
+
+    let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
+    let describe = move || {
+        if !is_mounted_in_kernel(&root, &device).ok()? {
+            return None;
+        }
+        Some(format!(
+            "the kernel still has {device} mounted: look for another mount namespace, or for an open file \
+             after `umount -l`"
+        ))
+    };
+    tokio::task::spawn_blocking(describe).await.ok()?
+}
+
+/// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
+/// includes the mounts that `mountinfo` does not show: those in other namespaces, those that were detached
+/// lazily, and Lustre's internal mount of a target.
+pub(crate) fn is_mounted_in_kernel(root: &Root, device: &str) -> io::Result<bool> {
+    let node = fs::canonicalize(root.path(path_of(device)))?;
+    let name = node.file_name().unwrap_or_default();
+    Ok(["/sys/fs/ldiskfs", "/sys/fs/ext4"].iter().any(|mounts| root.path(mounts).join(name).exists()))
+}
+
+/// Waits up to `limit` until the kernel has released a target that is no longer in the mount table.
+pub(crate) async fn wait_for_end_of_unmount(root: &Root, resource: &ResourceSpec, limit: Duration) {
+    let deadline = Instant::now() + limit;
+    while Instant::now() < deadline
+        && hidden_mount(root, resource).await.is_some()
+        && mounted(root, resource).await.is_none()
+    {
+        sleep(Duration::from_millis(100)).await;
+    }
 }
 
 /// Returns the mount of a resource's device, even if the device is mounted under another name.
@@ -121,9 +162,9 @@ mod tests {
     async fn an_ordinary_mount_of_a_dataset_is_not_a_running_target() {
         let directory = tempfile::tempdir().unwrap();
         let root = Root(directory.path().to_owned());
-        std::fs::create_dir_all(root.path("/proc/self")).unwrap();
+        fs::create_dir_all(root.path("/proc/self")).unwrap();
         let mounts = format!("{MOUNTS}44 28 0:65 / /tank/home rw - zfs tank/home rw\n");
-        std::fs::write(root.path("/proc/self/mountinfo"), mounts).unwrap();
+        fs::write(root.path("/proc/self/mountinfo"), mounts).unwrap();
 
         for (kind, dataset, expected) in [
             ("lustre/Lustre", "tank/ost1", true),
@@ -134,6 +175,34 @@ mod tests {
             let resource = ResourceSpec { id: "r".into(), kind: kind.to_owned(), parameters };
             assert_eq!(in_use(&root, &resource).await.is_some(), expected, "{kind} {dataset}");
         }
+    }
+
+    #[tokio::test]
+    async fn a_target_is_in_use_until_the_kernel_has_released_it() {
+        let directory = tempfile::tempdir().unwrap();
+        let root = Root(directory.path().to_owned());
+        for path in ["/proc/self", "/dev/mapper", "/sys/fs/ldiskfs/dm-7"] {
+            fs::create_dir_all(root.path(path)).unwrap();
+        }
+        for path in ["/proc/self/mountinfo", "/dev/dm-7"] {
+            fs::write(root.path(path), "").unwrap();
+        }
+        std::os::unix::fs::symlink("../dm-7", root.path("/dev/mapper/ost7")).unwrap();
+        let parameters = [("target".to_owned(), "/dev/mapper/ost7".to_owned())].into();
+        let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
+
+        wait_for_end_of_unmount(&root, &resource, Duration::from_millis(1)).await;
+        assert!(in_use(&root, &resource).await.is_some(), "the wait must end although the mount stays");
+
+        let release = async {
+            sleep(Duration::from_millis(50)).await;
+            fs::remove_dir(root.path("/sys/fs/ldiskfs/dm-7")).unwrap();
+        };
+        let stop = async {
+            wait_for_end_of_unmount(&root, &resource, Duration::from_secs(60)).await;
+            in_use(&root, &resource).await
+        };
+        assert_eq!(tokio::join!(release, stop).1, None);
     }
 
     #[test]

@@ -13,7 +13,7 @@ use coordinatool_ha_model::protocol::{Action, Operation};
 use coordinatool_system::program;
 use tokio::time::sleep;
 
-use crate::in_use::path_of;
+use crate::in_use::{is_mounted_in_kernel, path_of};
 use crate::pools;
 use crate::root::Root;
 use crate::runner::environment;
@@ -78,7 +78,7 @@ impl DiskBeforeStart {
 /// a clean block, whereas another host keeps updating it.
 async fn user_with_own_name(root: &Root, device: &str, block: &MmpBlock) -> Option<DiskUser> {
     for _ in 0..MAX_UPDATE_INTERVAL_SECONDS {
-        if may_be_mounted_here(root, device) {
+        if is_mounted_in_kernel(root, device).unwrap_or(true) {
             return None;
         }
 
@@ -89,14 +89,6 @@ async fn user_with_own_name(root: &Root, device: &str, block: &MmpBlock) -> Opti
         }
     }
     None
-}
-
-/// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
-/// includes Lustre's internal mount of a target, which `mountinfo` does not show.
-fn may_be_mounted_here(root: &Root, device: &str) -> bool {
-    let Ok(node) = fs::canonicalize(path_of(device)) else { return true };
-    let name = node.file_name().unwrap_or_default();
-    ["/sys/fs/ldiskfs", "/sys/fs/ext4"].iter().any(|mounts| root.path(mounts).join(name).exists())
 }
 
 /// Reads the hostid, and the state of the multi-mount protection of `disks`, which are in use on this host.

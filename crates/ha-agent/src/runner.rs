@@ -39,6 +39,8 @@ const PREPARATION_TIMEOUT: Duration = Duration::from_secs(15);
 const SIGTERM_TIMEOUT: Duration = Duration::from_secs(2);
 /// A process that is still alive this long after SIGKILL is logged as stuck.
 const SIGKILL_TIMEOUT: Duration = Duration::from_secs(1);
+/// How long the kernel may keep a target mounted after a successful stop.
+const UNMOUNT_TAIL: Duration = Duration::from_secs(10);
 /// The signal number reported for an operation that was cancelled before it started.
 const SIGKILL_NUMBER: i32 = Signal::KILL.as_raw();
 /// The outcome of a failure that the agent detects itself: `OCF_ERR_GENERIC`.
@@ -486,8 +488,8 @@ async fn with_kernel_device_name(paths: &TaskPaths, operation: &Operation) -> Op
     Some(adjusted)
 }
 
-/// Turns "not running" and "not installed" into a failure if the resource's storage is in use on this
-/// machine.
+/// Turns "not running", "not installed" and a successful stop into a failure if the resource's storage is in
+/// use on this machine.
 async fn override_if_storage_in_use(
     root: &Root,
     operation: &Operation,
@@ -496,11 +498,22 @@ async fn override_if_storage_in_use(
 ) -> (Outcome, String) {
     const OCF_ERR_INSTALLED: i32 = 5;
     const OCF_NOT_RUNNING: i32 = 7;
-    let is_check = matches!(operation.action, Action::Probe | Action::Monitor { .. });
-    if !is_check || !matches!(outcome, Outcome::Exited(OCF_ERR_INSTALLED | OCF_NOT_RUNNING)) {
+    let reports_inactive = match operation.action {
+        Action::Probe | Action::Monitor { .. } => {
+            matches!(outcome, Outcome::Exited(OCF_ERR_INSTALLED | OCF_NOT_RUNNING))
+        }
+        // Where probes fail, a successful stop allows a start on this host.
+        Action::Stop => outcome.succeeded(),
+        _ => false,
+    };
+    if !reports_inactive {
         return (outcome, reason);
     }
 
+    // Lustre can release its internal mount of a target shortly after `umount` has returned.
+    if operation.action == Action::Stop {
+        in_use::wait_for_end_of_unmount(root, &operation.resource, UNMOUNT_TAIL).await;
+    }
     match in_use::in_use(root, &operation.resource).await {
         Some(how) => {
             let reason = format!("{} reports {outcome}, but {how}", operation.resource.kind);
