@@ -124,6 +124,10 @@ impl Engine {
             self.record_host_event(now, EventKind::FenceDevice, host, text);
         }
 
+        if *answer == DeviceAnswer::Off {
+            self.fencing.switched_device_checked_off(host, &name, now.mono);
+        }
+
         // Only a connected host is known to be on, so only its power state tests the device.
         if !self.hosts.is_up(host) {
             return;

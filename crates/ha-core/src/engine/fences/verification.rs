@@ -30,8 +30,8 @@ impl Engine {
         up.map(|(other, _)| other.clone()).collect()
     }
 
-    /// Returns the bystanders that were running when a power run switched a device. Returns none if the run
-    /// has already waited for them.
+    /// Returns the bystanders that were running when a power run switched a device, and may have lost their
+    /// power by that. Returns none if the run has already waited for them.
     pub(super) fn bystanders_to_hear(&self, run: &PowerRun) -> BTreeSet<HostId> {
         let Some(switched_at) = run.switched_at() else { return BTreeSet::new() };
         if run.is_verifying() {
@@ -39,7 +39,7 @@ impl Engine {
         }
 
         let mut bystanders = run.attempt().bystanders.clone();
-        bystanders.retain(|id| self.was_running_at(id, switched_at));
+        bystanders.retain(|id| self.was_running_at(id, switched_at) && !run.has_spared(id));
         bystanders
     }
 

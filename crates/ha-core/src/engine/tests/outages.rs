@@ -101,6 +101,32 @@ fn only_a_unique_uuid_clears_a_device_when_another_host_dies_during_its_fencing(
 }
 
 #[test]
+fn a_host_that_outlives_the_off_report_of_a_regular_check_is_no_evidence() {
+    for (check_result, is_cleared) in [(DeviceAnswer::Off, true), (DeviceAnswer::On, false)] {
+        let mut harness = four_at_home();
+        harness.hold.insert(DeviceAction::Status);
+        while !harness.held.iter().any(|(_, host, _)| host.as_str() == "h1") {
+            harness.run(Duration::from_secs(1));
+        }
+        harness.held.retain(|(_, host, _)| host.as_str() == "h1");
+
+        // The fencing overtakes the check, and then waits for the answer to its last query.
+        harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).unwrap();
+        harness.held.swap(0, 1);
+        harness.answer(DeviceAnswer::On);
+        harness.answer(check_result);
+        harness.run(Duration::from_secs(2));
+
+        harness.crash("h3");
+        harness.held.retain(|(_, host, _)| host.as_str() == "h1");
+        harness.hold.clear();
+        harness.answer(DeviceAnswer::Off);
+        harness.run(MINUTE);
+        assert_eq!(harness.is_on("pool1", "h2"), is_cleared);
+    }
+}
+
+#[test]
 fn a_host_in_maintenance_is_not_fenced_for_a_group_of_its_partner() {
     let mut harness = Harness::at_home(pair());
     harness.submit(Command::Deactivate { host: "h1".into(), force: false }).unwrap();

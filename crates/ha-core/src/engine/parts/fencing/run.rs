@@ -1,6 +1,6 @@
 //! A power run: one fencing, power-on, power query or unfencing of one host, with its retries.
 
-use std::collections::BTreeSet;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -166,8 +166,11 @@ pub(crate) struct PowerRun {
     activity: RunActivity,
     /// When this attempt first switched a device off.
     switched_at: Option<Mono>,
-    /// The names of the devices that this run has switched off, and that may control another machine.
-    switched_devices: BTreeSet<String>,
+    /// The names of the devices that this run has switched off, and that may control another machine. Each has
+    /// the time at which a regular check has reported it as off since.
+    switched_devices: BTreeMap<String, Option<Mono>>,
+    /// The bystanders that have responded after regular checks had reported all these devices as off.
+    spared: BTreeSet<HostId>,
     retries: usize,
     /// Why the previous attempt failed.
     last_failure: String,
@@ -195,7 +198,18 @@ impl PowerRun {
     }
 
     pub(crate) fn has_switched(&self, device: &str) -> bool {
-        self.switched_devices.contains(device)
+        self.switched_devices.contains_key(device)
+    }
+
+    pub(crate) fn has_spared(&self, bystander: &HostId) -> bool {
+        self.spared.contains(bystander)
+    }
+
+    /// Returns the time by which regular checks had reported all switched devices as off. A slow device can
+    /// answer such a check several seconds before it answers the run's own query.
+    fn checked_off_at(&self) -> Option<Mono> {
+        let times: Option<Vec<Mono>> = self.switched_devices.values().copied().collect();
+        times?.into_iter().max()
     }
 
     /// When the devices reported the host as off, if this run is verifying that report.
@@ -237,6 +251,9 @@ impl PowerRun {
         if let AttemptProcedure::Verify { since, .. } = &mut self.attempt.procedure {
             *since = now.max(*since);
         }
+        for checked_at in self.switched_devices.values_mut().flatten() {
+            *checked_at = now;
+        }
     }
 }
 
@@ -266,7 +283,8 @@ impl Fencing {
             attempt,
             activity,
             switched_at: None,
-            switched_devices: BTreeSet::new(),
+            switched_devices: BTreeMap::new(),
+            spared: BTreeSet::new(),
             retries: 0,
             last_failure: String::new(),
         };
@@ -352,7 +370,8 @@ impl Fencing {
         );
         run.activity = RunActivity::AwaitingDevice;
         if action == DeviceAction::Off {
-            run.switched_devices.insert(device.name.clone());
+            run.switched_devices.insert(device.name.clone(), None);
+            run.spared.clear();
             let switched_at = *run.switched_at.get_or_insert(now);
             self.hosts.entry(host.clone()).or_default().switched_off_at = Some(switched_at);
         }
@@ -392,12 +411,20 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
+    /// Records that a regular check has reported a device as off, if a fencing has switched that device.
+    pub(crate) fn switched_device_checked_off(&mut self, host: &HostId, device: &str, now: Mono) {
+        if let Some(checked_at) = self.runs.get_mut(host).and_then(|run| run.switched_devices.get_mut(device))
+        {
+            checked_at.get_or_insert(now);
+        }
+    }
+
     /// Records that a device which a fencing has switched reports the UUID of the fenced host. If all switched
     /// devices do, they cannot have powered off a bystander.
     pub(crate) fn switched_device_identified(&mut self, host: &HostId, device: &str) {
         if let Some(run) = self.runs.get_mut(host)
             && let AttemptProcedure::Verify { unheard, .. } = &mut run.attempt.procedure
-            && run.switched_devices.remove(device)
+            && run.switched_devices.remove(device).is_some()
             && run.switched_devices.is_empty()
         {
             unheard.clear();
@@ -409,6 +436,9 @@ impl Fencing {
     pub(crate) fn bystander_heard(&mut self, heard: &HostId, running_at: Mono) -> Vec<HostId> {
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {
+            if run.checked_off_at().is_some_and(|off_at| running_at >= off_at) {
+                run.spared.insert(heard.clone());
+            }
             if let AttemptProcedure::Verify { since, unheard } = &mut run.attempt.procedure
                 && running_at >= *since
                 && unheard.remove(heard)
