@@ -180,7 +180,7 @@ fn a_failed_remove_that_only_a_mover_reports_is_resubmitted_only_if_the_mdt_logs
     for (logged, resubmissions) in [(None, vec![]), (Some(Action::Remove), vec![10])] {
         let mut s = Session::new(with_lustre());
         s.join(1, ours("frozen", Some(vec![remove_of_file(10)])));
-        s.done(1, 1, 10, ENOENT);
+        s.done(1, 10, 1, ENOENT);
         assert_eq!(resubmissions_of_unknown_remove(&mut s, logged), resubmissions);
     }
 }
