@@ -162,6 +162,9 @@ impl World {
         let silent = || Some(DeviceAnswer::TimedOut);
         let mut switch_after = switches.then_some(time / 2);
         let answer = match behaviour {
+            // The faults of an outage hit the device. Unfencing reads only the metadata of a power switch's fence
+            // agent (`FenceAgent::unfence`).
+            _ if action == DeviceAction::Unfence && self.outage.is_some() => None,
             _ if dead => {
                 switch_after = None;
                 time = timeout;

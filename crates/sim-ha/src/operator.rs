@@ -28,7 +28,6 @@ impl World {
         if self.managers[manager].process.is_none() {
             return;
         }
-        self.checker.unanswered.insert(token, command.clone());
         let request = Request {
             token,
             command,
@@ -36,8 +35,8 @@ impl World {
             reason: Some(reason),
             dry_run: self.rng.operator.one_in(20),
         };
-        if request.dry_run {
-            self.checker.unanswered.remove(&token);
+        if !request.dry_run {
+            self.observe_request(manager, token, &request.command);
         }
         let input = ManagerInput::Event(Event::Request(request));
         self.on_manager(manager, 0, ManagerTask::Input(input));

@@ -51,6 +51,16 @@ impl World {
         }
     }
 
+    /// Records a command that an operator has sent. A takeover counts from now on, because the manager may store
+    /// it and crash before it replies.
+    pub fn observe_request(&mut self, manager: usize, token: ReplyToken, command: &Command) {
+        self.checker.unanswered.insert(token, command.clone());
+        if *command == Command::Takeover {
+            let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
+            self.checker.takeovers.extend(state.and_then(|state| state.manager));
+        }
+    }
+
     /// Records the manager's reply to an operator command.
     pub fn observe_reply(&mut self, manager: usize, token: ReplyToken, answer: Result<Accepted, Denied>) {
         let Some(command) = self.checker.unanswered.remove(&token) else { return };
@@ -70,10 +80,6 @@ impl World {
         }
         let decided = &mut self.checker.managers[manager].decided;
         match command {
-            Command::Takeover => {
-                let state = self.managers[manager].process.as_ref().map(|process| process.engine.state());
-                self.checker.takeovers.extend(state.and_then(|state| state.manager));
-            }
             Command::Manage { group } => {
                 decided.unmanaged.remove(&group);
             }
