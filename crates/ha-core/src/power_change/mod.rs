@@ -196,6 +196,18 @@ impl PowerChange {
         self.recheck.is_some_and(|recheck| self.level == recheck.powered_level)
     }
 
+    /// Returns the name of the first device of the current level, which identifies that level.
+    pub(crate) fn leading_device(&self) -> Option<&str> {
+        Some(&self.levels.get(self.level)?.devices.first()?.name)
+    }
+
+    /// Returns true if this is a power query that has got no answer from the level of `device`, and has gone on
+    /// to a later level.
+    pub(crate) fn is_query_that_skipped(&self, device: &str) -> bool {
+        let mut skipped = self.levels.iter().take(self.level).flat_map(|level| &level.devices);
+        self.goal == Goal::Status && skipped.any(|skipped| skipped.name == device)
+    }
+
     /// Returns an upper bound on the time from the first step to the end of the last call, for use in a
     /// fencing intent. `begin_call` enforces it: if the caller stalls, a call that could end later is not
     /// made. A responsive caller never reaches the bound.

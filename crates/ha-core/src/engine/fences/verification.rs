@@ -10,7 +10,6 @@ use coordinatool_ha_model::fencing::Verdict;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{AttemptProcedure, PowerRun};
-use crate::engine::parts::hosts::OffEvidence;
 use crate::engine::timers::Timer;
 
 /// What explains the silence of a bystander.
@@ -122,10 +121,10 @@ impl Engine {
             return SilenceCause::Unknown;
         }
 
+        // The off-proof is no criterion, because the manager may already have powered the bystander on again.
+        let is_reported_off =
+            self.fencing.of(bystander).reported_off_by.is_some() && !self.view().is_distrusted(bystander);
         let run = self.fencing.runs().get(bystander);
-        let is_reported_off = run.is_some_and(PowerRun::is_verifying)
-            || self.fencing.of(bystander).awaited_silence.is_some()
-            || entry.off_proof.as_ref().is_some_and(|proof| proof.evidence == OffEvidence::FenceDevice);
         if is_reported_off {
             SilenceCause::Known
         } else if run.is_some_and(|run| run.is_fence() && !run.awaits_retry()) {

@@ -1,5 +1,6 @@
 //! Groups stay up, and hosts keep their power, when several things go wrong at once.
 
+use std::sync::Arc;
 use std::time::Duration;
 
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
@@ -57,6 +58,52 @@ fn two_fencings_at_once_are_no_evidence_against_each_other() {
         });
         assert!(!has_distrust(&harness));
     }
+}
+
+#[test]
+fn a_fenced_host_that_is_booting_again_is_no_evidence_against_a_slower_fencing() {
+    let mut config = four();
+    config.settings.power_on_after_fence = true;
+    let mut harness = Harness::new(config);
+    harness.until("both groups run", |harness| harness.is_on("pool1", "h1") && harness.is_on("pool3", "h3"));
+
+    harness.hold.extend([DeviceAction::Off, DeviceAction::On]);
+    suspend(&mut harness, "pool1", "h1");
+    suspend(&mut harness, "pool3", "h3");
+    harness.until("both devices were called", |harness| harness.held.len() == 2);
+    harness.held.sort_by_key(|(_, host, _)| host.clone());
+    harness.crash("h1");
+    harness.answer(DeviceAnswer::Done);
+    harness.until("h1 is being powered on", |harness| count(&harness.calls, "on h1") == 1);
+
+    harness.crash("h3");
+    harness.answer(DeviceAnswer::Done);
+    harness.run(Duration::from_secs(15));
+    assert!(harness.is_on("pool3", "h0") && !has_distrust(&harness));
+}
+
+#[test]
+fn outlets_that_are_on_do_not_refute_the_off_report_of_a_bmc() {
+    let mut config = pair();
+    let levels = &mut Arc::make_mut(config.hosts.get_mut("h1").unwrap()).fencing;
+    let mut outlets = levels[0].clone();
+    let outlet = Arc::make_mut(&mut outlets.devices[0]);
+    (outlet.name, outlet.agent) = ("outlet".to_owned(), "fence_apc".to_owned());
+    levels.push(outlets);
+    let mut harness = Harness::at_home(config);
+
+    harness.host("h1").silent = true;
+    harness.runs_on("h0", "h0");
+
+    harness.hold.insert(DeviceAction::Status);
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
+    harness.answer(DeviceAnswer::TimedOut);
+    harness.answer(DeviceAnswer::On);
+    assert_eq!(harness.host_status("h1").state, HostState::Off);
+
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
+    harness.answer(DeviceAnswer::On);
+    assert_ne!(harness.host_status("h1").state, HostState::Off, "the BMC itself must be believed");
 }
 
 #[test]

@@ -4,8 +4,10 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
+use coordinatool_ha_model::fencing::Verdict;
 
 use super::{Fencing, PowerOutcome};
+use crate::power_change::PowerChange;
 
 /// The fencing state of one host.
 #[derive(Debug, Default)]
@@ -18,6 +20,9 @@ pub(crate) struct HostFencing {
     pub power_query_retry_at: Option<Mono>,
     /// When the latest fencing first switched a device off, unless the host has registered since.
     pub switched_off_at: Option<Mono>,
+    /// The first device of the fence level that has last reported the host as off, unless the host has registered
+    /// or a device was switched off since. A power-on does not erase it.
+    pub reported_off_by: Option<String>,
     /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
     /// once the host goes silent.
     pub awaited_silence: Option<Silence>,
@@ -31,12 +36,31 @@ pub(crate) struct HostFencing {
     pub unfencing_failed: Option<(String, Mono)>,
 }
 
+impl HostFencing {
+    /// Records the final verdict of `change`, and returns the verdict to act on.
+    pub(super) fn weigh(&mut self, change: &PowerChange, verdict: Verdict) -> Verdict {
+        match (&verdict, &self.reported_off_by) {
+            (Verdict::Off { .. }, _) => self.reported_off_by = change.leading_device().map(str::to_owned),
+            // The outlets of a host stay on when its BMC switches it off, so their report is no news.
+            (Verdict::On, Some(device)) if change.is_query_that_skipped(device) => {
+                return Verdict::Failed(format!(
+                    "{device} has reported the host as off, but no longer responds; a later fence level reports \
+                     that the host has power"
+                ));
+            }
+            _ => {}
+        }
+        verdict
+    }
+}
+
 /// The state of a host for which no fence device was called yet.
 static UNTOUCHED: HostFencing = HostFencing {
     power: None,
     power_queried_at: None,
     power_query_retry_at: None,
     switched_off_at: None,
+    reported_off_by: None,
     awaited_silence: None,
     has_interrupted_fencing: false,
     failed_power_ons: 0,
@@ -77,6 +101,7 @@ impl Fencing {
         let host = self.host_mut(id);
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.switched_off_at = None;
+        host.reported_off_by = None;
 
         // Probes now show which disks the host uses.
         self.doubts.forget_refusals_of(id);

@@ -349,7 +349,9 @@ impl Fencing {
             }
             // Wait at least 1 ms, because a timer that is already due would fire again in the same tick.
             Step::Wait(until) => PowerStep::WaitUntil(until.max(now + Duration::from_millis(1))),
-            Step::Over(verdict) => PowerStep::Over(verdict),
+            Step::Over(verdict) => {
+                PowerStep::Over(self.hosts.entry(host.clone()).or_default().weigh(change, verdict))
+            }
         })
     }
 
@@ -373,7 +375,9 @@ impl Fencing {
             run.switched_devices.insert(device.name.clone(), None);
             run.spared.clear();
             let switched_at = *run.switched_at.get_or_insert(now);
-            self.hosts.entry(host.clone()).or_default().switched_off_at = Some(switched_at);
+            let entry = self.hosts.entry(host.clone()).or_default();
+            entry.switched_off_at = Some(switched_at);
+            entry.reported_off_by = None;
         }
         let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))
