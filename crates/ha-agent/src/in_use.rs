@@ -47,7 +47,7 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
 
     let (root, device) = (root.clone(), storage::device(resource)?.to_owned());
     let describe = move || {
-        if !is_mounted_in_kernel(&root, &device).ok()? {
+        if !is_mounted_in_kernel(&root, &root.path(path_of(&device))).ok()? {
             return None;
         }
         Some(format!(
@@ -61,8 +61,8 @@ async fn hidden_mount(root: &Root, resource: &ResourceSpec) -> Option<String> {
 /// Each mounted file system has a directory in sysfs (`ext4_register_sysfs` in Linux's `fs/ext4/sysfs.c`). That
 /// includes the mounts that `mountinfo` does not show: those in other namespaces, those that were detached
 /// lazily, and Lustre's internal mount of a target.
-pub(crate) fn is_mounted_in_kernel(root: &Root, device: &str) -> io::Result<bool> {
-    let node = fs::canonicalize(path_of(device))?;
+pub(crate) fn is_mounted_in_kernel(root: &Root, device: &Path) -> io::Result<bool> {
+    let node = fs::canonicalize(device)?;
     let name = node.file_name().unwrap_or_default();
     Ok(["/sys/fs/ldiskfs", "/sys/fs/ext4"].iter().any(|mounts| root.path(mounts).join(name).exists()))
 }
@@ -188,8 +188,7 @@ mod tests {
             fs::write(root.path(path), "").unwrap();
         }
         std::os::unix::fs::symlink("../dm-7", root.path("/dev/mapper/ost7")).unwrap();
-        let device = root.path("/dev/mapper/ost7").to_str().unwrap().to_owned();
-        let parameters = [("target".to_owned(), device)].into();
+        let parameters = [("target".to_owned(), "/dev/mapper/ost7".to_owned())].into();
         let resource = ResourceSpec { id: "r".into(), kind: "lustre/Lustre".to_owned(), parameters };
 
         wait_for_end_of_unmount(&root, &resource, Duration::from_millis(1)).await;

@@ -78,7 +78,7 @@ impl DiskBeforeStart {
 /// a clean block, whereas another host keeps updating it.
 async fn user_with_own_name(root: &Root, device: &str, block: &MmpBlock) -> Option<DiskUser> {
     for _ in 0..MAX_UPDATE_INTERVAL_SECONDS {
-        if is_mounted_in_kernel(root, device).unwrap_or(true) {
+        if is_mounted_in_kernel(root, &path_of(device)).unwrap_or(true) {
             return None;
         }
 
