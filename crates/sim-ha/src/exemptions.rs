@@ -19,8 +19,8 @@ coordinatool_sim_common::exemptions! {
     /// A group need not run, because a disk has refused the start of a resource that may be on its lost host.
     /// The manager doubts all lost hosts of that resource.
     HostSharesRefusedDisk: Unchecked,
-    /// A group need not run, because its probe fails on one of several usable hosts. It could start only there,
-    /// and the manager does not choose a host for that reason.
+    /// A group need not run, because its probe fails on one of several usable hosts, even after a stop. It could
+    /// start only there, and the manager does not choose a host for that reason.
     ProbeFailsOnSpareHost: Unchecked,
     /// A group need not run, because a resource has run and ended on a host where its probe fails. No stop can be
     /// verified there, so the manager uses that host only after a fencing.

@@ -13,7 +13,8 @@ use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
-use super::steps::{BUSY_STOP_HEARTBEATS, GroupPass};
+use super::steps::GroupPass;
+use super::stops::BUSY_STOP_HEARTBEATS;
 
 /// A failed operation on a resource.
 pub(super) struct OperationFailure {

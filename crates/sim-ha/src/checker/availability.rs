@@ -12,6 +12,7 @@ use crate::device_names::disk_of;
 use crate::devices::Behaviour;
 use crate::machines::{Kernel, Volume};
 use crate::managers::MANAGERS;
+use crate::outages::ProbeFault;
 use crate::world::World;
 use crate::{Check, Exemption};
 
@@ -181,8 +182,11 @@ impl World {
         let (present, absent): (Vec<usize>, Vec<usize>) =
             hosts.iter().partition(|it| self.can_take_over(**it));
 
-        let has_failing_probe =
-            present.len() > 1 && present.iter().any(|it| self.has_failing_probe(*it, group));
+        let volumes = self.volumes_of(group);
+        let fails_for_good = |host: &usize| {
+            volumes.iter().any(|it| self.hosts[*host].failing_probes.get(it) == Some(&ProbeFault::Always))
+        };
+        let has_failing_probe = present.len() > 1 && present.iter().any(fails_for_good);
         let has_unverifiable_stop = present.iter().any(|host| {
             let machine = &self.hosts[*host];
             let has_ended_here = |volume| {
@@ -263,10 +267,12 @@ impl World {
         let beat = nanoseconds(self.scenario.config.settings.heartbeat_interval);
         let manager = &self.checker.managers[self.leader];
         manager.last_received.iter().any(|(other, &heard_at)| {
-            let is_fenced = facts
-                .power_offs
-                .get(other)
-                .is_some_and(|own| own.ordered_at <= heard_at + beat && self.has_working_fence_level(*other));
+            // A fencing does not explain the silence of a host that has been heard again since.
+            let is_fenced = facts.power_offs.get(other).is_some_and(|own| {
+                own.ordered_at <= heard_at + beat
+                    && own.reported_at.is_none_or(|off_at| heard_at <= off_at + beat)
+                    && self.has_working_fence_level(*other)
+            });
             *other != host
                 && (ordered_at - 3 * beat..reported_at + beat).contains(&heard_at)
                 && !self.has_reachable_kernel(*other)

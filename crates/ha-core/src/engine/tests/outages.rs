@@ -280,6 +280,22 @@ fn a_failing_probe_on_the_standby_has_an_alert_and_does_not_block_the_failover()
 }
 
 #[test]
+fn a_stop_repairs_the_failing_probe_that_blocks_a_restart_on_the_other_host() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").failing_probes.insert("ost0".into());
+    harness.until("the alert", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+
+    harness.host("h0").active.remove("ost0");
+    harness.until("the stop", |harness| count(&harness.log, "stop ost0 h1") == 1);
+    harness.run(MINUTE);
+    assert_eq!(count(&harness.log, "stop ost0 h1"), 1);
+    assert!(!harness.hosts["h0"].active.contains("ost0"), "the stop itself is no proof");
+
+    harness.host("h1").failing_probes.clear();
+    harness.runs_on("h0", "h1");
+}
+
+#[test]
 fn a_host_that_is_fenced_while_connected_is_powered_on_again() {
     let mut config = pair();
     config.settings.power_on_after_fence = true;

@@ -228,7 +228,8 @@ impl StateOnHost {
 
     /// Returns true if the resource is running, starting or stopping on this host.
     pub(crate) fn is_running_or_changing(&self) -> bool {
-        self.is_running() || self.is_changing()
+        // A cleanup does not show that the resource is on this host.
+        self.is_running() || (self.is_changing() && self.cleanup != Cleanup::Sent)
     }
 
     /// Returns true if an operation is awaiting its result or has remaining processes.
