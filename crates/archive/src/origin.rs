@@ -27,6 +27,15 @@ pub struct Origin {
 
 impl Origin {
     pub const XATTR: &str = "trusted.coordinatool.origin";
+    /// The xattr with the FID of the file that was given the origin. It is separate, because older movers
+    /// reject an origin with further fields.
+    pub const OWNER_XATTR: &str = "trusted.coordinatool.origin.owner";
+
+    /// Returns whether a tool has copied an origin from another file, given the value of its owner xattr.
+    /// Files that an older version has recovered have no such xattr.
+    pub fn belongs_to_other_file(owner: Option<&[u8]>, fid: Fid) -> bool {
+        owner.is_some_and(|owner| owner != fid.to_string().as_bytes())
+    }
 
     pub fn of_copy(file_system: Option<FileSystemId>, copy: &CopyInfo) -> Self {
         let (size, mtime, record) = match copy.version {
@@ -36,13 +45,19 @@ impl Origin {
         Self { file_system, fid: copy.fid, size, mtime, record }
     }
 
-    /// Fails if the file has an origin that cannot be parsed.
+    /// Ignores the origin of another file. Fails if the file has an origin that cannot be parsed.
     pub fn read(file: &(impl Xattrs + ?Sized), fid: Fid) -> Result<Option<Self>> {
         let value = match file.get(Self::XATTR) {
             Err(error) if error.kind() == std::io::ErrorKind::Unsupported => None,
             result => result.map_err(|error| Error::lustre("read the file's origin", error))?,
         };
         let Some(value) = value else { return Ok(None) };
+
+        let owner =
+            file.get(Self::OWNER_XATTR).map_err(|error| Error::lustre("read the file's origin", error))?;
+        if Self::belongs_to_other_file(owner.as_deref(), fid) {
+            return Ok(None);
+        }
 
         Self::parse(&value).map(Some).ok_or_else(|| Error::Lustre {
             errno: libc::EPROTO,

@@ -6,8 +6,8 @@ use crate::old_destinations::{OldArchive, not_configured};
 use crate::owner::RecordOwner;
 use crate::restore::RestoreSources;
 use crate::{
-    Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, Origin, Purpose, Result, StoredId,
-    Version,
+    Archive, Control, CopyInfo, Depth, Error, Expected, Fid, Finding, InodeState, Origin, Purpose, Result,
+    StoredId, Version,
 };
 
 /// The destination name in a [`Finding`] for a recovered file whose old destination was not found.
@@ -24,24 +24,18 @@ enum LaterCopy {
 fn judge_later_copy(copy: &CopyInfo, record: Version, origin: &Origin, expected: &Expected) -> LaterCopy {
     let Some(inode) = expected.inode else { return LaterCopy::Foreign };
 
-    // A recovered file has the data version 0 until its first restore, and cannot have changed before that.
-    let was_never_restored = inode.released_version().is_some_and(|version| version.0 == 0);
-    if was_never_restored || expected.size.is_some_and(|size| size != record.size) {
+    if was_never_restored(expected) || expected.size.is_some_and(|size| size != record.size) {
         return LaterCopy::Foreign;
     }
 
     let has_data_version = copy.data_version.is_some() && copy.data_version == inode.released_version();
     let has_later_mtime = expected.mtime == Some(record.mtime) && record.mtime != origin.mtime;
-    if has_data_version || has_later_mtime {
-        return LaterCopy::Own;
-    }
+    if has_data_version || has_later_mtime { LaterCopy::Own } else { LaterCopy::Unclear }
+}
 
-    // A restore from the origin has stored the reference, and nothing ties the copy to this file.
-    if expected.reference.is_some() && copy.data_version.is_none() {
-        LaterCopy::Foreign
-    } else {
-        LaterCopy::Unclear
-    }
+/// A recovered file has the data version 0 until its first restore, and cannot have changed before that.
+fn was_never_restored(expected: &Expected) -> bool {
+    expected.inode.and_then(InodeState::released_version).is_some_and(|version| version.0 == 0)
 }
 
 impl Archive {
@@ -102,7 +96,14 @@ impl Archive {
             {
                 return Ok(true);
             }
-            if !is_unchanged && expected.size.is_none_or(|size| size == copy.attributes.size) {
+
+            // A tool that has reset the reference can have reset the mtime too. That matters only for the copies
+            // of our mover, because other copytools store no reference.
+            let may_be_reset =
+                copy.has_lost_record() && expected.inode.is_some() && !was_never_restored(expected);
+            if (!is_unchanged || may_be_reset)
+                && expected.size.is_none_or(|size| size == copy.attributes.size)
+            {
                 unclear = Some(copy.location);
             }
         }

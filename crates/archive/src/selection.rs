@@ -233,13 +233,19 @@ impl Rules<'_> {
         self.check_against_file(&copy)?;
 
         let file_has_other_mtime = self.expected.mtime.is_some_and(|file| file != mtime(&copy));
+        let has_lost_reference = self.expected.reference.is_none() && copy.own_record().is_some();
         let other_copy_checksum = match copies.get(index ^ 1) {
             Some(Ok(other)) => match self.compare(&copy, other)? {
                 Usable::Yes => None,
                 Usable::IfChecksumIs(checksum) => Some(checksum),
             },
-            // Another copytool may have written a newer copy to the first destination only.
-            Some(Err(error)) if index == 1 && !error.is_missing_or_damaged() && file_has_other_mtime => {
+            // Another copytool may have written a newer copy to the first destination only. And without the
+            // reference, nothing shows that this destination has received the latest version.
+            Some(Err(error))
+                if (index == 1 || has_lost_reference)
+                    && !error.is_missing_or_damaged()
+                    && file_has_other_mtime =>
+            {
                 return Err(unconfirmed(&copy));
             }
             _ => None,
@@ -375,7 +381,7 @@ fn mtime(copy: &CopyInfo) -> i64 {
 
 fn unconfirmed(copy: &CopyInfo) -> Error {
     Error::Unavailable(format!(
-        "the copy {} may be outdated, because the file's mtime has changed; the first destination may have \
+        "the copy {} may be outdated, because the file's mtime has changed; the other destination may have \
          a newer copy, but cannot be read. Make that destination available, or remove it from the \
          configuration",
         copy.location

@@ -47,7 +47,7 @@ impl Lustre {
             info.attributes.link_target = dir_entry.link_target()?;
         } else {
             let names = dir_entry.xattr_names().none_on_errno(Errno::OPNOTSUPP)?.unwrap_or_default();
-            info.attributes.saved_xattrs = saved_xattrs::read(dir_entry, &names)?;
+            info.attributes.saved_xattrs = saved_xattrs::read(dir_entry, info.fid, &names)?;
             info.attributes.reference = reference::read(dir_entry, info.fid, &names)?;
         }
 

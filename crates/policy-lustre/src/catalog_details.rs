@@ -54,7 +54,7 @@ impl Lustre {
         if entry.attributes.saved_xattrs.is_incomplete {
             let xattr_names = dir_entry.xattr_names()?;
             entry.attributes.saved_xattrs =
-                saved_xattrs::read_up_to(&dir_entry, &xattr_names, MAX_XATTR_BYTES)?;
+                saved_xattrs::read_up_to(&dir_entry, entry.fid, &xattr_names, MAX_XATTR_BYTES)?;
         }
 
         match entry.attributes.file_type {

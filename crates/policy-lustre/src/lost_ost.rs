@@ -43,7 +43,7 @@ impl Lustre {
         // be replaced and the rest would be lost.
         if attributes.saved_xattrs.is_incomplete {
             let names = dir_entry.xattr_names()?;
-            attributes.saved_xattrs = saved_xattrs::read_up_to(&dir_entry, &names, usize::MAX)?;
+            attributes.saved_xattrs = saved_xattrs::read_up_to(&dir_entry, fid, &names, usize::MAX)?;
         }
         Ok(Some(Details { fid, attributes, paths, ..Details::default() }))
     }

@@ -358,6 +358,9 @@ pub(crate) fn prepare_import(
     if let Some(reference) = attributes.reference {
         reference::restore(file, fid, reference)?;
     }
+    if attributes.origin().is_some() {
+        saved_xattrs::claim_origin(file, fid)?;
+    }
 
     // The import comes last. It sets the size, owner and mode together, after which the file is no
     // placeholder any more.

@@ -281,7 +281,11 @@ impl TargetDirectory for OpenDirectory<'_> {
     }
 
     fn set_origin(&self, fid: Fid, origin: &[u8]) -> Result<()> {
-        let set = |file| Ok(fs::fsetxattr(file, ORIGIN, origin, XattrFlags::CREATE)?);
+        // The file may have the origin of another file, which stays invalid until the second step.
+        let set = |file| {
+            fs::fsetxattr(&file, ORIGIN, origin, XattrFlags::empty())?;
+            saved_xattrs::claim_origin(&file, fid)
+        };
         self.lustre.mount.open_file(fid).and_then(set).or_cannot(|| format!("store the origin of {fid}"))
     }
 

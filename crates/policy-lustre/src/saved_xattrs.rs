@@ -4,6 +4,8 @@ use std::ffi::CString;
 use std::io;
 use std::os::fd::AsFd;
 
+use coordinatool_archive::Origin;
+use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::{ACCESS_ACL, Attributes, DEFAULT_ACL, FileType, ORIGIN, SavedXattrs};
 use rustix::fs::{XattrFlags, fremovexattr, fsetxattr, removexattr, setxattr};
 use rustix::io::Errno;
@@ -59,13 +61,14 @@ pub fn is_restored_by_undelete(name: &str) -> bool {
 /// Reads the ACLs and the other xattrs that undelete restores. An attribute is left out, and the result
 /// marked as incomplete, if its name is not UTF-8 or if it does not fit in `MAX_SAVED_BYTES`. ACLs do not
 /// count against that limit. `xattr_names` is the file's list of names, separated by NULs.
-pub(crate) fn read(dir_entry: &DirectoryEntry<'_>, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
-    read_up_to(dir_entry, xattr_names, MAX_SAVED_BYTES)
+pub(crate) fn read(dir_entry: &DirectoryEntry<'_>, fid: Fid, xattr_names: &[u8]) -> io::Result<SavedXattrs> {
+    read_up_to(dir_entry, fid, xattr_names, MAX_SAVED_BYTES)
 }
 
 /// Like [`read`], with another limit.
 pub(crate) fn read_up_to(
     dir_entry: &DirectoryEntry<'_>,
+    fid: Fid,
     xattr_names: &[u8],
     max_bytes: usize,
 ) -> io::Result<SavedXattrs> {
@@ -76,6 +79,14 @@ pub(crate) fn read_up_to(
             Ok(name) if is_restored_by_undelete(name) => names.push(name),
             Ok(_) => {}
             Err(_) => saved.is_incomplete = true,
+        }
+    }
+
+    // An undelete or a recovery would make the origin of another file look like this file's own.
+    if names.contains(&ORIGIN) {
+        let owner = dir_entry.xattr(&CString::new(Origin::OWNER_XATTR)?)?;
+        if Origin::belongs_to_other_file(owner.as_deref(), fid) {
+            names.retain(|name| *name != ORIGIN);
         }
     }
 
@@ -138,6 +149,11 @@ pub(crate) fn restore(file: impl AsFd, attributes: &Attributes, inherited: Inher
     }
 }
 
+/// Records that the origin of a file is its own, so that a copy of that xattr on another file is recognized.
+pub(crate) fn claim_origin(file: impl AsFd, fid: Fid) -> io::Result<()> {
+    set(file, Origin::OWNER_XATTR, fid.to_string().as_bytes())
+}
+
 /// Like [`restore`], but only for the access ACL, and for a file that cannot be opened.
 pub(crate) fn restore_acl_at(path: &str, attributes: &Attributes) -> io::Result<()> {
     match access_acl(attributes)? {
@@ -176,7 +192,7 @@ mod tests {
         for name in ["user.origin", "trusted.site.class", "security.selinux", ACCESS_ACL, DEFAULT_ACL] {
             assert!(is_restored_by_undelete(name), "{name}");
         }
-        assert!(is_restored_by_undelete(coordinatool_archive::Origin::XATTR));
+        assert!(is_restored_by_undelete(Origin::XATTR));
         for name in
             ["trusted.coordinatool.copy", "trusted.hsm", "trusted.lov", "lustre.lov", "security.capability"]
         {

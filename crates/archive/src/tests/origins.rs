@@ -1,6 +1,7 @@
 //! Recovered files, which use the copies of other files.
 
 use super::*;
+use crate::reference::Xattrs;
 
 const OLD_ID: Option<FileSystemId> = Some(FileSystemId(1));
 const OTHER_FID: Fid = Fid::new(0x2_0000_0401, 7, 0);
@@ -242,4 +243,20 @@ fn only_the_owner_can_hand_an_archive_over() {
     let old = Site::new(1);
     assert!(open(&old.roots, &ModelFileSystem::new(FileSystemId(2))).hand_over(0).is_err());
     assert_eq!(old.roots[0].is_handed_over(), Ok(false));
+}
+
+#[test]
+fn the_origin_of_another_file_is_ignored() {
+    let old = Site::new(1);
+    old.store(b"old");
+    let origin = recovered_from(&old, OLD_ID).origin;
+
+    for (owner, wanted) in [(None, origin), (Some(FID), origin), (Some(OTHER_FID), None)] {
+        let file = super::references::Attributes::default();
+        file.create(Origin::XATTR, origin.unwrap().to_string().as_bytes()).unwrap();
+        if let Some(owner) = owner {
+            file.create(Origin::OWNER_XATTR, owner.to_string().as_bytes()).unwrap();
+        }
+        assert_eq!(Origin::read(&file, FID), Ok(wanted), "{owner:?}");
+    }
 }

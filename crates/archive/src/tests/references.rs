@@ -9,7 +9,7 @@ use super::*;
 use crate::reference::{self, References, Replacement, Xattrs};
 
 #[derive(Default)]
-struct Attributes(RefCell<BTreeMap<String, Vec<u8>>>);
+pub(super) struct Attributes(RefCell<BTreeMap<String, Vec<u8>>>);
 
 impl Xattrs for Attributes {
     fn names(&self) -> io::Result<Vec<OsString>> {

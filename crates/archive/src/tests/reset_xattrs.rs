@@ -103,6 +103,19 @@ fn an_origin_from_a_backup_does_not_hide_the_later_version_of_a_recovered_file()
 }
 
 #[test]
+fn a_reset_reference_does_not_select_the_origin_if_the_later_copy_has_no_data_version() {
+    let site = Site::new(1);
+    let (file, earlier_fid) = (file_with(b"old"), Fid::new(FID.seq, 7, 0));
+    site.archive.store(earlier_fid, &file, &metadata(&file), &|| Ok(()), &Control::default()).unwrap();
+    let copy = site.roots[0].stat(earlier_fid).unwrap().unwrap();
+    let origin = Some(Origin::of_copy(Some(FileSystemId(1)), &copy));
+    site.store(b"new");
+
+    let expected = Expected { origin, ..released(copy.version, 9, 0, CHANGED_JUST_NOW) };
+    assert!(matches!(site.restore(expected), Err(Error::Other { errno: libc::ENOTUNIQ, .. })));
+}
+
+#[test]
 fn a_lost_id_is_taken_from_the_archive_only_if_a_reference_names_one_of_its_copies() {
     for (state, has_reference, is_taken) in
         [(CopyState::Current, true, true), (CopyState::Current, false, false), (CopyState::None, true, false)]
