@@ -13,6 +13,7 @@ use coordinatool_ha_model::state::Record;
 
 use super::machine::Engine;
 use super::parts::operations::PendingOperation;
+use super::parts::resources::DefinitionId;
 use super::steps::GroupPass;
 use super::stops::BUSY_STOP_HEARTBEATS;
 
@@ -125,8 +126,13 @@ impl Engine {
             self.eligibility.forget_group(&configured.group);
         }
 
-        // Stops that have failed are tried again before any host is fenced for them.
-        let Some((definition, _)) = self.resources.definition_of(resource) else { return };
+        if let Some((definition, _)) = self.resources.definition_of(resource) {
+            self.forget_failed_stops(now, definition);
+        }
+    }
+
+    /// Has the stops that have failed tried again, before any host is fenced for them.
+    pub(super) fn forget_failed_stops(&mut self, now: Now, definition: DefinitionId) {
         self.resources.clear_failed_stops(definition);
         for host in self.resources.candidate_hosts(definition) {
             self.cancel_required_fencing(now, definition, &host);

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::{GroupId, HostId, ResourceId};
+use coordinatool_ha_api::ids::{GroupId, HostId, Identity, ResourceId};
 use coordinatool_ha_api::ocf::Recovery;
 use coordinatool_ha_api::status::Failure;
 use coordinatool_ha_model::config::{Config, Group};
@@ -54,19 +54,29 @@ impl Engine {
         self.state.record(Record::Failed { resource: resource.clone(), failure });
     }
 
-    /// Moves each refusal to the new name of its resource after a reload, because failures are stored by name.
-    pub(super) fn keep_refusals_of_renamed_resources(&mut self, now: Now, old_config: &Config) {
-        for (old_name, old) in &old_config.resources {
-            let Some(refusal) = self.view().disk_refusal(old_name).cloned() else { continue };
-            if self.config.resources.contains_key(old_name) {
-                continue;
-            }
+    /// Moves each refusal to the new name of its resource, because failures are stored by name. After a restart,
+    /// there is no `old_config`, and the stored candidates have the old names.
+    pub(super) fn keep_refusals_of_renamed_resources(&mut self, now: Now, old_config: Option<&Config>) {
+        let unconfigured =
+            self.state.failures.keys().filter(|name| !self.config.resources.contains_key(*name));
+        for old_name in unconfigured.cloned().collect::<Vec<_>>() {
+            let Some(refusal) = self.view().disk_refusal(&old_name).cloned() else { continue };
+            let configured = old_config.and_then(|config| Some(&config.resources.get(&old_name)?.identity));
+            let Some(identity) = configured.or_else(|| self.stored_identity_of(&old_name)) else { continue };
 
-            let same = self.config.resources.iter().filter(|(_, new)| new.identity == old.identity);
+            let same = self.config.resources.iter().filter(|(_, new)| new.identity == *identity);
             for name in same.map(|(name, _)| name.clone()).collect::<Vec<_>>() {
                 self.store_disk_refusal(now, &name, refusal.clone());
+                self.state.record(Record::Cleared { resource: old_name.clone() });
             }
         }
+    }
+
+    /// Returns the identity of a resource that may still be active somewhere under this name.
+    pub(super) fn stored_identity_of(&self, name: &ResourceId) -> Option<&Identity> {
+        let mut stored = self.state.candidates.iter();
+        let (identity, _) = stored.find(|(_, hosts)| hosts.values().any(|at| at.spec.id == *name))?;
+        Some(identity)
     }
 
     /// Allows starts again for each member whose disk has refused a start, if the member is running on a

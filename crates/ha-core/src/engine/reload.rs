@@ -30,7 +30,7 @@ impl Engine {
         self.record_configuration();
         self.groups.configure(&self.config, now);
         self.apply_configuration(now);
-        self.keep_refusals_of_renamed_resources(now, &old_config);
+        self.keep_refusals_of_renamed_resources(now, Some(&old_config));
 
         // The agent takes its heartbeat interval and watchdog lease from the handshake, so repeat the
         // handshake.

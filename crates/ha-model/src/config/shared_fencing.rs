@@ -39,11 +39,56 @@ impl fmt::Display for SharedFenceDevice {
     }
 }
 
+/// The variants of `fence_ipmilan`, which all speak to the same BMC.
+const IPMI_AGENTS: [&str; 7] = [
+    "fence_ipmilan",
+    "fence_ipmilanplus",
+    "fence_idrac",
+    "fence_imm",
+    "fence_ilo3",
+    "fence_ilo4",
+    "fence_ilo5",
+];
+const IPMI_PORT: &str = "623";
+
+/// The parameters that say how to reach a device, and not which server to switch (`all_opt` in fencing.py, and
+/// fence_ipmilan.py). A parameter that is not listed may select the server, as `systems_uri` does.
+const ACCESS_PARAMETERS: [&str; 22] = [
+    "auth",
+    "cipher",
+    "community",
+    "delay",
+    "hexadecimal_kg",
+    "identity_file",
+    "inet4_only",
+    "inet6_only",
+    "lanplus",
+    "login",
+    "method",
+    "notls",
+    "power_wait",
+    "privlvl",
+    "quiet",
+    "retry_on",
+    "secure",
+    "ssh",
+    "sudo",
+    "timeout",
+    "use_sudo",
+    "username",
+];
+const ACCESS_PREFIXES: [&str; 5] = ["debug", "passw", "snmp_", "ssl", "verbose"];
+const ACCESS_SUFFIXES: [&str; 2] = ["_path", "_timeout"];
+
+/// A host, and the name that one of its fence devices has there.
+type DeviceUser<'a> = (&'a HostId, &'a str);
+
 /// Returns each shared device once, with the first two of its hosts.
 pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
     let mut shared = Vec::new();
-    for (device, hosts) in hosts_of_shared_devices(config) {
-        shared.push(SharedFenceDevice::new(device, hosts[0], hosts[1]));
+    for users in users_of_shared_devices(config) {
+        let (host, device) = users[0];
+        shared.extend(other_host(&users, host).map(|other| SharedFenceDevice::new(device, host, other)));
     }
     shared
 }
@@ -51,37 +96,62 @@ pub fn shared_fence_devices(config: &Config) -> Vec<SharedFenceDevice> {
 /// Returns the shared devices of each host that has any. That host is their `first_host`.
 pub fn shared_fence_devices_by_host(config: &Config) -> BTreeMap<HostId, Vec<SharedFenceDevice>> {
     let mut shared: BTreeMap<HostId, Vec<SharedFenceDevice>> = BTreeMap::new();
-    for (device, hosts) in hosts_of_shared_devices(config) {
-        for &host in &hosts {
-            let other = if host == hosts[0] { hosts[1] } else { hosts[0] };
-            shared.entry(host.clone()).or_default().push(SharedFenceDevice::new(device, host, other));
+    for users in users_of_shared_devices(config) {
+        for &(host, device) in &users {
+            let found = other_host(&users, host).map(|other| SharedFenceDevice::new(device, host, other));
+            shared.entry(host.clone()).or_default().extend(found);
         }
     }
     shared
 }
 
-/// Returns the name of each shared device, with its two or more hosts.
-fn hosts_of_shared_devices(config: &Config) -> Vec<(&str, Vec<&HostId>)> {
-    let mut hosts_by_device: BTreeMap<_, BTreeSet<&HostId>> = BTreeMap::new();
+fn other_host<'a>(users: &[DeviceUser<'a>], host: &HostId) -> Option<&'a HostId> {
+    users.iter().map(|(other, _)| *other).find(|other| *other != host)
+}
+
+/// Returns the users of each device that two or more hosts have.
+fn users_of_shared_devices(config: &Config) -> Vec<Vec<DeviceUser<'_>>> {
+    let mut users_by_switch: BTreeMap<_, BTreeSet<DeviceUser<'_>>> = BTreeMap::new();
     for (id, host) in &config.hosts {
         for device in host.fencing.iter().flat_map(|level| &level.devices) {
             if selects_one_server(device) {
-                hosts_by_device.entry((&device.name, selecting_parameters(device))).or_default().insert(id);
+                users_by_switch.entry(switch_of(device)).or_default().insert((id, &device.name));
             }
         }
     }
 
-    let shared = hosts_by_device.into_iter().filter(|(_, hosts)| hosts.len() > 1);
-    shared.map(|((device, _), hosts)| (device.as_str(), Vec::from_iter(hosts))).collect()
+    let all = users_by_switch.into_values().map(Vec::from_iter);
+    all.filter(|users| other_host(users, users[0].0).is_some()).collect()
 }
 
-/// Returns the parameters without the credentials, which can differ for the same server.
-fn selecting_parameters(device: &FenceDevice) -> Vec<(&String, &Parameter)> {
-    let mut parameters = Vec::from_iter(&device.parameters);
-    parameters.retain(|(name, value)| {
-        matches!(value, Parameter::Plain(_)) && !matches!(name.as_str(), "username" | "login")
-    });
-    parameters
+/// Returns the fence agent and the parameters that select a server, each in one spelling.
+fn switch_of(device: &FenceDevice) -> (&str, BTreeMap<&str, String>) {
+    let mut selecting = BTreeMap::new();
+    for (name, value) in &device.parameters {
+        let Parameter::Plain(value) = value else { continue };
+        match name.as_str() {
+            "ip" | "ipaddr" => selecting.insert("ip", value.to_ascii_lowercase()),
+            "plug" | "port" => selecting.insert("plug", value.clone()),
+            name if is_access_parameter(name) => None,
+            name => selecting.insert(name, value.clone()),
+        };
+    }
+    if !IPMI_AGENTS.contains(&device.agent.as_str()) {
+        return (&device.agent, selecting);
+    }
+
+    // A BMC has no plugs. Without an address, the plug is the address (`port_as_ip` in fencing.py).
+    if let Some(plug) = selecting.remove("plug") {
+        selecting.entry("ip").or_insert(plug.to_ascii_lowercase());
+    }
+    selecting.entry("ipport").or_insert(IPMI_PORT.to_owned());
+    (IPMI_AGENTS[0], selecting)
+}
+
+fn is_access_parameter(name: &str) -> bool {
+    ACCESS_PARAMETERS.contains(&name)
+        || ACCESS_PREFIXES.iter().any(|prefix| name.starts_with(prefix))
+        || ACCESS_SUFFIXES.iter().any(|suffix| name.ends_with(suffix))
 }
 
 /// Returns whether the parameters alone determine the server, whichever host the manager names.
@@ -109,6 +179,10 @@ mod tests {
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc}, timeout: 5s", true),
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, ipport: '624'}", false),
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc}, secrets: {password: /b}", true),
+            (bmc, "agent: fence_idrac, parameters: {ipaddr: BMC, ipport: '623', lanplus: true}", true),
+            (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, power_wait: '4', login_timeout: '9'}", true),
+            (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, target: '0x82'}", false),
+            (outlet, "agent: fence_apc, parameters: {ipaddr: pdu, port: '1', ssh: true}", true),
             (outlet, outlet, true),
             (outlet, "agent: fence_apc, parameters: {ip: pdu}, plug: '2'", false),
             ("agent: fence_sbd", "agent: fence_sbd", false),

@@ -148,7 +148,7 @@ impl Engine {
                 self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
             }
             FollowUp::ConfirmOff(host) => self.confirm_off(now, &host, &by),
-            FollowUp::ResetHost(host) => self.reset_fencing(&host),
+            FollowUp::ResetHost(host) => self.reset_fencing(now, &host, &by),
 
             FollowUp::Takeover => self.take_over(now),
             FollowUp::Reload(config) => self.reload(now, *config),

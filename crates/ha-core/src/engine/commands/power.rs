@@ -131,6 +131,10 @@ impl View<'_> {
             "{host} will be treated as off until it responds again; if it is actually running, two servers \
              may mount the same target and destroy it"
         )];
+        // This is no reason to reject the command, because a firewall can refuse connections for a dead host.
+        if entry.refused_since.is_some() {
+            consequences.push(format!("{host} SEEMS TO BE RUNNING: its address refuses connections"));
+        }
         match run.map(PowerRun::kind) {
             Some(PowerKind::Fence { .. }) => consequences.push(format!(
                 "the running attempt to fence {host} will be cancelled; its fence device may still execute a \

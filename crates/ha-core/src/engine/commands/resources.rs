@@ -131,8 +131,11 @@ impl View<'_> {
         ];
 
         // A disk's refusal protects against a double mount, so only a command that names it may drop it.
-        let is_named =
-            |name: &str| self.config.resources.contains_key(name) || self.config.groups.contains_key(name);
+        let is_named = |name: &str| {
+            self.config.resources.contains_key(name)
+                || self.config.groups.contains_key(name)
+                || self.disk_refusal(&name.into()).is_some()
+        };
         if !target.as_deref().is_some_and(is_named) {
             for kept in resources.extract_if(.., |resource| self.disk_refusal(resource).is_some()) {
                 consequences.push(format!(
@@ -159,6 +162,9 @@ impl View<'_> {
         if let Some(resource) = self.config.resources.get(name) {
             return Ok(vec![resource.spec.id.clone()]);
         }
+        if self.disk_refusal(&name.into()).is_some() {
+            return Ok(vec![name.into()]);
+        }
         if !self.config.hosts.contains_key(name) {
             return not_found(format!("No group, resource or host is named '{name}'."));
         }
@@ -177,6 +183,8 @@ impl Engine {
         let Some(group) = self.config.groups.get(id).cloned() else { return };
         for member in &group.members {
             let Some((definition, _)) = self.resources.definition_of(member) else { continue };
+            // An operator may have removed the cause of a failed stop.
+            self.forget_failed_stops(now, definition);
             self.resources.require_reprobe(definition, now);
             for host in self.resources.candidate_hosts(definition) {
                 self.probe(now, definition, &host);

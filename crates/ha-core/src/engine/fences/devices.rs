@@ -35,6 +35,14 @@ impl Engine {
         }
     }
 
+    /// Brings the next check of a host's fence devices forward, unless the checks are disabled.
+    pub(super) fn check_devices_soon(&mut self, now: Now, host: &HostId) {
+        let timer = Timer::Devices(host.clone());
+        if self.timers.is_set(&timer) {
+            self.timers.set_if_earlier(timer, now.mono + self.config.settings.heartbeat_interval);
+        }
+    }
+
     /// Checks every fence device of a host. While the host is connected, the check queries its power state.
     /// Only then can it detect a wrong name or plug, or a device that reports every host as off
     /// (`fence_virtd` does this for unknown names).
@@ -42,10 +50,14 @@ impl Engine {
         let interval = self.config.settings.fence_monitor_interval;
         let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
         self.timers.set(Timer::Devices(host.clone()), next);
+        let is_alive = self.hosts.is_up(host);
         if self.fencing.runs().contains_key(host) {
+            if is_alive {
+                self.check_devices_soon(now, host);
+            }
             return;
         }
-        let is_alive = self.hosts.is_up(host);
+
         let action = if is_alive { DeviceAction::Status } else { DeviceAction::Monitor };
         for (slot, device) in self.devices_of(host) {
             self.check_device(CallOrigin::Check(host.clone(), slot), device, action);

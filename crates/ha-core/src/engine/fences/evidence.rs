@@ -3,6 +3,8 @@
 //! New evidence must also withdraw the conclusions that were drawn before it. Each function here that adds
 //! evidence therefore ends the off-proof that rests on the refuted source.
 
+use std::collections::BTreeMap;
+
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
@@ -152,9 +154,18 @@ impl Engine {
     }
 
     fn absent_candidates(&self, resource: &ResourceId) -> Vec<HostId> {
-        let Some((definition, _)) = self.resources.definition_of(resource) else { return Vec::new() };
-        let candidates =
-            self.resources.same_resource(definition).flat_map(|(_, same)| same.candidates.keys());
-        candidates.filter(|host| !self.hosts.is_up(host)).cloned().collect()
+        let candidates: Vec<&HostId> = match self.resources.definition_of(resource) {
+            Some((definition, _)) => self
+                .resources
+                .same_resource(definition)
+                .flat_map(|(_, same)| same.candidates.keys())
+                .collect(),
+            // Removing a resource from the configuration does not dismiss the evidence of its disk.
+            None => {
+                let stored = self.stored_identity_of(resource).and_then(|it| self.state.candidates.get(it));
+                stored.into_iter().flat_map(BTreeMap::keys).collect()
+            }
+        };
+        candidates.into_iter().filter(|host| !self.hosts.is_up(host)).cloned().collect()
     }
 }

@@ -6,7 +6,7 @@
 //! messages ([`off_proofs`]).
 //!
 //! A *power run* is one fencing, power-on, power query or unfencing of a host, with its retries. Its
-//! *bystanders* are the other hosts that were connected when its current attempt began. An *off-proof* is the
+//! *bystanders* are the other hosts that were running when it switched a device off. An *off-proof* is the
 //! evidence that a host is off: a report of its fence devices, an operator's confirmation, or the expiry of
 //! its watchdog.
 //!
@@ -99,9 +99,7 @@ impl Engine {
             self.add_reason_to_last_event(&request.reason);
         }
 
-        // The other connected hosts must still respond after a fencing, because otherwise the fencing may
-        // have powered off the wrong machine.
-        let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
+        let attempt = PowerAttempt { procedure, intent };
         self.fencing.begin_run(host.clone(), request, attempt, RunActivity::ReadyForNextStep);
         self.assess_host(now, host);
         self.continue_power_run(now, host);
@@ -200,9 +198,13 @@ impl Engine {
     }
 
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
-        let Some((call, intent)) = self.fencing.begin_run_call(host, &device, action, now.mono) else {
+        let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else {
             return;
         };
+
+        if action == DeviceAction::Off {
+            self.fencing.note_switch(host, [device.name.clone()], self.bystanders(now, host), now.mono);
+        }
 
         // Store the time until which this call can switch the host's power. The next manager must not trust
         // the power state before that time.
@@ -223,19 +225,23 @@ impl Engine {
     /// fencing may instead continue with a retry, or wait for a message from each bystander.
     fn power_run_finished(&mut self, now: Now, host: &HostId, verdict: Verdict) {
         let Some(run) = self.fencing.end_run(host) else { return };
+
+        // A device that was switched may control another machine, so the other hosts must respond before its
+        // report counts. This function is then called again.
+        if matches!(verdict, Verdict::Off { .. }) && !run.grants_access() {
+            let unheard = self.bystanders_to_hear(host, &run);
+            if !unheard.is_empty() {
+                return self.begin_verification(now, host, run, unheard);
+            }
+            self.fencing.switch_judged(host);
+        }
+
         let outcome = PowerOutcome::from(&verdict);
         self.fencing.power_run_ended(host, outcome.clone(), now);
 
         let mut command_to_complete = run.request().command;
         match (run.kind(), verdict) {
             (PowerKind::Fence { .. }, Verdict::Off { acted: was_switched }) => {
-                // A device that was switched may control another machine, so the other hosts must respond
-                // before the result counts. This function is then called again.
-                let unheard = self.bystanders_to_hear(&run);
-                if was_switched && !unheard.is_empty() {
-                    return self.begin_verification(now, host, run, unheard);
-                }
-
                 // A host that is still connected must first stop sending messages. The operator's command
                 // completes when that wait ends.
                 self.fence_succeeded(now, host, &run, was_switched);
@@ -249,7 +255,13 @@ impl Engine {
             (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(host, &run) => {
                 return self.schedule_fence_retry(now, host, run, why);
             }
-            (PowerKind::Fence { .. }, Verdict::Failed(why)) => self.fence_failed(now, host, &run, &why),
+            (PowerKind::Fence { automatic }, Verdict::Failed(why)) => {
+                // A maintenance only postpones the fencing.
+                if automatic && self.view().in_maintenance(host) {
+                    self.fencing.allow_repeated_fencing(host);
+                }
+                self.fence_failed(now, host, &run, &why)
+            }
             (PowerKind::Fence { .. }, Verdict::On) => {
                 self.fence_failed(now, host, &run, "the fence devices report that the host is still on");
             }
@@ -297,7 +309,7 @@ impl Engine {
         let procedure = self.plan_power_change(host, Goal::Off, retry_at);
         let reason = format!("manager: {} (retry)", run.request().reason);
         let intent = Some(self.record_intent(now, host, FenceAction::Off, AttemptLimit::Exempt, reason));
-        let attempt = PowerAttempt { procedure, intent, bystanders: self.bystanders(host) };
+        let attempt = PowerAttempt { procedure, intent };
         self.fencing.retry(host.clone(), run, why, attempt, retry_at);
         self.timers.set(Timer::Power(host.clone()), retry_at);
 

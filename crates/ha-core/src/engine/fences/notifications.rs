@@ -6,6 +6,7 @@ use coordinatool_ha_api::ids::{BootId, HostId};
 use coordinatool_ha_model::config::Config;
 
 use crate::engine::machine::Engine;
+use crate::engine::parts::hosts::OffEvidence;
 
 impl Engine {
     /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
@@ -78,6 +79,7 @@ impl Engine {
                 self.hosts.fence_devices_replaced(&id);
                 self.fencing.devices_replaced(&id);
                 self.query_machine_uuids(&id);
+                self.check_devices_soon(now, &id);
             }
         }
 
@@ -88,9 +90,18 @@ impl Engine {
     }
 
     /// Handles `ctool ha reset`, after its records have been applied.
-    pub(in crate::engine) fn reset_fencing(&mut self, host: &HostId) {
+    pub(in crate::engine) fn reset_fencing(&mut self, now: Now, host: &HostId, by: &str) {
         self.hosts.lift_any_required_fencing(host);
         self.fencing.forget_unfencing_failure(host);
+
+        // The operator may have repaired nothing.
         self.query_machine_uuids(host);
+        self.check_devices_soon(now, host);
+
+        // The reset has removed the stored attempts, including a confirmation that is still valid.
+        let proof = self.hosts.get(host).and_then(|entry| entry.off_proof.as_ref());
+        if proof.is_some_and(|proof| proof.evidence == OffEvidence::Operator) {
+            self.store_confirmation(now, host, by);
+        }
     }
 }

@@ -170,7 +170,17 @@ impl Engine {
 
     /// Accepts an operator's statement that a host is off.
     pub(in crate::engine) fn confirm_off(&mut self, now: Now, host: &HostId, by: &str) {
-        // The confirmation is stored as a successful attempt, so that the next manager process restores it.
+        self.store_confirmation(now, host, by);
+
+        let why = "an operator confirmed that the host is off";
+        self.abort_power_run(now, host, why);
+        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
+        self.close_and_reconnect(now, host, why);
+        self.handle_host_off(now, host);
+    }
+
+    /// Stores a confirmation as a successful attempt, so that the next manager process restores it.
+    pub(super) fn store_confirmation(&mut self, now: Now, host: &HostId, by: &str) {
         let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
         let result = format!("{by} confirmed that the host is off");
         self.state.record(Record::FenceResult {
@@ -180,12 +190,6 @@ impl Engine {
             result,
             at: now.wall.0,
         });
-
-        let why = "an operator confirmed that the host is off";
-        self.abort_power_run(now, host, why);
-        self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
-        self.close_and_reconnect(now, host, why);
-        self.handle_host_off(now, host);
     }
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.

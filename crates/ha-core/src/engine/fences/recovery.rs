@@ -3,7 +3,7 @@
 //! An attempt is *open* while no result is stored for it. An *off-proof* is the evidence that a host is off:
 //! a report of its fence devices, an operator's confirmation, or the expiry of its watchdog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeMap;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
@@ -40,13 +40,49 @@ impl Engine {
         }
 
         self.recover_disk_doubts();
+        self.keep_refusals_of_renamed_resources(now, None);
 
         for (host, until) in open_until {
+            self.recover_unverified_switch(now, &host);
             self.wait_for_earlier_attempts(now, host, until);
         }
         for host in self.state.fences.keys().cloned().collect::<Vec<_>>() {
             self.recover_power_on(&host);
         }
+    }
+
+    /// Demands the verification of a fencing that the previous manager process has begun and not completed.
+    fn recover_unverified_switch(&mut self, now: Now, host: &HostId) {
+        // Only a call that can switch the power extends the deadline of an attempt.
+        let mut attempts = self.state.fence_attempts(host).iter();
+        let Some(began_at) = attempts
+            .rfind(|attempt| attempt.is(FenceAction::Off) && attempt.is_open() && attempt.until > attempt.at)
+            .map(|attempt| attempt.at)
+        else {
+            return;
+        };
+
+        let others = self.state.seen.iter().filter(|other| *other != host);
+        let bystanders = others.filter(|other| self.may_have_been_hit(other, began_at)).cloned().collect();
+        let levels = self.view().trusted_fence_levels(host);
+        let devices = levels.iter().flat_map(|level| &level.devices).map(|device| device.name.clone());
+        self.fencing.note_switch(host, devices, bystanders, now.mono);
+    }
+
+    /// Returns false if the history shows that a host was already silent at the wall-clock time `fenced_at`, or
+    /// has another reason to be silent now.
+    fn may_have_been_hit(&self, host: &HostId, fenced_at: i64) -> bool {
+        let newest_first = self.state.events.iter().rev().filter(|event| event.object == host.as_str());
+        let since_connection = newest_first.take_while(|event| event.kind() != EventKind::Connected);
+        let endings = [EventKind::Lost, EventKind::Left, EventKind::AgentDown, EventKind::Fencing];
+        let Some(ending) = since_connection.filter(|event| endings.contains(&event.kind())).last() else {
+            return true;
+        };
+
+        let settings = &self.config.settings;
+        let silence = settings.detection_time.saturating_sub(settings.heartbeat_interval * 2);
+        let lost_after = Duration::from_nanos(u64::try_from(ending.at - fenced_at).unwrap_or(0));
+        ending.kind() == EventKind::Lost && lost_after >= silence
     }
 
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
@@ -62,7 +98,7 @@ impl Engine {
 
         let request = PowerRequest::by_manager(PowerKind::AwaitEarlierAttempt, PowerReason::EarlierAttempt);
         let procedure = AttemptProcedure::Change(PowerChange::new(levels, Goal::Status));
-        let attempt = PowerAttempt { procedure, intent: None, bystanders: BTreeSet::new() };
+        let attempt = PowerAttempt { procedure, intent: None };
         self.timers.set(Timer::Power(host.clone()), expires_at);
         self.fencing.begin_run(host, request, attempt, RunActivity::PausedUntil(expires_at));
     }

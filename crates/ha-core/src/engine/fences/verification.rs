@@ -23,23 +23,21 @@ enum SilenceCause {
 }
 
 impl Engine {
-    /// Returns all connected hosts except `host`.
-    pub(super) fn bystanders(&self, host: &HostId) -> BTreeSet<HostId> {
+    /// Returns the running hosts except `host`.
+    pub(super) fn bystanders(&self, now: Now, host: &HostId) -> BTreeSet<HostId> {
         let up = self.hosts.iter().filter(|(other, entry)| *other != host && entry.is_up());
-        up.map(|(other, _)| other.clone()).collect()
+        up.map(|(other, _)| other.clone()).filter(|other| self.was_running_at(other, now.mono)).collect()
     }
 
-    /// Returns the bystanders that were running when a power run switched a device, and may have lost their
-    /// power by that. Returns none if the run has already waited for them.
-    pub(super) fn bystanders_to_hear(&self, run: &PowerRun) -> BTreeSet<HostId> {
-        let Some(switched_at) = run.switched_at() else { return BTreeSet::new() };
-        if run.is_verifying() {
-            return BTreeSet::new();
+    /// Returns the hosts that must respond before a run's report that `host` is off counts. Returns none if the
+    /// run has already waited for them.
+    pub(super) fn bystanders_to_hear(&self, host: &HostId, run: &PowerRun) -> BTreeSet<HostId> {
+        match &self.fencing.of(host).unverified_switch {
+            Some(switch) if !run.is_verifying() => {
+                switch.bystanders().iter().filter(|id| self.hosts.contains_key(*id)).cloned().collect()
+            }
+            _ => BTreeSet::new(),
         }
-
-        let mut bystanders = run.attempt().bystanders.clone();
-        bystanders.retain(|id| self.was_running_at(id, switched_at) && !run.has_spared(id));
-        bystanders
     }
 
     /// Returns false if a host had already stopped responding when a device was switched. Its silence is then
@@ -49,7 +47,7 @@ impl Engine {
         self.hosts.get(host).and_then(|host| host.last_message_at).is_some_and(|at| at >= recently)
     }
 
-    /// Keeps a fencing open after its devices have reported success, until the hosts in `unheard` respond.
+    /// Keeps a run open after its devices have reported the host as off, until the hosts in `unheard` respond.
     pub(super) fn begin_verification(
         &mut self,
         now: Now,
@@ -60,7 +58,10 @@ impl Engine {
         for bystander in &unheard {
             self.request_response(now, bystander);
         }
-        self.query_uuids_of(host, |device, _| run.has_switched(device));
+        let switch = self.fencing.of(host).unverified_switch.as_ref();
+        let mut switched = self.devices_of(host);
+        switched.retain(|(_, device)| switch.is_some_and(|switch| switch.has_switched(&device.name)));
+        self.query_uuids_of(host, |name, _| switched.iter().any(|(_, device)| device.name == name));
 
         self.fencing.verify(host.clone(), run, unheard, now.mono);
         self.await_bystanders(now, host);
@@ -100,6 +101,7 @@ impl Engine {
                     "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
                      controls the right plug"
                 );
+                self.fencing.switch_judged(host);
                 self.distrust_fence_devices(now, host, &why);
                 // The distrust has ended the run, unless it was already stored with this reason.
                 if self.fencing.runs().get(host).is_some_and(PowerRun::is_verifying) {

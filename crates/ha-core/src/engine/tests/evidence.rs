@@ -158,19 +158,47 @@ fn a_confirmation_after_a_refusal_counts() {
 
 #[test]
 fn a_refusal_follows_a_renamed_resource() {
-    let mut harness = Harness::new(pair());
-    harness.host("h0").codes.insert(("start", "ost0".into()), DISK_IN_USE);
-    harness.until("the disk refuses", |harness| harness.has_alert(AlertKind::DiskInUse, "pool0"));
+    for is_restarted in [false, true] {
+        let mut harness = Harness::new(pair());
+        harness.host("h0").codes.insert(("start", "ost0".into()), DISK_IN_USE);
+        harness.until("the disk refuses", |harness| harness.has_alert(AlertKind::DiskInUse, "pool0"));
 
-    let mut config = pair();
-    let mut renamed = config.resources.remove("ost0").unwrap();
-    Arc::make_mut(&mut renamed).spec.id = "first".into();
-    config.resources.insert("first".into(), renamed);
-    Arc::make_mut(config.resources.get_mut("pool0").unwrap()).children = vec!["first".into()];
-    Arc::make_mut(config.groups.get_mut("pool0").unwrap()).members = vec!["pool0".into(), "first".into()];
+        let mut config = pair();
+        let mut renamed = config.resources.remove("ost0").unwrap();
+        Arc::make_mut(&mut renamed).spec.id = "first".into();
+        config.resources.insert("first".into(), renamed);
+        Arc::make_mut(config.resources.get_mut("pool0").unwrap()).children = vec!["first".into()];
+        Arc::make_mut(config.groups.get_mut("pool0").unwrap()).members = vec!["pool0".into(), "first".into()];
 
-    harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+        if is_restarted {
+            harness.config = config;
+            harness.restart(harness.stored.clone(), LostState::No);
+        } else {
+            harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+        }
+        harness.run(MINUTE);
+        assert!(harness.has_alert(AlertKind::DiskInUse, "pool0"));
+        assert!(!harness.log.iter().any(|line| line.starts_with("start first")), "{:?}", harness.log);
+    }
+}
+
+/// The harness panics if pool2 is started.
+#[test]
+fn a_refusal_outlives_the_removal_of_its_resource() {
+    let mut harness = with_refused_disk(lie);
+    let mut config = harness.config.clone();
+    config.groups.remove("pool0");
+    config.resources.retain(|_, resource| resource.group.as_str() != "pool0");
+    Arc::make_mut(config.resources.get_mut("pool2").unwrap()).after.clear();
+
+    harness.submit(Command::Reload { config: Box::new(config.clone()) }).unwrap();
     harness.run(MINUTE);
+    harness.config = config;
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(10 * MINUTE);
     assert!(harness.has_alert(AlertKind::DiskInUse, "pool0"));
-    assert!(!harness.log.iter().any(|line| line.starts_with("start first")), "{:?}", harness.log);
+
+    harness.crash("h0");
+    harness.submit(Command::Clear { target: Some("pool0".to_owned()) }).unwrap();
+    harness.until("pool2 has failed over", |harness| harness.is_on("pool2", "h1"));
 }

@@ -399,3 +399,114 @@ fn the_manager_adds_little_to_the_detection_time_or_to_a_failed_monitor() {
     harness.run(Duration::from_millis(150));
     assert!(harness.is_on("pool1", "h2"), "{:?}", harness.waits("pool1"));
 }
+
+/// Returns a cluster in which h1 is cut off, and the first `off` for it has just powered off h3.
+fn with_switched_wrong_plug() -> Harness {
+    let mut harness = four_at_home();
+    harness.plugs.insert("h1".into(), "h3".into());
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+
+    harness.crash("h3");
+    harness.hold.clear();
+    harness
+}
+
+#[test]
+fn a_wrong_plug_is_found_even_if_only_a_retry_sees_it_off() {
+    let mut harness = with_switched_wrong_plug();
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.answer(DeviceAnswer::TimedOut);
+    harness.run(Duration::from_secs(3));
+    harness.device_answers.clear();
+
+    harness.run(5 * MINUTE);
+    assert!(has_distrust(&harness) && !harness.is_on("pool1", "h2"));
+}
+
+#[test]
+fn a_wrong_plug_is_found_even_if_the_manager_restarts() {
+    let mut harness = with_switched_wrong_plug();
+    harness.restart(harness.stored.clone(), LostState::No);
+
+    harness.run(10 * MINUTE);
+    assert!(has_distrust(&harness) && !harness.is_on("pool1", "h2"));
+}
+
+#[test]
+fn a_reset_does_not_hide_a_device_that_still_lies() {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.run(6 * MINUTE);
+    assert!(has_distrust(&harness));
+
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.run(Duration::from_secs(5));
+    assert!(has_distrust(&harness));
+}
+
+#[test]
+fn a_confirmation_survives_a_reset_and_a_restart() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.crash("h1");
+    harness.run(MINUTE);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.host("h0").active.clear();
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn no_alert_suggests_a_confirmation_for_a_host_that_refuses_connections() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").refuses = true;
+    harness.cut("h1");
+    harness.run(5 * MINUTE);
+
+    assert!(harness.has_alert(AlertKind::FencingFailed, "h1"));
+    for alert in harness.status().alerts {
+        assert_ne!(alert.command.as_deref(), Some("ctool ha confirm-off h1"), "{alert:?}");
+    }
+}
+
+#[test]
+fn a_stop_that_has_failed_before_a_maintenance_is_repeated_after_it() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").codes.insert(("stop", "ost1".into()), 1);
+    harness.submit(Command::Move { group: "pool1".into(), to: Some("h0".into()) }).unwrap();
+    harness.run(Duration::from_secs(8));
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
+    harness.host("h1").codes.clear();
+
+    harness.run(2 * MINUTE);
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+}
+
+#[test]
+fn a_fencing_that_a_maintenance_has_interrupted_is_repeated() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").silent = true;
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: MINUTE }).unwrap();
+    harness.hold.clear();
+    while !harness.held.is_empty() {
+        harness.answer(DeviceAnswer::On);
+    }
+
+    harness.run(MINUTE / 2);
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn a_standby_that_lacks_a_program_has_an_alert() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").codes.insert(("monitor", "ost0".into()), 5);
+    harness.until("the alert", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+}

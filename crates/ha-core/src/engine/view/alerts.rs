@@ -42,8 +42,24 @@ impl View<'_> {
         alerts.extend(self.new_target_alerts());
         alerts.extend(self.hsm_alerts(now));
 
+        let mut alerts: Vec<_> =
+            alerts.into_iter().map(|alert| self.without_false_confirmation(alert)).collect();
         DetailedAlert::sort(&mut alerts);
         alerts
+    }
+
+    /// Replaces the suggestion to confirm that a host is off, if that host is refusing connections.
+    fn without_false_confirmation(&self, mut alert: DetailedAlert) -> DetailedAlert {
+        let Some(SuggestedCommand::ConfirmOff { host }) = &alert.common.suggested_action else {
+            return alert;
+        };
+        if self.hosts.get(host).is_none_or(|entry| entry.refused_since.is_none()) {
+            return alert;
+        }
+
+        let warning = format!("; {host} is not off: its address refuses connections, so start its agent");
+        alert.common.text.push_str(&warning);
+        alert.with_suggestion(SuggestedCommand::StartAgent)
     }
 }
 
@@ -192,17 +208,18 @@ impl View<'_> {
     /// Returns the alert for a host that has not been reset since an attempt to fence it.
     fn fenced_alert(&self, now: Now, id: &HostId, host: &HostEntry) -> DetailedAlert {
         let reset = SuggestedCommand::Reset { host: id.clone() };
-        let (kind, result, remedy) = if !host.is_up() && self.last_fence_error(id).is_some() {
-            (
-                AlertKind::FencingFailed,
-                "fencing the host failed",
-                SuggestedCommand::ConfirmOff { host: id.clone() },
-            )
-        } else if self.state.fence_attempts(id).iter().any(FenceAttempt::has_succeeded) {
-            (AlertKind::HostFenced, "the host was fenced", reset)
-        } else {
-            (AlertKind::FencingFailed, "fencing the host was attempted but has not succeeded", reset)
-        };
+        let (kind, result, remedy) =
+            if !host.is_up() && host.off_proof.is_none() && self.last_fence_error(id).is_some() {
+                (
+                    AlertKind::FencingFailed,
+                    "fencing the host failed",
+                    SuggestedCommand::ConfirmOff { host: id.clone() },
+                )
+            } else if self.state.fence_attempts(id).iter().any(FenceAttempt::has_succeeded) {
+                (AlertKind::HostFenced, "the host was fenced", reset)
+            } else {
+                (AlertKind::FencingFailed, "fencing the host was attempted but has not succeeded", reset)
+            };
 
         let text = format!("{result}; {}", self.state_of_automatic_fencing(now, id));
         host_alert(kind, id, host, text).with_suggestion(remedy)
@@ -211,7 +228,8 @@ impl View<'_> {
     /// Describes whether a previously fenced host can be fenced again automatically.
     fn state_of_automatic_fencing(&self, now: Now, id: &HostId) -> String {
         if self.fencing.of(id).has_interrupted_fencing {
-            return "a restart of the manager has interrupted the attempt, which is repeated if necessary"
+            return "a maintenance or a restart of the manager has interrupted the attempt, which is repeated if \
+                    necessary"
                 .to_owned();
         }
 

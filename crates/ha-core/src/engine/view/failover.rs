@@ -11,6 +11,7 @@ use coordinatool_ha_api::status::{AlertKind, Phase};
 use coordinatool_ha_model::config::Group;
 
 use super::View;
+use crate::engine::parts::resources::{ObservedState, StateOnHost};
 
 impl View<'_> {
     /// Returns the alerts for groups that cannot fail over. Groups share one alert if they run on the same
@@ -44,17 +45,23 @@ impl View<'_> {
         let others = || group.hosts().filter(|host| *host != location);
 
         // A start needs a proof from every host, so one failing probe is enough to block it.
-        let failing_probes: Vec<_> = others().filter_map(|host| self.failing_probe(group, host)).collect();
+        let failing_probes: Vec<_> =
+            others().filter_map(|host| self.bad_probe(group, host, StateOnHost::is_failed)).collect();
         if !failing_probes.is_empty() {
             return Some(failing_probes);
         }
-        others().map(|host| self.can_run_on(now, group, host).err()).collect()
+
+        let is_not_installed = |observed: &StateOnHost| observed.state == ObservedState::NotInstalled;
+        let obstacle = |host| {
+            self.can_run_on(now, group, host).err().or_else(|| self.bad_probe(group, host, is_not_installed))
+        };
+        others().map(obstacle).collect()
     }
 
-    fn failing_probe(&self, group: &Group, host: &HostId) -> Option<Obstacle> {
+    fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
         group.members.iter().find_map(|member| {
-            let observed = self.resources.state_of(member, host).filter(|observed| observed.is_failed())?;
-            let error = observed.comment.as_deref().unwrap_or_default().to_owned();
+            let observed = self.resources.state_of(member, host).filter(|observed| is_bad(observed))?;
+            let error = observed.comment.as_deref().unwrap_or("not installed").to_owned();
             Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error })
         })
     }

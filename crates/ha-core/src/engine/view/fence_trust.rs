@@ -61,9 +61,7 @@ impl<'a> View<'a> {
     /// Returns a resource whose disk has refused a start, and may be in use on this absent host. The host may
     /// then be running, whatever its fence devices, its watchdog or its last shutdown suggest.
     pub(crate) fn disk_used_by(&self, host: &HostId) -> Option<&'a ResourceId> {
-        self.fencing.refused_resources(host).find(|resource| {
-            self.config.resources.contains_key(*resource) && self.disk_refusal(resource).is_some()
-        })
+        self.fencing.refused_resources(host).find(|resource| self.disk_refusal(resource).is_some())
     }
 
     /// Returns the evidence that `ctool ha reset` must keep: each configured device that has reported another

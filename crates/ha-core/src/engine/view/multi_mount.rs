@@ -46,9 +46,14 @@ impl<'a> View<'a> {
         let mut alerts = Vec::new();
         for name in self.state.failures.keys() {
             let Some(refusal) = self.disk_refusal(name) else { continue };
-            let Some(resource) = self.config.resources.get(name) else { continue };
+            let object = match self.config.resources.get(name) {
+                Some(resource) => resource.group.as_str(),
+                // The refusal of a removed resource matters only while it casts doubt on a host.
+                None if self.hosts.keys().any(|host| self.disk_used_by(host) == Some(name)) => name.as_str(),
+                None => continue,
+            };
             let text = self.why_given_up(name).to_string();
-            let alert = DetailedAlert::new(AlertKind::DiskInUse, resource.group.as_str(), text, refusal.at);
+            let alert = DetailedAlert::new(AlertKind::DiskInUse, object, text, refusal.at);
             alerts.push(alert.with_detail(name.as_str()));
         }
         alerts

@@ -6,6 +6,7 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
 use coordinatool_ha_model::fencing::Verdict;
 
+use super::switch::UnverifiedSwitch;
 use super::{Fencing, PowerOutcome};
 use crate::power_change::PowerChange;
 
@@ -20,13 +21,14 @@ pub(crate) struct HostFencing {
     pub power_query_retry_at: Option<Mono>,
     /// When the latest fencing first switched a device off, unless the host has registered since.
     pub switched_off_at: Option<Mono>,
+    pub unverified_switch: Option<UnverifiedSwitch>,
     /// The first device of the fence level that has last reported the host as off, unless the host has registered
     /// or a device was switched off since. A power-on does not erase it.
     pub reported_off_by: Option<String>,
     /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
     /// once the host goes silent.
     pub awaited_silence: Option<Silence>,
-    /// A previous manager process began to fence the host and did not finish.
+    /// A maintenance or a restart of the manager has interrupted the last fencing.
     pub has_interrupted_fencing: bool,
     /// How many automatic power-ons have failed since the last fencing began.
     pub failed_power_ons: u32,
@@ -60,6 +62,7 @@ static UNTOUCHED: HostFencing = HostFencing {
     power_queried_at: None,
     power_query_retry_at: None,
     switched_off_at: None,
+    unverified_switch: None,
     reported_off_by: None,
     awaited_silence: None,
     has_interrupted_fencing: false,
@@ -101,6 +104,7 @@ impl Fencing {
         let host = self.host_mut(id);
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.switched_off_at = None;
+        host.unverified_switch = None;
         host.reported_off_by = None;
 
         // Probes now show which disks the host uses.
@@ -158,8 +162,7 @@ impl Fencing {
 
 /// Transitions that track whether a host needs another fencing or an unfencing.
 impl Fencing {
-    /// Records that a previous manager process began to fence this host and did not finish. This process may
-    /// repeat the attempt.
+    /// Records that a fencing was interrupted, so that its repetition does not count as a further attempt.
     pub(crate) fn allow_repeated_fencing(&mut self, id: &HostId) {
         self.host_mut(id).has_interrupted_fencing = true;
     }

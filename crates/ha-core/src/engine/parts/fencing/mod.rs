@@ -4,6 +4,7 @@
 mod checks;
 mod host;
 mod run;
+mod switch;
 mod trust;
 mod unfencing;
 
@@ -135,6 +136,7 @@ impl Fencing {
         self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
 
         let host = self.host_mut(host);
+        host.unverified_switch = None;
         host.unfenced = None;
         host.unfencing_failed = None;
         host.power_queried_at = None;
@@ -154,6 +156,9 @@ impl Fencing {
     pub(crate) fn manager_paused(&mut self, now: Mono, heartbeat: Duration) {
         for silence in self.hosts.values_mut().filter_map(|host| host.awaited_silence.as_mut()) {
             silence.restart(now, heartbeat);
+        }
+        for switch in self.hosts.values_mut().filter_map(|host| host.unverified_switch.as_mut()) {
+            switch.manager_paused(now);
         }
         self.runs.values_mut().for_each(|run| run.manager_paused(now));
         self.checks

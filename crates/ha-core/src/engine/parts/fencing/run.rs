@@ -1,6 +1,6 @@
 //! A power run: one fencing, power-on, power query or unfencing of one host, with its retries.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::fmt;
 use std::sync::Arc;
 use std::time::Duration;
@@ -112,9 +112,6 @@ pub(crate) struct PowerAttempt {
     pub procedure: AttemptProcedure,
     /// The stored intent. Every attempt that switches something has one.
     pub intent: Option<FenceId>,
-    /// The other hosts that were connected when the attempt began. A fencing must not have powered off any of
-    /// them.
-    pub bystanders: BTreeSet<HostId>,
 }
 
 /// The procedure that an attempt is following.
@@ -166,11 +163,6 @@ pub(crate) struct PowerRun {
     activity: RunActivity,
     /// When this attempt first switched a device off.
     switched_at: Option<Mono>,
-    /// The names of the devices that this run has switched off, and that may control another machine. Each has
-    /// the time at which a regular check has reported it as off since.
-    switched_devices: BTreeMap<String, Option<Mono>>,
-    /// The bystanders that have responded after regular checks had reported all these devices as off.
-    spared: BTreeSet<HostId>,
     retries: usize,
     /// Why the previous attempt failed.
     last_failure: String,
@@ -191,25 +183,6 @@ impl PowerRun {
 
     pub(crate) fn attempt(&self) -> &PowerAttempt {
         &self.attempt
-    }
-
-    pub(crate) fn switched_at(&self) -> Option<Mono> {
-        self.switched_at
-    }
-
-    pub(crate) fn has_switched(&self, device: &str) -> bool {
-        self.switched_devices.contains_key(device)
-    }
-
-    pub(crate) fn has_spared(&self, bystander: &HostId) -> bool {
-        self.spared.contains(bystander)
-    }
-
-    /// Returns the time by which regular checks had reported all switched devices as off. A slow device can
-    /// answer such a check several seconds before it answers the run's own query.
-    fn checked_off_at(&self) -> Option<Mono> {
-        let times: Option<Vec<Mono>> = self.switched_devices.values().copied().collect();
-        times?.into_iter().max()
     }
 
     /// When the devices reported the host as off, if this run is verifying that report.
@@ -251,9 +224,6 @@ impl PowerRun {
         if let AttemptProcedure::Verify { since, .. } = &mut self.attempt.procedure {
             *since = now.max(*since);
         }
-        for checked_at in self.switched_devices.values_mut().flatten() {
-            *checked_at = now;
-        }
     }
 }
 
@@ -283,8 +253,6 @@ impl Fencing {
             attempt,
             activity,
             switched_at: None,
-            switched_devices: BTreeMap::new(),
-            spared: BTreeSet::new(),
             retries: 0,
             last_failure: String::new(),
         };
@@ -360,7 +328,6 @@ impl Fencing {
     pub(crate) fn begin_run_call(
         &mut self,
         host: &HostId,
-        device: &FenceDevice,
         action: DeviceAction,
         now: Mono,
     ) -> Option<(CallId, Option<FenceId>)> {
@@ -372,8 +339,6 @@ impl Fencing {
         );
         run.activity = RunActivity::AwaitingDevice;
         if action == DeviceAction::Off {
-            run.switched_devices.insert(device.name.clone(), None);
-            run.spared.clear();
             let switched_at = *run.switched_at.get_or_insert(now);
             let entry = self.hosts.entry(host.clone()).or_default();
             entry.switched_off_at = Some(switched_at);
@@ -415,21 +380,13 @@ impl Fencing {
         self.runs.insert(host, run);
     }
 
-    /// Records that a regular check has reported a device as off, if a fencing has switched that device.
-    pub(crate) fn switched_device_checked_off(&mut self, host: &HostId, device: &str, now: Mono) {
-        if let Some(checked_at) = self.runs.get_mut(host).and_then(|run| run.switched_devices.get_mut(device))
-        {
-            checked_at.get_or_insert(now);
-        }
-    }
-
     /// Records that a device which a fencing has switched reports the UUID of the fenced host. If all switched
     /// devices do, they cannot have powered off a bystander.
     pub(crate) fn switched_device_identified(&mut self, host: &HostId, device: &str) {
         if let Some(run) = self.runs.get_mut(host)
             && let AttemptProcedure::Verify { unheard, .. } = &mut run.attempt.procedure
-            && run.switched_devices.remove(device).is_some()
-            && run.switched_devices.is_empty()
+            && let Some(switch) = self.hosts.get_mut(host).and_then(|host| host.unverified_switch.as_mut())
+            && switch.device_identified(device)
         {
             unheard.clear();
         }
@@ -438,11 +395,12 @@ impl Fencing {
     /// Records that the host `heard` was running at the time `running_at` or later. Returns each fenced host
     /// that has no further bystander to wait for.
     pub(crate) fn bystander_heard(&mut self, heard: &HostId, running_at: Mono) -> Vec<HostId> {
+        for switch in self.hosts.values_mut().filter_map(|host| host.unverified_switch.as_mut()) {
+            switch.bystander_heard(heard, running_at);
+        }
+
         let mut complete = Vec::new();
         for (host, run) in &mut self.runs {
-            if run.checked_off_at().is_some_and(|off_at| running_at >= off_at) {
-                run.spared.insert(heard.clone());
-            }
             if let AttemptProcedure::Verify { since, unheard } = &mut run.attempt.procedure
                 && running_at >= *since
                 && unheard.remove(heard)
