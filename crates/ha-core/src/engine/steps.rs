@@ -46,7 +46,7 @@ impl GroupPass<'_> {
 enum MemberState {
     /// The member is running, or the manager must not start it.
     Settled,
-    /// The member is stopped, as an operator has requested.
+    /// The member is stopped, as an operator has requested, or because it may not run on this host.
     KeptStopped,
     /// The member is starting or stopping, or is waiting for that.
     Changing,
@@ -201,7 +201,10 @@ impl Engine {
     ) -> MemberState {
         let GroupPass { now, group, .. } = *pass;
         // A member cannot be started on a host that is not one of its candidates.
-        let Some(observed) = self.resources.state_of(member, host) else { return MemberState::Settled };
+        let Some(observed) = self.resources.state_of(member, host) else {
+            let is_missing = !self.groups.is_not_in_service(member);
+            return if is_missing { MemberState::KeptStopped } else { MemberState::Settled };
+        };
 
         if observed.is_changing() {
             if !self.view().has_failed_everywhere(now, group, member) {

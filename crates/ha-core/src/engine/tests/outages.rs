@@ -6,6 +6,7 @@ use std::time::Duration;
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
+use coordinatool_ha_model::config::Resource;
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::FromAgent;
 
@@ -502,6 +503,27 @@ fn a_fencing_that_a_maintenance_has_interrupted_is_repeated() {
     harness.run(MINUTE / 2);
     assert_eq!(count(&harness.calls, "off h1"), 0);
     harness.runs_on("h0", "h0");
+}
+
+#[test]
+fn a_group_does_not_count_as_running_while_a_new_member_cannot_start() {
+    let mut harness = Harness::at_home(pair());
+    harness.submit(Command::Maintenance { target: Some("h1".to_owned()), time: 10 * MINUTE }).unwrap();
+
+    let mut config = pair();
+    let mut added = Resource::clone(&config.resources["ost0"]);
+    added.spec.id = "new".into();
+    added.spec.parameters.values_mut().for_each(|value| value.push_str("-new"));
+    added.identity = Resource::identify(&added.spec);
+    config.resources.insert("new".into(), Arc::new(added));
+    Arc::make_mut(config.resources.get_mut("pool0").unwrap()).children.push("new".into());
+    let group = Arc::make_mut(config.groups.get_mut("pool0").unwrap());
+    group.members.push("new".into());
+    (group.home, group.failover) = ("h1".into(), Vec::new());
+
+    harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+    harness.run(MINUTE);
+    assert_eq!(harness.group("pool0").phase, Phase::Partial);
 }
 
 #[test]
