@@ -27,14 +27,19 @@ pub struct Origin {
 
 impl Origin {
     pub const XATTR: &str = "trusted.coordinatool.origin";
-    /// The xattr with the FID of the file that was given the origin. It is separate, because older movers
+    /// The xattr that ties an origin to the file that was given it. It is separate, because older movers
     /// reject an origin with further fields.
     pub const OWNER_XATTR: &str = "trusted.coordinatool.origin.owner";
 
-    /// Returns whether a tool has copied an origin from another file, given the value of its owner xattr.
-    /// Files that an older version has recovered have no such xattr.
-    pub fn belongs_to_other_file(owner: Option<&[u8]>, fid: Fid) -> bool {
-        owner.is_some_and(|owner| owner != fid.to_string().as_bytes())
+    /// Returns the value of the owner xattr for the file `fid`, whose origin xattr has the value `origin`.
+    pub fn owner_value(fid: Fid, origin: &[u8]) -> String {
+        format!("{fid} {}", Checksum::of(origin))
+    }
+
+    /// Returns whether a tool has copied an origin from another file, given the values of both xattrs. Files
+    /// that an older version has recovered have no owner xattr.
+    pub fn belongs_to_other_file(fid: Fid, origin: &[u8], owner: Option<&[u8]>) -> bool {
+        owner.is_some_and(|owner| owner != Self::owner_value(fid, origin).as_bytes())
     }
 
     pub fn of_copy(file_system: Option<FileSystemId>, copy: &CopyInfo) -> Self {
@@ -55,7 +60,8 @@ impl Origin {
 
         let owner =
             file.get(Self::OWNER_XATTR).map_err(|error| Error::lustre("read the file's origin", error))?;
-        if Self::belongs_to_other_file(owner.as_deref(), fid) {
+        if Self::belongs_to_other_file(fid, &value, owner.as_deref()) {
+            tracing::info!("ignoring the origin xattr of {fid}, because it was copied from another file");
             return Ok(None);
         }
 

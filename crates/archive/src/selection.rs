@@ -382,8 +382,8 @@ fn mtime(copy: &CopyInfo) -> i64 {
 fn unconfirmed(copy: &CopyInfo) -> Error {
     Error::Unavailable(format!(
         "the copy {} may be outdated, because the file's mtime has changed; the other destination may have \
-         a newer copy, but cannot be read. Make that destination available, or remove it from the \
-         configuration",
+         a newer copy, but cannot be read. Make that destination available. If it is lost for good, remove it from \
+         the configuration; the file may then get an older version",
         copy.location
     ))
 }

@@ -11,7 +11,7 @@ use coordinatool_lustre::attributes;
 use coordinatool_lustre::import::{UNFINISHED, UNFINISHED_FILE_MODE, import_into};
 use coordinatool_lustre::transfer::DELAY_LAYOUT;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::file::{Attributes, FileType};
+use coordinatool_policy_core::file::{Attributes, FileType, ORIGIN};
 use coordinatool_policy_core::ports::{Creation, Rebuilder, Result};
 use lustreapi_sys::abi::hsm_user_import;
 use rustix::fs::{self, AtFlags, Gid, Mode, OFlags, Uid};
@@ -358,8 +358,15 @@ pub(crate) fn prepare_import(
     if let Some(reference) = attributes.reference {
         reference::restore(file, fid, reference)?;
     }
-    if attributes.origin().is_some() {
-        saved_xattrs::claim_origin(file, fid)?;
+
+    // An import resets the data version. If the file then lost its reference, nothing would show that it was
+    // archived again after its recovery. So it must not keep an origin that is outdated.
+    match attributes.origin() {
+        Some(origin) if reference::supersedes(attributes.reference, origin) => {
+            saved_xattrs::remove_if_present(file, ORIGIN)?
+        }
+        Some(origin) => saved_xattrs::claim_origin(file, fid, origin)?,
+        None => {}
     }
 
     // The import comes last. It sets the size, owner and mode together, after which the file is no

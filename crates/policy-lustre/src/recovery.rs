@@ -284,7 +284,7 @@ impl TargetDirectory for OpenDirectory<'_> {
         // The file may have the origin of another file, which stays invalid until the second step.
         let set = |file| {
             fs::fsetxattr(&file, ORIGIN, origin, XattrFlags::empty())?;
-            saved_xattrs::claim_origin(&file, fid)
+            saved_xattrs::claim_origin(&file, fid, origin)
         };
         self.lustre.mount.open_file(fid).and_then(set).or_cannot(|| format!("store the origin of {fid}"))
     }

@@ -5,7 +5,7 @@ use std::fs::File;
 use std::io;
 
 use coordinatool_archive::reference::{References, Replacement, XATTR_NAMESPACE, current_among};
-use coordinatool_archive::{Checksum, Generation, Version};
+use coordinatool_archive::{Checksum, Expected, Generation, Origin, Version};
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::CopyReference;
@@ -44,6 +44,16 @@ pub fn version_of(reference: CopyReference) -> Version {
         checksum: Checksum(reference.checksum),
         mtime: reference.mtime.0,
     }
+}
+
+/// Returns whether a reference shows that its file was archived with other content than that of its origin.
+pub(crate) fn supersedes(reference: Option<CopyReference>, origin: &[u8]) -> bool {
+    let expected = Expected {
+        reference: reference.map(version_of),
+        origin: Origin::parse(origin),
+        ..Expected::default()
+    };
+    expected.origin.is_some() && expected.origin_unless_superseded().is_none()
 }
 
 pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Result<()> {

@@ -82,14 +82,6 @@ pub(crate) fn read_up_to(
         }
     }
 
-    // An undelete or a recovery would make the origin of another file look like this file's own.
-    if names.contains(&ORIGIN) {
-        let owner = dir_entry.xattr(&CString::new(Origin::OWNER_XATTR)?)?;
-        if Origin::belongs_to_other_file(owner.as_deref(), fid) {
-            names.retain(|name| *name != ORIGIN);
-        }
-    }
-
     // A fixed order keeps the index row unchanged. It also puts `user.*` last, so that a user cannot crowd
     // out the other attributes.
     names.sort_unstable();
@@ -101,6 +93,14 @@ pub(crate) fn read_up_to(
         else {
             continue;
         };
+
+        // An undelete or a recovery would make the origin of another file look like this file's own.
+        if name == ORIGIN {
+            let owner = dir_entry.xattr(&CString::new(Origin::OWNER_XATTR)?)?;
+            if Origin::belongs_to_other_file(fid, &value, owner.as_deref()) {
+                continue;
+            }
+        }
 
         // ACLs decide about access, and the origin leads to the data, so they are never left out.
         let bytes = if is_acl(name) || name == ORIGIN { 0 } else { name.len() + value.len() };
@@ -150,8 +150,8 @@ pub(crate) fn restore(file: impl AsFd, attributes: &Attributes, inherited: Inher
 }
 
 /// Records that the origin of a file is its own, so that a copy of that xattr on another file is recognized.
-pub(crate) fn claim_origin(file: impl AsFd, fid: Fid) -> io::Result<()> {
-    set(file, Origin::OWNER_XATTR, fid.to_string().as_bytes())
+pub(crate) fn claim_origin(file: impl AsFd, fid: Fid, origin: &[u8]) -> io::Result<()> {
+    set(file, Origin::OWNER_XATTR, Origin::owner_value(fid, origin).as_bytes())
 }
 
 /// Like [`restore`], but only for the access ACL, and for a file that cannot be opened.

@@ -387,7 +387,8 @@ fn unclear(later: &CopyInfo) -> Verdict {
         "cannot tell whether the file has the version in {} or an earlier one. {caution}If a tool such as `rsync -X` \
          has reset the file's xattrs, this copy is right: remove the file's xattrs \
          trusted.coordinatool.copy.*, and run `touch -m -d @{}` on the file. If the MDT was restored from a \
-         backup, move this copy out of the archive",
+         backup, move this copy out of the archive. If the file is not released, compare it with this copy before you \
+         archive it again",
         later.location,
         later.version.map_or(later.attributes.mtime, |version| version.mtime)
     )))

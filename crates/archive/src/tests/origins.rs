@@ -250,12 +250,18 @@ fn the_origin_of_another_file_is_ignored() {
     let old = Site::new(1);
     old.store(b"old");
     let origin = recovered_from(&old, OLD_ID).origin;
+    let value = origin.unwrap().to_string().into_bytes();
 
-    for (owner, wanted) in [(None, origin), (Some(FID), origin), (Some(OTHER_FID), None)] {
+    for (owner, wanted) in [
+        (None, origin),
+        (Some(Origin::owner_value(FID, &value)), origin),
+        (Some(Origin::owner_value(OTHER_FID, &value)), None),
+        (Some(Origin::owner_value(FID, b"the origin that was overwritten")), None),
+    ] {
         let file = super::references::Attributes::default();
-        file.create(Origin::XATTR, origin.unwrap().to_string().as_bytes()).unwrap();
-        if let Some(owner) = owner {
-            file.create(Origin::OWNER_XATTR, owner.to_string().as_bytes()).unwrap();
+        file.create(Origin::XATTR, &value).unwrap();
+        if let Some(owner) = &owner {
+            file.create(Origin::OWNER_XATTR, owner.as_bytes()).unwrap();
         }
         assert_eq!(Origin::read(&file, FID), Ok(wanted), "{owner:?}");
     }

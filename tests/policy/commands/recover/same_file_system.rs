@@ -2,7 +2,11 @@
 
 use std::fs;
 
+use coordinatool_policy_core::file::ORIGIN;
+use rustix::fs::{XattrFlags, setxattr};
+
 use super::{CATALOGS, Site, archive_of, copies_in, start_testbed};
+use crate::commands::last_state::xattr;
 
 #[test]
 fn deleting_a_rehearsal_does_not_harm_the_copies_of_the_originals() {
@@ -24,6 +28,30 @@ fn deleting_a_rehearsal_does_not_harm_the_copies_of_the_originals() {
 
     assert_eq!(copies_in(&archive), copies);
     assert_eq!(site.read("d/read"), "one");
+}
+
+#[test]
+fn an_origin_is_used_only_while_it_names_the_content_of_its_own_file() {
+    let Some(bed) = start_testbed("recover-origins") else { return };
+    let site = Site::start(&bed, CATALOGS);
+    site.write(&[("d/one", "one"), ("d/two", "two")]);
+    site.archive_with_catalog();
+    let recovery = format!("--from {} --own-copies spare", archive_of(&bed));
+    site.recover(&recovery, 1);
+
+    // A tool copies the origin of one file to the other. A repeated recovery repairs that.
+    let origin = xattr(&site.path("spare/d/one"), ORIGIN).unwrap();
+    setxattr(site.path("spare/d/two"), ORIGIN, &origin, XattrFlags::empty()).unwrap();
+    assert!(fs::read(site.path("spare/d/two")).is_err());
+    site.recover(&recovery, 1);
+    assert_eq!(site.read("spare/d/two"), "two");
+
+    // An undelete does not bring back an outdated origin.
+    site.rewrite_and_archive("spare/d/one", "ONE");
+    fs::remove_file(site.path("spare/d/one")).unwrap();
+    site.run("undelete spare/d/one", 0);
+    assert_eq!(xattr(&site.path("spare/d/one"), ORIGIN), None);
+    assert_eq!(site.read("spare/d/one"), "ONE");
 }
 
 #[test]
