@@ -150,7 +150,7 @@ impl Engine {
         }
         let Some((definition, _)) = self.resources.definition_of(member) else { return proofs };
         if self.needs_cleanup(definition, host) {
-            self.send_cleanup(now, definition, host);
+            self.advance_cleanup(now, member, host);
             return Proofs::Missing;
         }
 
@@ -214,16 +214,17 @@ impl Engine {
                 {
                     self.wait_for_fencing(pass, &host)
                 }
-                MissingProof::MayBeActive(host, definition) => {
+                MissingProof::MayBeActive(host, doubted) => {
                     // A stop often repairs what makes a probe fail. Only the next probe can give the proof.
                     if !awaits_probes
+                        && doubted == definition
                         && self.needs_cleanup(definition, &host)
                         && self.view().can_run_ignoring_failures(pass.group, &host).is_ok()
                         && !self.view().in_maintenance(&host)
                     {
-                        self.send_cleanup(now, definition, &host);
+                        self.advance_cleanup(now, member, &host);
                     }
-                    if let Some(reason) = self.why_active(definition, host) {
+                    if let Some(reason) = self.why_active(doubted, host) {
                         pass.waits.push(reason);
                         proofs = Proofs::InDoubt;
                     }
@@ -248,7 +249,23 @@ impl Engine {
         self.resources.state_of_definition(definition, host).is_some_and(StateOnHost::needs_cleanup)
     }
 
-    fn send_cleanup(&mut self, now: Now, definition: DefinitionId, host: &HostId) {
+    /// Sends the one stop for a resource whose probe fails. Its dependents whose probes fail are stopped first.
+    fn advance_cleanup(&mut self, now: Now, resource: &ResourceId, host: &HostId) {
+        let mut deepest = resource.clone();
+        loop {
+            let state_of = |child| self.resources.state_of(child, host);
+            let view = self.view();
+            let children: Vec<_> = view.children_in_group(&deepest).collect();
+            if children.iter().any(|child| state_of(child).is_some_and(StateOnHost::is_changing)) {
+                return;
+            }
+            match children.into_iter().find(|child| state_of(child).is_some_and(StateOnHost::needs_cleanup)) {
+                Some(child) => deepest = child.clone(),
+                None => break,
+            }
+        }
+
+        let Some((definition, _)) = self.resources.definition_of(&deepest) else { return };
         if self.send_operation(now, definition, host, Action::Stop) {
             self.resources.set_cleanup(definition, host, Cleanup::Sent);
         }

@@ -39,7 +39,7 @@ impl fmt::Display for SharedFenceDevice {
     }
 }
 
-/// The variants of `fence_ipmilan`, which all speak to the same BMC.
+/// The variants of `fence_ipmilan`.
 const IPMI_AGENTS: [&str; 7] = [
     "fence_ipmilan",
     "fence_ipmilanplus",
@@ -49,11 +49,12 @@ const IPMI_AGENTS: [&str; 7] = [
     "fence_ilo4",
     "fence_ilo5",
 ];
-const IPMI_PORT: &str = "623";
+/// The usual ports of ssh, telnet, HTTP, SNMP, HTTPS and IPMI. Any other port may lead to another device.
+const USUAL_PORTS: [&str; 6] = ["22", "23", "80", "161", "443", "623"];
 
 /// The parameters that say how to reach a device, and not which server to switch (`all_opt` in fencing.py, and
 /// fence_ipmilan.py). A parameter that is not listed may select the server, as `systems_uri` does.
-const ACCESS_PARAMETERS: [&str; 22] = [
+const ACCESS_PARAMETERS: [&str; 20] = [
     "auth",
     "cipher",
     "community",
@@ -63,7 +64,6 @@ const ACCESS_PARAMETERS: [&str; 22] = [
     "inet4_only",
     "inet6_only",
     "lanplus",
-    "login",
     "method",
     "notls",
     "power_wait",
@@ -75,7 +75,6 @@ const ACCESS_PARAMETERS: [&str; 22] = [
     "sudo",
     "timeout",
     "use_sudo",
-    "username",
 ];
 const ACCESS_PREFIXES: [&str; 5] = ["debug", "passw", "snmp_", "ssl", "verbose"];
 const ACCESS_SUFFIXES: [&str; 2] = ["_path", "_timeout"];
@@ -124,28 +123,36 @@ fn users_of_shared_devices(config: &Config) -> Vec<Vec<DeviceUser<'_>>> {
     all.filter(|users| other_host(users, users[0].0).is_some()).collect()
 }
 
-/// Returns the fence agent and the parameters that select a server, each in one spelling.
-fn switch_of(device: &FenceDevice) -> (&str, BTreeMap<&str, String>) {
+/// Returns the parameters that select a server, each in one spelling.
+fn switch_of(device: &FenceDevice) -> BTreeMap<&str, String> {
+    // Nothing is known about the parameters of a site's own agent.
+    let is_known = is_known_agent(&device.agent);
     let mut selecting = BTreeMap::new();
     for (name, value) in &device.parameters {
         let Parameter::Plain(value) = value else { continue };
         match name.as_str() {
+            "username" | "login" => None,
+            name if !is_known => selecting.insert(name, value.clone()),
             "ip" | "ipaddr" => selecting.insert("ip", value.to_ascii_lowercase()),
             "plug" | "port" => selecting.insert("plug", value.clone()),
+            "ipport" if USUAL_PORTS.contains(&value.as_str()) => None,
             name if is_access_parameter(name) => None,
             name => selecting.insert(name, value.clone()),
         };
     }
-    if !IPMI_AGENTS.contains(&device.agent.as_str()) {
-        return (&device.agent, selecting);
-    }
 
     // A BMC has no plugs. Without an address, the plug is the address (`port_as_ip` in fencing.py).
-    if let Some(plug) = selecting.remove("plug") {
+    if IPMI_AGENTS.contains(&device.agent.as_str())
+        && let Some(plug) = selecting.remove("plug")
+    {
         selecting.entry("ip").or_insert(plug.to_ascii_lowercase());
     }
-    selecting.entry("ipport").or_insert(IPMI_PORT.to_owned());
-    (IPMI_AGENTS[0], selecting)
+
+    // Different agents can reach one device, such as a BMC with IPMI and Redfish.
+    if !is_known || !selecting.contains_key("ip") {
+        selecting.insert("agent", device.agent.clone());
+    }
+    selecting
 }
 
 fn is_access_parameter(name: &str) -> bool {
@@ -183,6 +190,13 @@ mod tests {
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, power_wait: '4', login_timeout: '9'}", true),
             (bmc, "agent: fence_ipmilan, parameters: {ip: bmc, target: '0x82'}", false),
             (outlet, "agent: fence_apc, parameters: {ipaddr: pdu, port: '1', ssh: true}", true),
+            (outlet, "agent: fence_apc_snmp, parameters: {ip: pdu}, plug: '1'", true),
+            (bmc, "agent: fence_redfish, parameters: {ip: bmc, ipport: '443'}", true),
+            (
+                "agent: fence_own, plug: '1', parameters: {tty_path: a}",
+                "agent: fence_own, plug: '1', parameters: {tty_path: b}",
+                false,
+            ),
             (outlet, outlet, true),
             (outlet, "agent: fence_apc, parameters: {ip: pdu}, plug: '2'", false),
             ("agent: fence_sbd", "agent: fence_sbd", false),

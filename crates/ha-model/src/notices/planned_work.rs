@@ -15,7 +15,7 @@ use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::{GroupId, HostId};
 use coordinatool_ha_api::reasons::{DrainProgress, FenceWait, WaitReason};
-use coordinatool_ha_api::status::{AlertKind, GroupStatus, Phase};
+use coordinatool_ha_api::status::{AlertKind, GroupStatus, HostState, Phase};
 
 /// How long a command or a reboot may take. The web UI uses the same limits.
 const MAX_INTERRUPTION: Duration = Duration::from_secs(15 * 60);
@@ -252,7 +252,7 @@ impl PlannedWork {
                 let mut reasons = status.wait_reasons.get(&group.id).into_iter().flatten();
                 age < MAX_INTERRUPTION
                     && self.is_interrupted(now, &group.id)
-                    && reasons.all(|reason| self.is_expected_wait(now, reason))
+                    && reasons.all(|reason| self.is_expected_wait(now, reason, status))
             }
 
             // The manager pauses HSM work only for a planned stop.
@@ -276,7 +276,7 @@ impl PlannedWork {
     }
 
     /// Returns whether `reason` is a normal reason for a group to wait during planned work.
-    fn is_expected_wait(&self, now: Mono, reason: &WaitReason) -> bool {
+    fn is_expected_wait(&self, now: Mono, reason: &WaitReason, status: &DetailedStatus) -> bool {
         match reason {
             WaitReason::Moving { .. }
             | WaitReason::HostShuttingDown { .. }
@@ -295,6 +295,12 @@ impl PlannedWork {
 
             WaitReason::DrainingHsm { progress, .. } => {
                 matches!(progress, DrainProgress::Contacting | DrainProgress::RequestsRunning { .. })
+            }
+            // A host that goes silent before it has completed its shutdown keeps its groups down for minutes.
+            WaitReason::Fencing { host, wait: FenceWait::ShuttingDown }
+                if status.hosts.iter().any(|shown| shown.id == *host && shown.state == HostState::Lost) =>
+            {
+                false
             }
             WaitReason::Fencing { host, wait } => self.is_rebooting(now, host) && ends_by_itself(wait),
             // This includes `NoHost`. Planned work may explain why each host is unusable, but nobody has planned

@@ -29,6 +29,8 @@ pub(crate) struct OutcomeFacts {
     /// Since when each duty of the manager has been due without interruption.
     due_since: BTreeMap<Duty, u64>,
     power_offs: BTreeMap<usize, PowerOff>,
+    /// When any manager process has last received a message from each host.
+    heard_at: BTreeMap<usize, u64>,
     /// The hosts whose fencing may have powered off another machine, as far as any evidence shows.
     doubtful_fencings: BTreeSet<usize>,
     pub(super) warnings: WarningFacts,
@@ -47,6 +49,9 @@ struct PowerOff {
     ordered_at: u64,
     /// When a device has first reported the host as off since.
     reported_at: Option<u64>,
+    /// The manager process that gave the order.
+    incarnation: u64,
+    is_complete: bool,
 }
 
 /// The true state of the site.
@@ -236,12 +241,22 @@ impl World {
 /// Observations and the check.
 impl World {
     pub(super) fn observe_power_off_order(&mut self, host: usize) {
+        let incarnation = self.managers[self.leader].incarnation;
+        let order = PowerOff { ordered_at: self.now, reported_at: None, incarnation, is_complete: false };
         if let Some(outage) = &mut self.outage {
-            outage
-                .facts
-                .power_offs
-                .entry(host)
-                .or_insert(PowerOff { ordered_at: self.now, reported_at: None });
+            outage.facts.power_offs.entry(host).or_insert(order);
+        }
+    }
+
+    pub(super) fn observe_completed_fencing(&mut self, host: usize) {
+        if let Some(power_off) = self.outage.as_mut().and_then(|it| it.facts.power_offs.get_mut(&host)) {
+            power_off.is_complete = true;
+        }
+    }
+
+    pub(super) fn observe_message_from(&mut self, host: usize) {
+        if let Some(outage) = &mut self.outage {
+            outage.facts.heard_at.insert(host, self.now);
         }
     }
 
@@ -254,19 +269,22 @@ impl World {
     /// Returns whether another host went silent without a known cause while `host` was fenced, and no UUID can
     /// show that the fence device of `host` is innocent.
     fn is_fencing_doubtful(&self, facts: &OutcomeFacts, host: usize) -> bool {
-        let Some(PowerOff { ordered_at, reported_at: Some(reported_at) }) =
-            facts.power_offs.get(&host).copied()
-        else {
-            return false;
-        };
-        let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
-        if self.scenario.wiring[host].reports_uuid && !has_used_outlets {
-            return false;
-        }
+        let Some(power_off) = facts.power_offs.get(&host) else { return false };
+        let settings = &self.scenario.config.settings;
+        let beat = nanoseconds(settings.heartbeat_interval);
 
-        let beat = nanoseconds(self.scenario.config.settings.heartbeat_interval);
-        let manager = &self.checker.managers[self.leader];
-        manager.last_received.iter().any(|(other, &heard_at)| {
+        // A restart loses the host's UUID, and the times of all heartbeats.
+        let is_interrupted =
+            !power_off.is_complete && power_off.incarnation != self.managers[self.leader].incarnation;
+        let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
+        let has_uuid = self.scenario.wiring[host].reports_uuid && !has_used_outlets;
+        let suspicious = match power_off.reported_at {
+            _ if is_interrupted => power_off.ordered_at - nanoseconds(settings.detection_time)..u64::MAX,
+            Some(reported_at) if !has_uuid => power_off.ordered_at - 3 * beat..reported_at + beat,
+            _ => return false,
+        };
+
+        facts.heard_at.iter().any(|(other, &heard_at)| {
             // A fencing does not explain the silence of a host that has been heard again since.
             let is_fenced = facts.power_offs.get(other).is_some_and(|own| {
                 own.ordered_at <= heard_at + beat
@@ -274,7 +292,7 @@ impl World {
                     && self.has_working_fence_level(*other)
             });
             *other != host
-                && (ordered_at - 3 * beat..reported_at + beat).contains(&heard_at)
+                && suspicious.contains(&heard_at)
                 && !self.has_reachable_kernel(*other)
                 && !is_fenced
         })

@@ -186,8 +186,18 @@ impl World {
                 self.observe_history(event);
             }
             Record::FenceResult { id, host, success, .. } => {
+                if *success {
+                    self.observe_completed_fencing(self.number_of(host));
+                }
                 let facts = &mut self.checker.managers[manager];
-                let origin = facts.open.remove(id).and_then(|attempt| attempt.origin);
+                let attempt = facts.open.remove(id);
+
+                // The limit protects against power-offs. An attempt without a call has the deadline of its intent.
+                if !success && let (Some(attempt), Some(times)) = (&attempt, facts.automatic.get_mut(host)) {
+                    times.retain(|(other, began_at)| other != id || attempt.until > *began_at);
+                }
+
+                let origin = attempt.and_then(|attempt| attempt.origin);
                 if !success && matches!(origin, Some(FenceOrigin::Automatic | FenceOrigin::Retry)) {
                     facts.step.failed_fences.push(host.clone());
                 }

@@ -485,6 +485,7 @@ impl World {
 
     /// Records that an agent's message has reached the manager's socket.
     pub(super) fn observe_received(&mut self, manager: usize, host: usize, message: &FromAgent) {
+        self.observe_message_from(host);
         let now = self.now;
         let facts = &mut self.checker.managers[manager];
         facts.last_received.insert(host, now);

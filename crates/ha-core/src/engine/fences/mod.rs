@@ -256,8 +256,9 @@ impl Engine {
                 return self.schedule_fence_retry(now, host, run, why);
             }
             (PowerKind::Fence { automatic }, Verdict::Failed(why)) => {
-                // A maintenance only postpones the fencing.
-                if automatic && self.view().in_maintenance(host) {
+                // A maintenance only postpones a fencing that has switched nothing.
+                let has_switched = self.fencing.of(host).unverified_switch.is_some();
+                if automatic && !has_switched && self.view().in_maintenance(host) {
                     self.fencing.allow_repeated_fencing(host);
                 }
                 self.fence_failed(now, host, &run, &why)

@@ -5,6 +5,7 @@ use std::time::Duration;
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_api::status::HostState;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::AttemptLimit;
@@ -56,7 +57,14 @@ impl Engine {
     }
 
     pub(super) fn power_query_finished(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
+        // An operator can query a host that has only just responded. Without a connection, no heartbeat could
+        // refute a false report.
+        let is_barely_absent = self.hosts.get(host).is_some_and(|entry| {
+            !entry.has_connection() && matches!(entry.state, HostState::AgentDown | HostState::Suspect)
+        });
+
         match outcome {
+            PowerOutcome::Off if is_barely_absent => {}
             PowerOutcome::Off => {
                 self.handle_off_report(now, host, now.mono, None);
             }

@@ -4,10 +4,11 @@
 //! a report of its fence devices, an operator's confirmation, or the expiry of its watchdog.
 
 use std::collections::BTreeMap;
+use std::ops::RangeInclusive;
 use std::time::Duration;
 
 use coordinatool_base::time::Now;
-use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Goal;
 use coordinatool_ha_model::state::{FenceAction, Record};
@@ -15,7 +16,8 @@ use coordinatool_ha_model::state::{FenceAction, Record};
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
-    AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, RunActivity,
+    AttemptProcedure, MAX_SWITCH_DELAY, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
+    RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -43,46 +45,52 @@ impl Engine {
         self.keep_refusals_of_renamed_resources(now, None);
 
         for (host, until) in open_until {
-            self.recover_unverified_switch(now, &host);
             self.wait_for_earlier_attempts(now, host, until);
         }
         for host in self.state.fences.keys().cloned().collect::<Vec<_>>() {
+            self.recover_unverified_switch(now, &host);
             self.recover_power_on(&host);
         }
     }
 
-    /// Demands the verification of a fencing that the previous manager process has begun and not completed.
+    /// Demands the verification of the `off` calls that the previous manager process has made without success.
     fn recover_unverified_switch(&mut self, now: Now, host: &HostId) {
         // Only a call that can switch the power extends the deadline of an attempt.
-        let mut attempts = self.state.fence_attempts(host).iter();
-        let Some(began_at) = attempts
-            .rfind(|attempt| attempt.is(FenceAction::Off) && attempt.is_open() && attempt.until > attempt.at)
-            .map(|attempt| attempt.at)
-        else {
-            return;
-        };
+        let newest_first = self.state.fence_attempts(host).iter().rev();
+        let unsuccessful = newest_first.take_while(|attempt| !attempt.has_succeeded());
+        let calls: Vec<_> = unsuccessful.filter(|it| it.is(FenceAction::Off) && it.until > it.at).collect();
+        let (Some(first), Some(last)) = (calls.last(), calls.first()) else { return };
 
+        let calls = first.at..=last.until;
         let others = self.state.seen.iter().filter(|other| *other != host);
-        let bystanders = others.filter(|other| self.may_have_been_hit(other, began_at)).cloned().collect();
+        let bystanders = others.filter(|other| self.may_have_been_hit(other, &calls)).cloned().collect();
         let levels = self.view().trusted_fence_levels(host);
         let devices = levels.iter().flat_map(|level| &level.devices).map(|device| device.name.clone());
         self.fencing.note_switch(host, devices, bystanders, now.mono);
     }
 
-    /// Returns false if the history shows that a host was already silent at the wall-clock time `fenced_at`, or
-    /// has another reason to be silent now.
-    fn may_have_been_hit(&self, host: &HostId, fenced_at: i64) -> bool {
-        let newest_first = self.state.events.iter().rev().filter(|event| event.object == host.as_str());
-        let since_connection = newest_first.take_while(|event| event.kind() != EventKind::Connected);
-        let endings = [EventKind::Lost, EventKind::Left, EventKind::AgentDown, EventKind::Fencing];
-        let Some(ending) = since_connection.filter(|event| endings.contains(&event.kind())).last() else {
-            return true;
+    /// Returns false if the history shows that a host went silent before or long after the wall-clock times of
+    /// `calls`, or for another reason.
+    fn may_have_been_hit(&self, host: &HostId, calls: &RangeInclusive<i64>) -> bool {
+        let is_about_host = |event: &Event| event.object == host.as_str();
+        let ends_connection = |event: &&Event| match event.kind() {
+            EventKind::Lost | EventKind::Left | EventKind::AgentDown | EventKind::Fencing => {
+                is_about_host(event)
+            }
+            EventKind::ManagerStarted => event.at < *calls.start(),
+            _ => false,
         };
+        let newest_first = self.state.events.iter().rev();
+        let since_connection =
+            newest_first.take_while(|event| !is_about_host(event) || event.kind() != EventKind::Connected);
+        let Some(ending) = since_connection.filter(ends_connection).last() else { return true };
 
+        // A host is lost one `detection_time` after its last heartbeat.
         let settings = &self.config.settings;
-        let silence = settings.detection_time.saturating_sub(settings.heartbeat_interval * 2);
-        let lost_after = Duration::from_nanos(u64::try_from(ending.at - fenced_at).unwrap_or(0));
-        ending.kind() == EventKind::Lost && lost_after >= silence
+        let lost_after = |time: i64| Duration::from_nanos(u64::try_from(ending.at - time).unwrap_or(0));
+        ending.kind() == EventKind::Lost
+            && lost_after(*calls.start()) + settings.heartbeat_interval * 2 >= settings.detection_time
+            && lost_after(*calls.end()) <= settings.detection_time + MAX_SWITCH_DELAY
     }
 
     /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous

@@ -276,6 +276,8 @@ fn a_failing_probe_on_the_standby_has_an_alert_and_does_not_block_the_failover()
         harness.run(2 * MINUTE);
         assert_eq!(harness.group("pool0").phase, phase);
         assert_eq!(count(&harness.log, "stop pool0 h1"), 1);
+        let first_stop = harness.log.iter().find(|line| line.starts_with("stop"));
+        assert_eq!(first_stop.map(String::as_str), Some("stop ost0 h1"), "dependents must stop first");
         assert!(!harness.has_alert(AlertKind::HostMustBeFenced, "h1"));
     }
 }
@@ -416,14 +418,42 @@ fn with_switched_wrong_plug() -> Harness {
 
 #[test]
 fn a_wrong_plug_is_found_even_if_only_a_retry_sees_it_off() {
-    let mut harness = with_switched_wrong_plug();
-    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
-    harness.answer(DeviceAnswer::TimedOut);
-    harness.run(Duration::from_secs(3));
-    harness.device_answers.clear();
+    let restart = |harness: &mut Harness| harness.restart(harness.stored.clone(), LostState::No);
+    let raise_timeout = |harness: &mut Harness| {
+        let mut config = four();
+        let host = Arc::make_mut(config.hosts.get_mut("h1").unwrap());
+        Arc::make_mut(&mut host.fencing[0].devices[0]).timeout *= 2;
+        harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+    };
 
-    harness.run(5 * MINUTE);
-    assert!(has_distrust(&harness) && !harness.is_on("pool1", "h2"));
+    for before_retry in [|_: &mut Harness| {}, restart, raise_timeout] {
+        let mut harness = with_switched_wrong_plug();
+        harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+        harness.answer(DeviceAnswer::TimedOut);
+        harness.run(Duration::from_secs(3));
+        before_retry(&mut harness);
+        harness.device_answers.clear();
+
+        harness.run(10 * MINUTE);
+        assert!(has_distrust(&harness) && !harness.is_on("pool1", "h2"));
+    }
+}
+
+#[test]
+fn a_host_that_was_never_connected_is_no_evidence_against_an_interrupted_fencing() {
+    let mut harness = four_at_home();
+    harness.crash("h3");
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(Duration::from_secs(20));
+
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+    harness.crash("h1");
+    harness.hold.clear();
+    harness.restart(harness.stored.clone(), LostState::No);
+
+    harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
 }
 
 #[test]
@@ -473,6 +503,20 @@ fn no_alert_suggests_a_confirmation_for_a_host_that_refuses_connections() {
     for alert in harness.status().alerts {
         assert_ne!(alert.command.as_deref(), Some("ctool ha confirm-off h1"), "{alert:?}");
     }
+}
+
+/// The harness panics if pool1 is started on h0.
+#[test]
+fn a_power_query_gives_no_proof_for_a_host_whose_agent_is_restarting() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").refuses = true;
+    harness.cut("h1");
+    harness.until("the agent is down", |harness| harness.host_status("h1").state == HostState::AgentDown);
+
+    harness.lying_devices.insert("h1".into());
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
+    harness.run(Duration::from_secs(5));
+    assert_eq!(harness.host_status("h1").state, HostState::AgentDown);
 }
 
 #[test]

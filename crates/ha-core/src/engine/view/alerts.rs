@@ -57,7 +57,9 @@ impl View<'_> {
             return alert;
         }
 
-        let warning = format!("; {host} is not off: its address refuses connections, so start its agent");
+        let warning = format!(
+            "; but {host} seems to be running, because its address refuses connections: start its agent"
+        );
         alert.common.text.push_str(&warning);
         alert.with_suggestion(SuggestedCommand::StartAgent)
     }

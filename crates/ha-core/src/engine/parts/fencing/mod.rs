@@ -24,6 +24,7 @@ pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
     RunActivity, RunConditions,
 };
+pub(crate) use switch::MAX_SWITCH_DELAY;
 pub(crate) use unfencing::Unfencing;
 
 /// The receiver of a fence agent's answer.
@@ -136,7 +137,6 @@ impl Fencing {
         self.calls.retain(|_, caller| matches!(caller, CallOrigin::Power(..)) || caller.host() != host);
 
         let host = self.host_mut(host);
-        host.unverified_switch = None;
         host.unfenced = None;
         host.unfencing_failed = None;
         host.power_queried_at = None;

@@ -9,7 +9,7 @@ use coordinatool_ha_api::ids::HostId;
 use super::Fencing;
 
 /// How long after an `off` call a device may still switch. A bystander that responds later was not hit.
-const MAX_SWITCH_DELAY: Duration = Duration::from_secs(300);
+pub(crate) const MAX_SWITCH_DELAY: Duration = Duration::from_secs(300);
 
 /// The `off` calls for a host that have not been verified yet. They outlast their power run, because a device
 /// can switch although its call fails. Only a retry or a later query then reports the host as off.
