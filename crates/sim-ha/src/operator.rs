@@ -237,6 +237,10 @@ impl World {
                 let id = self.hosts[*number].id.as_str();
                 status.alerts.iter().any(|a| a.object == id && a.kind == AlertKind::HostMustBeFenced)
             })
+            // A host that is coming back from such a reboot needs no second one.
+            .filter(|number| {
+                self.hosts[*number].kernel != Kernel::Booting && self.hosts[*number].agent.is_some()
+            })
             .filter(|_| self.now > self.faults_over_since + 300 * SECOND)
             .collect();
         for command in commands {
