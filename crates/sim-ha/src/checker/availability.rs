@@ -100,10 +100,16 @@ impl World {
         self.volumes_of(group).iter().any(|volume| self.hosts[host].failing_probes.contains_key(volume))
     }
 
+    /// Returns whether the BMC that is configured for a host controls another machine.
+    fn has_foreign_bmc(&self, host: usize) -> bool {
+        let levels = &self.scenario.config.hosts[&self.hosts[host].id].fencing;
+        let bmc = levels.first().and_then(|level| level.devices.first());
+        bmc.is_some_and(|bmc| self.connection_of(bmc).plug != host)
+    }
+
     /// Returns whether the BMC of a host is wrong in a way that no check can show.
     pub(super) fn has_hidden_device_fault(&self, host: usize) -> bool {
-        let wiring = &self.scenario.wiring[host];
-        let is_miswired = wiring.wrong_plug.is_some() && !wiring.reports_uuid;
+        let is_miswired = self.has_foreign_bmc(host) && !self.scenario.wiring[host].reports_uuid;
         !self.has_shared_bmc(host)
             && (is_miswired || self.hosts[host].devices[0].behaviour == Behaviour::Lies)
     }
@@ -113,7 +119,7 @@ impl World {
         let machine = &self.hosts[host];
         let works =
             |device: usize| matches!(machine.devices[device].behaviour, Behaviour::Honest | Behaviour::Slow);
-        let has_own_bmc = self.scenario.wiring[host].wrong_plug.is_none() && !self.has_shared_bmc(host);
+        let has_own_bmc = !self.has_foreign_bmc(host) && !self.has_shared_bmc(host);
         let has_outlets = machine.devices.len() > 1 && (1..machine.devices.len()).all(works);
 
         !self.scenario.config.hosts[&machine.id].fencing.is_empty()
@@ -163,7 +169,7 @@ impl World {
     fn is_provably_off(&self, host: usize) -> bool {
         // Outlets do not show that a host was switched off behind them.
         let machine = &self.hosts[host];
-        let has_own_bmc = self.scenario.wiring[host].wrong_plug.is_none() && !self.has_shared_bmc(host);
+        let has_own_bmc = !self.has_foreign_bmc(host) && !self.has_shared_bmc(host);
         let is_shown =
             !machine.bmc_has_power() || (has_own_bmc && machine.devices[0].behaviour != Behaviour::Fails);
         machine.kernel == Kernel::Off && self.has_working_fence_level(host) && is_shown

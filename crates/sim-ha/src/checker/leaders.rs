@@ -94,6 +94,10 @@ impl World {
         let Some(before) = replaced.as_deref().map(position) else { return };
         let head = position(self.etcd.get("head").unwrap_or_default());
         self.checker.etcd.written.push(head);
+        // A delayed transaction can write a batch again that a restore has rolled back.
+        if let Some(lost) = &mut self.checker.etcd.lost {
+            lost.retain(|position| *position != head);
+        }
         let is_batch = transaction
             .changes
             .iter()
