@@ -47,7 +47,8 @@ fn a_manager_is_killed_while_it_fences() {
     cluster.crash_manager();
     wait_problems(&cluster, "an alert explains the wait", |problems| {
         problems.awaits_fencing("g1", "h1", |wait| *wait == FenceWait::AwaitingEarlierAttempt)
-            && problems.suggests_confirm_off("g1", "h1")
+            // Only the agent is dead, and the host's kernel refuses connections.
+            && !problems.suggests_confirm_off("g1", "h1")
     });
     cluster.settle();
     assert!(cluster.is_placed("g0", "h0") && cluster.is_placed("g1", "h1"));

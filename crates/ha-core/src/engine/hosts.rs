@@ -56,6 +56,12 @@ impl Engine {
             self.record_joined(id, None);
         }
 
+        // The host may be fenced soon, so it must not wait for the next regular connection attempt.
+        if state == HostState::Lost && self.hosts.get(id).is_some_and(|host| host.link.is_none()) {
+            self.hosts.reset_connect_failures(id);
+            self.timers.set(Timer::Connect(id.clone()), now.mono);
+        }
+
         let kind = match state {
             HostState::Connected if previous != HostState::Suspect => Some(EventKind::Connected),
             HostState::Lost => Some(EventKind::Lost),

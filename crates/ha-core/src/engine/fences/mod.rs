@@ -198,11 +198,12 @@ impl Engine {
     }
 
     fn call_device(&mut self, now: Now, host: &HostId, device: Arc<FenceDevice>, action: DeviceAction) {
-        let Some((call, intent)) = self.fencing.begin_run_call(host, action, now.mono) else {
+        let Some((call, intent)) = self.fencing.begin_run_call(host, action) else {
             return;
         };
 
         if action == DeviceAction::Off {
+            self.fencing.note_off_call(host, self.is_running(now, host));
             self.fencing.note_switch(host, [device.name.clone()], self.bystanders(now, host), now.mono);
         }
 

@@ -116,6 +116,11 @@ impl Engine {
     pub(super) fn earlier_attempts_expired(&mut self, now: Now, host: &HostId, outcome: &PowerOutcome) {
         let is_off = *outcome == PowerOutcome::Off;
 
+        // A stored call need not have been made. Devices that are still on have powered off no other host.
+        if *outcome == PowerOutcome::On {
+            self.fencing.switch_judged(host);
+        }
+
         // The power state is the only evidence of whether an attempt has succeeded.
         let result = format!("the manager restarted during the attempt; power state afterwards: {outcome}");
         let open: Vec<_> =

@@ -26,7 +26,7 @@ impl Engine {
     /// Returns the running hosts except `host`.
     pub(super) fn bystanders(&self, now: Now, host: &HostId) -> BTreeSet<HostId> {
         let up = self.hosts.iter().filter(|(other, entry)| *other != host && entry.is_up());
-        up.map(|(other, _)| other.clone()).filter(|other| self.was_running_at(other, now.mono)).collect()
+        up.map(|(other, _)| other.clone()).filter(|other| self.is_running(now, other)).collect()
     }
 
     /// Returns the hosts that must respond before a run's report that `host` is off counts. Returns none if the
@@ -40,11 +40,13 @@ impl Engine {
         }
     }
 
-    /// Returns false if a host had already stopped responding when a device was switched. Its silence is then
-    /// no result of that.
-    fn was_running_at(&self, host: &HostId, switched_at: Mono) -> bool {
-        let recently = switched_at - self.config.settings.heartbeat_interval * 2;
-        self.hosts.get(host).and_then(|host| host.last_message_at).is_some_and(|at| at >= recently)
+    /// Returns false if neither the agent nor the kernel of a host is responding. Its silence is then no result of
+    /// switching a device now.
+    pub(super) fn is_running(&self, now: Now, host: &HostId) -> bool {
+        let recently = now.mono - self.config.settings.heartbeat_interval * 2;
+        self.hosts.get(host).is_some_and(|host| {
+            host.refused_since.is_some() || host.last_message_at.is_some_and(|at| at >= recently)
+        })
     }
 
     /// Keeps a run open after its devices have reported the host as off, until the hosts in `unheard` respond.
@@ -119,7 +121,7 @@ impl Engine {
         }
 
         // A host that is fenced because it went silent still counts against the other device.
-        if !self.fencing.of(bystander).switched_off_at.is_some_and(|at| self.was_running_at(bystander, at)) {
+        if !self.fencing.of(bystander).was_switched_while_running {
             return SilenceCause::Unknown;
         }
 

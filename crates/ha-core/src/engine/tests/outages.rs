@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
@@ -568,6 +569,18 @@ fn a_group_does_not_count_as_running_while_a_new_member_cannot_start() {
     harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
     harness.run(MINUTE);
     assert_eq!(harness.group("pool0").phase, Phase::Partial);
+}
+
+#[test]
+fn a_silent_connection_is_replaced_before_its_host_is_lost() {
+    let mut harness = Harness::at_home(pair());
+    // Only the agent's side of the connection ends.
+    harness.host("h1").link = None;
+
+    harness.run(MINUTE);
+    let events = &harness.engine.state().events;
+    assert!(!events.iter().any(|event| event.kind() == EventKind::Lost), "{events:?}");
+    assert_eq!(harness.host_status("h1").state, HostState::Connected);
 }
 
 #[test]

@@ -103,11 +103,12 @@ impl View<'_> {
 
         if host.must_fence.is_none() {
             // If other hosts are lost within one heartbeat interval, the cause may be a network outage. If none
-            // can be, wait only for the new connection that replaces the silent one.
+            // can be, wait only until the connection that replaces the silent one has had that interval.
             if let Some(lost_at) = host.lost_at {
                 let interval = settings.heartbeat_interval;
                 let delay = if self.is_only_silent_host(now, id, host) {
-                    RECONNECT_GRACE.min(interval)
+                    let head_start = settings.detection_time - self.connection_timeout();
+                    interval.saturating_sub(head_start).max(RECONNECT_GRACE.min(interval))
                 } else {
                     interval
                 };

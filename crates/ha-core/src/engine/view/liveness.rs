@@ -45,11 +45,18 @@ enum FirstContact {
 }
 
 impl View<'_> {
-    /// Returns how long a connected host has been silent, once that has reached `detection_time`.
+    /// Returns after how much silence a connection is replaced. That is one heartbeat before the host is lost, if
+    /// the settings leave room for that, because the connection alone may be broken.
+    pub(crate) fn connection_timeout(&self) -> Duration {
+        let Settings { detection_time, heartbeat_interval, .. } = self.config.settings;
+        detection_time.saturating_sub(heartbeat_interval).max(heartbeat_interval * 3).min(detection_time)
+    }
+
+    /// Returns how long a connected host has been silent, once that has reached [`Self::connection_timeout`].
     pub(crate) fn heartbeat_timeout(&self, id: &HostId, now: Mono) -> Option<Duration> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
         let silent = now.since(host.last_message_at.unwrap_or(now));
-        if silent >= self.config.settings.detection_time { Some(silent) } else { None }
+        if silent >= self.connection_timeout() { Some(silent) } else { None }
     }
 
     /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.
@@ -71,7 +78,7 @@ impl View<'_> {
         let settings = &self.config.settings;
         let last_heard = host.last_message_at.unwrap_or(now);
         let late_after = last_heard + settings.heartbeat_interval * 3;
-        let timeout = last_heard + settings.detection_time;
+        let timeout = last_heard + self.connection_timeout();
         let is_late = now > late_after;
         let liveness = match host.departure {
             _ if is_being_fenced => Liveness::BeingFenced,

@@ -19,8 +19,8 @@ pub(crate) struct HostFencing {
     pub power_queried_at: Option<Mono>,
     /// After a failed power query, the earliest time for the next one.
     pub power_query_retry_at: Option<Mono>,
-    /// When the latest fencing first switched a device off, unless the host has registered since.
-    pub switched_off_at: Option<Mono>,
+    /// The host was running when a fencing switched its device off, and has not registered since.
+    pub was_switched_while_running: bool,
     pub unverified_switch: Option<UnverifiedSwitch>,
     /// The first device of the fence level that has last reported the host as off, unless the host has registered
     /// or a device was switched off since. A power-on does not erase it.
@@ -61,7 +61,7 @@ static UNTOUCHED: HostFencing = HostFencing {
     power: None,
     power_queried_at: None,
     power_query_retry_at: None,
-    switched_off_at: None,
+    was_switched_while_running: false,
     unverified_switch: None,
     reported_off_by: None,
     awaited_silence: None,
@@ -103,7 +103,7 @@ impl Fencing {
     pub(crate) fn host_registered(&mut self, id: &HostId) {
         let host = self.host_mut(id);
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
-        host.switched_off_at = None;
+        host.was_switched_while_running = false;
         host.unverified_switch = None;
         host.reported_off_by = None;
 
@@ -123,6 +123,12 @@ impl Fencing {
         let host = self.host_mut(id);
         host.power = Some((outcome, now.wall));
         host.power_queried_at = Some(now.mono);
+    }
+
+    pub(crate) fn note_off_call(&mut self, id: &HostId, is_running: bool) {
+        let host = self.host_mut(id);
+        host.was_switched_while_running |= is_running;
+        host.reported_off_by = None;
     }
 
     /// A regular device check reported the host as on.

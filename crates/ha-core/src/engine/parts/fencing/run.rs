@@ -161,8 +161,6 @@ pub(crate) struct PowerRun {
     request: PowerRequest,
     attempt: PowerAttempt,
     activity: RunActivity,
-    /// When this attempt first switched a device off.
-    switched_at: Option<Mono>,
     retries: usize,
     /// Why the previous attempt failed.
     last_failure: String,
@@ -252,7 +250,6 @@ impl Fencing {
             request,
             attempt,
             activity,
-            switched_at: None,
             retries: 0,
             last_failure: String::new(),
         };
@@ -329,7 +326,6 @@ impl Fencing {
         &mut self,
         host: &HostId,
         action: DeviceAction,
-        now: Mono,
     ) -> Option<(CallId, Option<FenceId>)> {
         let run = self.runs.get_mut(host)?;
         let intent = run.attempt.intent;
@@ -338,12 +334,6 @@ impl Fencing {
             "a power change requires a recorded intent"
         );
         run.activity = RunActivity::AwaitingDevice;
-        if action == DeviceAction::Off {
-            let switched_at = *run.switched_at.get_or_insert(now);
-            let entry = self.hosts.entry(host.clone()).or_default();
-            entry.switched_off_at = Some(switched_at);
-            entry.reported_off_by = None;
-        }
         let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))
     }
@@ -365,7 +355,6 @@ impl Fencing {
         let run = PowerRun {
             attempt,
             activity: RunActivity::PausedUntil(at),
-            switched_at: None,
             retries: failed.retries + 1,
             last_failure: why,
             ..failed
