@@ -36,8 +36,8 @@ fn an_origin_is_used_only_while_it_names_the_content_of_its_own_file() {
     let site = Site::start(&bed, CATALOGS);
     site.write(&[("d/one", "one"), ("d/two", "two")]);
     site.archive_with_catalog();
-    let recovery = format!("--from {} --own-copies spare", archive_of(&bed));
-    site.recover(&recovery, 1);
+    let recovery = format!("--from {} spare", archive_of(&bed));
+    site.recover(&recovery, 0);
 
     // A tool copies the origin of one file to the other. A repeated recovery repairs that.
     let origin = xattr(&site.path("spare/d/one"), ORIGIN).unwrap();
