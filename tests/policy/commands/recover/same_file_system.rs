@@ -42,7 +42,7 @@ fn an_origin_is_used_only_while_it_names_the_content_of_its_own_file() {
     // A tool copies the origin of one file to the other. A repeated recovery repairs that.
     let origin = xattr(&site.path("spare/d/one"), ORIGIN).unwrap();
     setxattr(site.path("spare/d/two"), ORIGIN, &origin, XattrFlags::empty()).unwrap();
-    assert!(fs::read(site.path("spare/d/two")).is_err());
+    site.run("file restore --wait spare/d/two", 1);
     site.recover(&recovery, 1);
     assert_eq!(site.read("spare/d/two"), "two");
 
