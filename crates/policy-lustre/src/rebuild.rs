@@ -362,7 +362,7 @@ pub(crate) fn prepare_import(
     // An import resets the data version. If the file then lost its reference, nothing would show that it was
     // archived again after its recovery. So it must not keep an origin that is outdated.
     match attributes.origin() {
-        Some(origin) if reference::supersedes(attributes.reference, origin) => {
+        Some(origin) if reference::supersedes(file, fid, origin)? => {
             saved_xattrs::remove_if_present(file, ORIGIN)?
         }
         Some(origin) => saved_xattrs::claim_origin(file, fid, origin)?,

@@ -46,14 +46,11 @@ pub fn version_of(reference: CopyReference) -> Version {
     }
 }
 
-/// Returns whether a reference shows that its file was archived with other content than that of its origin.
-pub(crate) fn supersedes(reference: Option<CopyReference>, origin: &[u8]) -> bool {
-    let expected = Expected {
-        reference: reference.map(version_of),
-        origin: Origin::parse(origin),
-        ..Expected::default()
-    };
-    expected.origin.is_some() && expected.origin_unless_superseded().is_none()
+/// Returns whether the reference of a file shows that it was archived with other content than that of its origin.
+pub(crate) fn supersedes(file: &File, fid: Fid, origin: &[u8]) -> io::Result<bool> {
+    let reference = References::read(file, fid).map_err(io::Error::other)?.current();
+    let expected = Expected { reference, origin: Origin::parse(origin), ..Expected::default() };
+    Ok(expected.origin.is_some() && expected.origin_unless_superseded().is_none())
 }
 
 pub(crate) fn restore(file: &File, fid: Fid, reference: CopyReference) -> io::Result<()> {

@@ -48,6 +48,7 @@ fn an_origin_is_used_only_while_it_names_the_content_of_its_own_file() {
 
     // An undelete does not bring back an outdated origin.
     site.rewrite_and_archive("spare/d/one", "ONE");
+    site.archive();
     fs::remove_file(site.path("spare/d/one")).unwrap();
     site.run("undelete spare/d/one", 0);
     assert_eq!(xattr(&site.path("spare/d/one"), ORIGIN), None);
