@@ -14,7 +14,8 @@ coordinatool_sim_common::exemptions! {
     /// A fence device switches another machine, and nothing had shown that it would.
     WrongMachinePoweredOff: Excused,
     /// A group need not run, because another host went silent while its host was fenced. Without a UUID, that
-    /// looks like a wrong plug. The fenced host then also counts toward `blast_radius`.
+    /// looks like a wrong plug, and so it does after a restart of the manager. The fenced
+    /// host then also counts toward `blast_radius`.
     FencingCoincidesWithLoss: Unchecked,
     /// A group need not run, because a disk has refused the start of a resource that may be on its lost host.
     /// The manager doubts all lost hosts of that resource.

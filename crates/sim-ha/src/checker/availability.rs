@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::warning::WarningFacts;
 use crate::clock::{SECOND, nanoseconds};
@@ -51,7 +52,6 @@ struct PowerOff {
     reported_at: Option<u64>,
     /// The manager process that gave the order.
     incarnation: u64,
-    is_complete: bool,
 }
 
 /// The true state of the site.
@@ -248,15 +248,9 @@ impl World {
 impl World {
     pub(super) fn observe_power_off_order(&mut self, host: usize) {
         let incarnation = self.managers[self.leader].incarnation;
-        let order = PowerOff { ordered_at: self.now, reported_at: None, incarnation, is_complete: false };
+        let order = PowerOff { ordered_at: self.now, reported_at: None, incarnation };
         if let Some(outage) = &mut self.outage {
             outage.facts.power_offs.entry(host).or_insert(order);
-        }
-    }
-
-    pub(super) fn observe_completed_fencing(&mut self, host: usize) {
-        if let Some(power_off) = self.outage.as_mut().and_then(|it| it.facts.power_offs.get_mut(&host)) {
-            power_off.is_complete = true;
         }
     }
 
@@ -280,8 +274,16 @@ impl World {
         let beat = nanoseconds(settings.heartbeat_interval);
 
         // A restart loses the host's UUID, and the times of all heartbeats.
-        let is_interrupted =
-            !power_off.is_complete && power_off.incarnation != self.managers[self.leader].incarnation;
+        let manager = &self.managers[self.leader];
+        let has_stored_success = manager.process.as_ref().is_none_or(|process| {
+            process
+                .engine
+                .state()
+                .fence_attempts(&self.hosts[host].id)
+                .iter()
+                .any(FenceAttempt::has_succeeded)
+        });
+        let is_interrupted = power_off.incarnation != manager.incarnation && !has_stored_success;
         let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
         let has_uuid = self.scenario.wiring[host].reports_uuid && !has_used_outlets;
         let suspicious = match power_off.reported_at {

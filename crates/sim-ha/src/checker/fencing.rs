@@ -186,9 +186,6 @@ impl World {
                 self.observe_history(event);
             }
             Record::FenceResult { id, host, success, .. } => {
-                if *success {
-                    self.observe_completed_fencing(self.number_of(host));
-                }
                 let facts = &mut self.checker.managers[manager];
                 let attempt = facts.open.remove(id);
 
