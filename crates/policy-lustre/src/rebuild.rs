@@ -340,7 +340,16 @@ fn import(dir_entry: &DirectoryEntry<'_>, attributes: &Attributes) -> io::Result
 
     // The open must not create a layout, because the import gives the file a released one.
     let file = File::from(dir_entry.open(OFlags::WRONLY | DELAY_LAYOUT)?);
-    import_into(&file, prepare_import(&file, current.fid, attributes, InheritedAcls::Possible)?)
+    let import = prepare_import(&file, current.fid, attributes, InheritedAcls::Possible)?;
+
+    // An import resets the data version. If the file then lost its reference, nothing would show that it was
+    // archived again after its recovery. So it must not keep an origin that is outdated.
+    if let Some(origin) = attributes.origin()
+        && reference::supersedes(&file, current.fid, origin)?
+    {
+        saved_xattrs::remove_if_present(&file, ORIGIN)?;
+    }
+    import_into(&file, import)
 }
 
 /// Gives the open placeholder `file` the attributes that an import does not set. Returns the remaining
@@ -358,15 +367,8 @@ pub(crate) fn prepare_import(
     if let Some(reference) = attributes.reference {
         reference::restore(file, fid, reference)?;
     }
-
-    // An import resets the data version. If the file then lost its reference, nothing would show that it was
-    // archived again after its recovery. So it must not keep an origin that is outdated.
-    match attributes.origin() {
-        Some(origin) if reference::supersedes(file, fid, origin)? => {
-            saved_xattrs::remove_if_present(file, ORIGIN)?
-        }
-        Some(origin) => saved_xattrs::claim_origin(file, fid, origin)?,
-        None => {}
+    if let Some(origin) = attributes.origin() {
+        saved_xattrs::claim_origin(file, fid, origin)?;
     }
 
     // The import comes last. It sets the size, owner and mode together, after which the file is no
