@@ -186,6 +186,7 @@ impl Engine {
             levels: view.trusted_fence_levels(host),
             may_act: view.may_act(),
             is_in_maintenance: view.in_maintenance(host),
+            needs_no_fencing: view.needs_no_fencing(host),
         };
         match self.fencing.advance(host, answer, conditions, now.mono) {
             None => {}
@@ -257,9 +258,9 @@ impl Engine {
                 return self.schedule_fence_retry(now, host, run, why);
             }
             (PowerKind::Fence { automatic }, Verdict::Failed(why)) => {
-                // A maintenance only postpones a fencing that has switched nothing.
-                let has_switched = self.fencing.of(host).unverified_switch.is_some();
-                if automatic && !has_switched && self.view().in_maintenance(host) {
+                // An attempt that was called off before it switched anything must not use up `fence_attempts`.
+                let is_called_off = self.view().in_maintenance(host) || self.view().needs_no_fencing(host);
+                if automatic && is_called_off && !run.has_switched() {
                     self.fencing.allow_repeated_fencing(host);
                 }
                 self.fence_failed(now, host, &run, &why)

@@ -584,6 +584,27 @@ fn a_silent_connection_is_replaced_before_its_host_is_lost() {
 }
 
 #[test]
+fn a_host_that_reconnects_before_its_device_is_switched_keeps_its_power() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").silent = true;
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
+    harness.host("h1").silent = false;
+    harness.run(Duration::from_secs(4));
+    harness.hold.clear();
+    while !harness.held.is_empty() {
+        harness.answer(DeviceAnswer::On);
+    }
+
+    harness.runs_on("h0", "h1");
+    assert_eq!(count(&harness.calls, "off h1"), 0);
+
+    // The host can still be fenced without a reset.
+    harness.host("h1").silent = true;
+    harness.runs_on("h0", "h0");
+}
+
+#[test]
 fn a_standby_that_lacks_a_program_has_an_alert() {
     let mut harness = Harness::at_home(pair());
     harness.host("h1").codes.insert(("monitor", "ost0".into()), 5);

@@ -230,9 +230,7 @@ impl View<'_> {
     /// Describes whether a previously fenced host can be fenced again automatically.
     fn state_of_automatic_fencing(&self, now: Now, id: &HostId) -> String {
         if self.fencing.of(id).has_interrupted_fencing {
-            return "a maintenance or a restart of the manager has interrupted the attempt, which is repeated if \
-                    necessary"
-                .to_owned();
+            return "the attempt was interrupted, and is repeated if necessary".to_owned();
         }
 
         let FenceAttempts::Within { count, window } = self.config.settings.fence_attempts else {

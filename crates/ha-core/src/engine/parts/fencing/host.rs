@@ -28,7 +28,7 @@ pub(crate) struct HostFencing {
     /// Set if the fence devices reported the host as off while it was connected. The report becomes a proof
     /// once the host goes silent.
     pub awaited_silence: Option<Silence>,
-    /// A maintenance or a restart of the manager has interrupted the last fencing.
+    /// A maintenance, a reconnection or a restart of the manager has interrupted the last fencing.
     pub has_interrupted_fencing: bool,
     /// How many automatic power-ons have failed since the last fencing began.
     pub failed_power_ons: u32,

@@ -161,6 +161,7 @@ pub(crate) struct PowerRun {
     request: PowerRequest,
     attempt: PowerAttempt,
     activity: RunActivity,
+    has_switched: bool,
     retries: usize,
     /// Why the previous attempt failed.
     last_failure: String,
@@ -189,6 +190,10 @@ impl PowerRun {
             AttemptProcedure::Verify { since, .. } => Some(since),
             AttemptProcedure::Change(_) | AttemptProcedure::Unfence(_) => None,
         }
+    }
+
+    pub(crate) fn has_switched(&self) -> bool {
+        self.has_switched
     }
 
     pub(crate) fn retries(&self) -> usize {
@@ -233,6 +238,8 @@ pub(crate) struct RunConditions {
     /// Whether the manager may still switch anything.
     pub may_act: bool,
     pub is_in_maintenance: bool,
+    /// Whether the host is connected, and has no resource that requires a fencing.
+    pub needs_no_fencing: bool,
 }
 
 impl Fencing {
@@ -250,6 +257,7 @@ impl Fencing {
             request,
             attempt,
             activity,
+            has_switched: false,
             retries: 0,
             last_failure: String::new(),
         };
@@ -303,11 +311,14 @@ impl Fencing {
             answer = None;
         }
 
-        let is_protected =
-            conditions.is_in_maintenance && run.request.kind == (PowerKind::Fence { automatic: true });
+        let is_automatic = run.request.kind == (PowerKind::Fence { automatic: true });
+        let is_needless = conditions.needs_no_fencing && !run.has_switched;
         Some(match change.step(now, answer) {
-            Step::Call { action: DeviceAction::Off, .. } if is_protected => {
+            Step::Call { action: DeviceAction::Off, .. } if is_automatic && conditions.is_in_maintenance => {
                 PowerStep::failure("a maintenance of the host began during the attempt")
+            }
+            Step::Call { action: DeviceAction::Off, .. } if is_automatic && is_needless => {
+                PowerStep::failure("the host reconnected before it was switched off")
             }
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
@@ -334,6 +345,7 @@ impl Fencing {
             "a power change requires a recorded intent"
         );
         run.activity = RunActivity::AwaitingDevice;
+        run.has_switched |= action == DeviceAction::Off;
         let caller = CallOrigin::Power(host.clone(), run.number);
         Some((self.begin_call(caller), intent))
     }
