@@ -11,6 +11,7 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Goal;
+use coordinatool_ha_model::state::record::FenceAttempt;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;
@@ -55,13 +56,15 @@ impl Engine {
 
     /// Demands the verification of the `off` calls that the previous manager process has made without success.
     fn recover_unverified_switch(&mut self, now: Now, host: &HostId) {
-        // Only a call that can switch the power extends the deadline of an attempt.
+        // Only a call that can switch the power extends the deadline of an attempt. A step of the clock moves it too.
+        let deadline = |attempt: &FenceAttempt| attempt.until.saturating_sub(attempt.shift);
         let newest_first = self.state.fence_attempts(host).iter().rev();
         let unsuccessful = newest_first.take_while(|attempt| !attempt.has_succeeded());
-        let calls: Vec<_> = unsuccessful.filter(|it| it.is(FenceAction::Off) && it.until > it.at).collect();
+        let calls: Vec<_> =
+            unsuccessful.filter(|it| it.is(FenceAction::Off) && deadline(it) > it.at).collect();
         let (Some(first), Some(last)) = (calls.last(), calls.first()) else { return };
 
-        let calls = first.at..=last.until;
+        let calls = first.at..=deadline(last);
         let others = self.state.seen.iter().filter(|other| *other != host);
         let bystanders = others.filter(|other| self.may_have_been_hit(other, &calls)).cloned().collect();
         let levels = self.view().trusted_fence_levels(host);

@@ -467,6 +467,21 @@ fn a_wrong_plug_is_found_even_if_the_manager_restarts() {
 }
 
 #[test]
+fn an_interrupted_fencing_that_has_switched_nothing_suspects_no_other_host() {
+    let mut harness = four_at_home();
+    harness.crash("h1");
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
+    harness.crash("h3");
+    harness.hold.clear();
+
+    // The new manager adds the time without a manager to the stored deadlines.
+    harness.now.wall.0 += 2_000_000_000;
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
+}
+
+#[test]
 fn a_reset_does_not_hide_a_device_that_still_lies() {
     let mut harness = Harness::at_home(pair());
     harness.lying_devices.insert("h1".into());
