@@ -130,7 +130,9 @@ for part in "${parts[@]}"; do
 		manual coordinatool docs
 		;;
 	client)
+		idle 'coordinatool-mount@*'
 		program coordinatool-client
+		unit coordinatool-mount@.service
 		alias_of coordinatool-client ctool
 		page ctool.1
 		page coordinatool-site.yaml.5
@@ -177,6 +179,7 @@ for part in "${parts[@]}"; do
 		program coordinatool-agent
 		program coordinatool-observer
 		unit coordinatool-agent.service
+		unit coordinatool-agent-mounts.target
 		# Resource agents must be below the OCF root, regardless of PREFIX.
 		for kind in systemd exec lnet; do
 			put "conf/ocf/$kind" "/usr/lib/ocf/resource.d/coordinatool/$kind" 755
@@ -212,6 +215,10 @@ for part in "${parts[@]}"; do
 done
 
 [[ -z $root ]] || exit 0
+# An earlier version may have enabled an instance with fewer links than its unit now asks for.
+for link in /etc/systemd/system/multi-user.target.wants/coordinatool*@?*.service; do
+	[[ $uninstall || ! -e $link ]] || systemctl --quiet --no-reload enable "${link##*/}"
+done
 [[ ! -d /run/systemd/system ]] || systemctl daemon-reload
 if [[ " ${parts[*]} " == *" lib "* ]]; then
 	ldconfig

@@ -195,6 +195,32 @@ for how in "dpkg deb/coordinatool_*.deb old.deb" "rpm rpm/coordinatool-[0-9]*.rp
 	kept "$how" "$ours" 'port 5124'
 done
 
+# An upgrade leaves a service running, and adds the links that its unit now has. A removal stops it, and keeps
+# the definitions that firewalld uses.
+mount_link=/etc/systemd/system/mnt-lustre.mount.wants/$daemon.service
+mkdir -p /etc/firewalld/zones
+echo '<zone><service name="coordinatool-hsm"/></zone>' >/etc/firewalld/zones/public.xml
+rpm_upgrade() { rpm -U --nodeps --replacepkgs "$1" 2>/dev/null; }
+dpkg_upgrade() { dpkg_install "$1"; }
+for how in "dpkg deb/coordinatool_*.deb" "rpm rpm/coordinatool-[0-9]*.rpm"; do
+	# shellcheck disable=SC2086,SC2116 # Expands the pattern.
+	read -r how ours <<<"$(echo $how)"
+	"${how}_install" "$ours"
+	rm -rf /etc/firewalld/services
+	systemctl enable --now $daemon
+	process=$(systemctl show -P MainPID $daemon)
+	rm $mount_link
+	"${how}_upgrade" "$ours"
+	[[ $(systemctl show -P MainPID $daemon) == "$process" ]] || fail "$how: an upgrade has restarted the daemon"
+	[[ -L $mount_link ]] || fail "$how: after an upgrade, the mount does not start the daemon"
+
+	"${how}_remove"
+	[[ ! -e /proc/$process ]] || fail "$how: the daemon runs after its removal"
+	[[ -z $(find /etc/systemd/system -name "$daemon.service") ]] || fail "$how: the daemon is still enabled"
+	[[ $(ls /etc/firewalld/services) == coordinatool-hsm.xml ]] || fail "$how: firewalld has lost a service"
+done
+rm -r /etc/firewalld
+
 # Installation without packages, under /usr/local: the units start the installed programs, the loader finds
 # the library, and --uninstall removes everything except the configuration.
 dpkg --purge coordinatool-client coordinatool-mover coordinatool-lib coordinatool-agent >/dev/null

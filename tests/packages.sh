@@ -71,7 +71,7 @@ for kind in "${kinds[@]}"; do
 	for page in docs/reference/man/*; do
 		ls "$root/usr/share/man/man${page##*.}/${page##*/}"* >/dev/null || fail "${page##*/} is not installed"
 	done
-	for unit in systemd/*.service; do
+	for unit in systemd/*.{service,target}; do
 		[[ -f $root/usr/lib/systemd/system/${unit##*/} ]] || fail "${unit##*/} is not installed"
 	done
 	for file in conf/firewalld/*; do

@@ -11,7 +11,7 @@ cd "$(dirname "$0")/.."
 
 units=$(mktemp -d)
 trap 'rm -rf "$units"' EXIT
-cp tests/data/units/*.* "$units"
+cp tests/data/units/*.* systemd/*.target "$units"
 for unit in systemd/*.service; do
 	sed 's|^\(Exec[A-Za-z]*=\).*|\1/bin/true|' "$unit" >"$units/${unit##*/}"
 done
@@ -32,8 +32,8 @@ done
 # These are in src/core/load-fragment-gperf.gperf.m4 of RHEL 8's systemd. Look there before you add one.
 in_systemd_239=(
 	After AmbientCapabilities Before CapabilityBoundingSet Conflicts DefaultDependencies Delegate Description
-	Documentation Environment EnvironmentFile ExecReload ExecStart ExecStartPre FileDescriptorStoreMax KillMode
-	LimitMEMLOCK LimitNOFILE LockPersonality MemoryDenyWriteExecute MemoryMax Nice NoNewPrivileges NotifyAccess
+	Documentation Environment EnvironmentFile ExecReload ExecStart ExecStartPost ExecStartPre FileDescriptorStoreMax
+	KillMode LimitMEMLOCK LimitNOFILE LockPersonality MemoryDenyWriteExecute MemoryMax Nice NoNewPrivileges NotifyAccess
 	OOMScoreAdjust PrivateDevices PrivateTmp ProtectControlGroups ProtectHome ProtectKernelModules
 	ProtectKernelTunables ProtectSystem Requires Restart RestartPreventExitStatus RestartSec RestrictAddressFamilies
 	RestrictNamespaces RestrictRealtime RestrictSUIDSGID RuntimeDirectory RuntimeDirectoryMode
@@ -48,6 +48,6 @@ while read -r setting; do
 		echo "a unit uses $setting=, which systemd 239 may not have" >&2
 		exit 1
 	fi
-done < <(sed -n 's/^\([A-Za-z]*\)=.*/\1/p' systemd/*.service | sort -u)
+done < <(sed -n 's/^\([A-Za-z]*\)=.*/\1/p' systemd/*.{service,target} | sort -u)
 
 echo "units: no ordering cycle with OpenZFS and Lustre, a sandbox that hides nothing needed, and settings for systemd 239"

@@ -9,6 +9,37 @@
 %global built %(echo ${COORDINATOOL_BUILT:-target/dist})
 %global _binary_payload %([ -n "$COORDINATOOL_QUICK" ] && echo w0.gzdio || echo w7.xzdio)
 
+# The scriptlets of a package with services. The arguments are their names without a suffix. systemd's own macros
+# (src/core/macros.systemd.in) handle no instances of a template, and not every build host has them.
+%define reload_units if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+# An earlier version may have enabled a unit with fewer links than it now asks for.
+%define units_post() \
+for unit in %*; do \
+	for link in /etc/systemd/system/multi-user.target.wants/$(echo "$unit" | sed 's/@/@*/').service; do \
+		[ ! -e "$link" ] || systemctl --quiet --no-reload enable "$(basename "$link")" || : \
+	done \
+done \
+%reload_units
+# An erased package stops and disables its services.
+%define units_preun() \
+if [ "$1" = 0 ]; then \
+	for unit in %*; do \
+		systemctl --quiet --no-reload disable "$unit.service" || : \
+		if [ -d /run/systemd/system ]; then systemctl stop "$(echo "$unit" | sed 's/@/@*/').service" || :; fi \
+	done \
+fi
+# firewalld deletes a service from its zones when the service's file vanishes, or later rejects its whole configuration.
+# So an erased package keeps the definitions in use. The arguments are the services' names without `coordinatool-`.
+%define firewall_preun() \
+if [ "$1" = 0 ]; then \
+	for name in %*; do \
+		file=firewalld/services/coordinatool-$name.xml \
+		if [ ! -e /etc/$file ] && grep -qrsF --include='*.xml' '"'coordinatool-$name'"' /etc/firewalld; then \
+			install -D -m 644 /usr/lib/$file /etc/$file || : \
+		fi \
+	done \
+fi
+
 Name:           coordinatool
 Epoch:          1
 Version:        @VERSION@
@@ -88,30 +119,58 @@ install -D -m 644 %{buildroot}%{_sysconfdir}/coordinatool.conf %{buildroot}%{_da
 if [ "$1" = 1 ] && [ ! -e %{_sysconfdir}/coordinatool.conf ]; then
 	install -m 644 %{_datadir}/coordinatool/coordinatool.conf %{_sysconfdir}/coordinatool.conf
 fi
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool coordinatool@ coordinatool-ha
+%preun
+%units_preun coordinatool coordinatool@ coordinatool-ha
+%firewall_preun hsm hsm-plain hsm-users ha
 %postun
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
+
+%post client
+%units_post coordinatool-mount@
+%preun client
+%units_preun coordinatool-mount@
+%postun client
+%reload_units
+
 %post mover
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool-native-mover@
+%preun mover
+%units_preun coordinatool-native-mover@
 %postun mover
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
+
 %post policy
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool-policy coordinatool-policy@
+%preun policy
+%units_preun coordinatool-policy coordinatool-policy@
+%firewall_preun policy policy-users
 %postun policy
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
+
 %post lib
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool-mover@
+%preun lib
+%units_preun coordinatool-mover@
 %postun lib
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
+
 %post agent
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool-agent coordinatool-observer
+%preun agent
+%units_preun coordinatool-agent coordinatool-observer
+%firewall_preun agent observer
 %postun agent
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
+
 %post web
 systemd-sysusers coordinatool-web.conf || :
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%units_post coordinatool-web
+%preun web
+%units_preun coordinatool-web
+%firewall_preun web
 %postun web
-if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
+%reload_units
 
 %files
 %{_bindir}/coordinatool
@@ -134,6 +193,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %files client
 %{_bindir}/coordinatool-client
 %{_bindir}/ctool
+%{_unitdir}/coordinatool-mount@.service
 %{_mandir}/man1/ctool.1*
 %{_mandir}/man5/coordinatool-site.yaml.5*
 %{_datadir}/bash-completion/completions/ctool
@@ -174,6 +234,7 @@ if [ -d /run/systemd/system ]; then systemctl daemon-reload || :; fi
 %{_bindir}/coordinatool-agent
 %{_bindir}/coordinatool-observer
 %{_unitdir}/coordinatool-agent.service
+%{_unitdir}/coordinatool-agent-mounts.target
 /usr/lib/ocf/resource.d/coordinatool
 /usr/lib/ocf/lib/coordinatool
 %{_unitdir}/coordinatool-observer.service

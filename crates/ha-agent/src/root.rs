@@ -8,8 +8,8 @@ use std::{fs, io};
 
 use super::runner::PATH;
 
-/// For this long after boot, a missing device may still appear: the agent starts before udev, multipath and
-/// iSCSI have finished.
+/// For this long after boot, a missing device may still appear: udev, multipath and iSCSI keep adding
+/// devices after their units have started.
 const DEVICE_SETTLE_SECONDS: f64 = 180.0;
 
 #[derive(Debug, thiserror::Error)]
