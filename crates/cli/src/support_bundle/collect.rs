@@ -39,6 +39,20 @@ const PROGRAMS: [&str; 6] = [
     "coordinatool-web",
 ];
 
+/// Our own units, those of the servers that store their state, and the mounts that they need.
+const UNITS: [&str; 5] = ["coordinatool*", "redis*", "valkey*", "etcd*", "*.mount"];
+
+/// The files of redis, Valkey and their Sentinels, on Debian and RHEL.
+const REDIS_FILES: [&str; 6] = [
+    "/etc/redis/redis.conf",
+    "/etc/redis/sentinel.conf",
+    "/etc/redis.conf",
+    "/etc/redis-sentinel.conf",
+    "/etc/valkey/valkey.conf",
+    "/etc/valkey/sentinel.conf",
+];
+const ETCD_FILES: [&str; 2] = ["/etc/default/etcd", "/etc/etcd/etcd.conf"];
+
 /// The commands whose output goes into the bundle. Each entry has a file name in the bundle, a JSON field,
 /// and the arguments of `ctool`. A command runs only if the output of `ctool status --json` has its field.
 const COMMANDS: [(&str, &str, &str); 6] = [
@@ -72,6 +86,8 @@ enum Format {
     KeyValue,
     Yaml,
     Environment,
+    Redis,
+    Etcd,
 }
 
 /// The output of a program. It is kept even if the program has failed, because the reader of the bundle needs
@@ -117,8 +133,11 @@ fn configuration_files() -> Vec<(PathBuf, Format)> {
     let mut files = vec![
         (configured_path(CONF_ENV, DEFAULT_PATH), Format::KeyValue),
         (services::path(), Format::KeyValue),
+        ("/etc/coordinatool/mover.conf".into(), Format::KeyValue),
         ("/etc/coordinatool-web/web.conf".into(), Format::KeyValue),
     ];
+    files.extend(REDIS_FILES.map(|path| (path.into(), Format::Redis)));
+    files.extend(ETCD_FILES.map(|path| (path.into(), Format::Etcd)));
 
     let mut yaml_files = BTreeSet::from([configured_path(policy::PATH_ENV, policy::DEFAULT_PATH)]);
     yaml_files.extend(matching(Path::new("/etc/coordinatool"), "policy-*.yaml"));
@@ -187,6 +206,8 @@ impl Bundle {
             let text = match format {
                 Format::KeyValue => configuration::key_value_file(&content, &mut self.secrets),
                 Format::Environment => configuration::environment_file(&content, &mut self.secrets),
+                Format::Redis => configuration::redis_file(&content, &mut self.secrets),
+                Format::Etcd => configuration::etcd_file(&content, &mut self.secrets),
                 Format::Yaml => {
                     self.add_yaml(name, &content);
                     continue;
@@ -247,14 +268,20 @@ impl Bundle {
     }
 
     async fn add_journal(&mut self, since: Duration) {
-        let units =
-            run("systemctl", &["list-units", "--all", "--plain", "--no-pager", "coordinatool*"]).await;
-        self.add_printed("units.txt", units);
+        let list = [&["list-units", "--all", "--plain", "--no-pager"][..], &UNITS].concat();
+        self.add_printed("units.txt", run("systemctl", &list).await);
 
+        // Each file has its own limit on lines, so that a talkative etcd does not displace our own log.
         let since = format!("--since=-{}s", since.as_secs());
         let common = ["--no-pager", "--output=short-iso-precise", "--lines", MAX_JOURNAL_LINES, &since];
-        for (name, filter) in [("logs/journal.txt", "--unit=coordinatool*"), ("logs/kernel.txt", "--dmesg")] {
-            self.add_printed(name, run("journalctl", &[&common[..], &[filter]].concat()).await);
+        for (name, filters) in [
+            ("logs/journal.txt", &["--unit=coordinatool*"][..]),
+            ("logs/redis.txt", &["--unit=redis*", "--unit=valkey*"]),
+            ("logs/etcd.txt", &["--unit=etcd*"]),
+            ("logs/mounts.txt", &["--unit=*.mount"]),
+            ("logs/kernel.txt", &["--dmesg"]),
+        ] {
+            self.add_printed(name, run("journalctl", &[&common[..], filters].concat()).await);
         }
     }
 

@@ -36,6 +36,13 @@ const HARMLESS_PARAMETERS: &str =
 const HARMLESS_URL_OPTIONS: [&str; 5] =
     ["endpoint", "region", "storage_class", "recall_tier", "recall_limit"];
 
+/// The harmless directives of redis, and those of Sentinel that follow the word `sentinel`.
+const HARMLESS_REDIS_DIRECTIVES: &str = "\
+    announce-hostnames announce-ip appendfsync appendonly bind config-epoch current-epoch dir \
+    down-after-milliseconds failover-timeout known-replica known-sentinel leader-epoch maxmemory \
+    maxmemory-policy min-replicas-max-lag min-replicas-to-write monitor myid port protected-mode \
+    replica-announce-ip replicaof resolve-hostnames save tls-ca-cert-file tls-cert-file tls-port tls-replication";
+
 const SWITCHES: [&str; 9] = ["on", "off", "yes", "no", "true", "false", "none", "never", "null"];
 const UNITS: &str = "% b k m g t p kb mb gb tb kib mib gib tib pib ms s sec min h d w y days weeks";
 
@@ -129,6 +136,37 @@ fn destination(value: &str, secrets: &mut Secrets) -> String {
                 text += &format!("{name}={}", filtered(key, value, Place::Own, secrets));
             }
             None => text += filtered("", option, Place::Foreign, secrets),
+        }
+    }
+    text
+}
+
+/// Filters the configuration of redis or Sentinel. Only the lines with harmless directives remain.
+pub(super) fn redis_file(content: &[u8], secrets: &mut Secrets) -> String {
+    let mut text = String::new();
+    for line in String::from_utf8_lossy(content).lines().map(str::trim).filter(|line| !line.starts_with('#'))
+    {
+        let mut words = line.split_whitespace().skip_while(|word| word.eq_ignore_ascii_case("sentinel"));
+        let Some(directive) = words.next() else { continue };
+        if is_listed(HARMLESS_REDIS_DIRECTIVES, directive) {
+            text += &format!("{line}\n");
+        } else if is_listed("requirepass masterauth primaryauth auth-pass sentinel-pass", directive) {
+            secrets.note_withheld("password", words.last().unwrap_or_default().trim_matches(['"', '\'']));
+        }
+    }
+    text
+}
+
+/// Filters the environment of etcd. Only the member's name, its directory and the addresses remain.
+pub(super) fn etcd_file(content: &[u8], secrets: &mut Secrets) -> String {
+    let mut text = String::new();
+    for line in
+        String::from_utf8_lossy(content).lines().map(str::trim).filter(|line| line.starts_with("ETCD_"))
+    {
+        let Some((variable, value)) = line.split_once('=') else { continue };
+        if variable.ends_with("_URLS") || is_listed("ETCD_NAME ETCD_DATA_DIR ETCD_INITIAL_CLUSTER", variable)
+        {
+            text += &format!("{variable}={}\n", filtered("address", value, Place::Own, secrets));
         }
     }
     text
@@ -246,5 +284,28 @@ pub(super) fn status(value: &mut Value, secrets: &mut Secrets) {
             }
         }
         _ => {}
+    }
+}
+
+#[cfg(test)]
+mod tests {
+    use super::*;
+
+    #[test]
+    fn the_files_of_redis_and_etcd_lose_their_passwords() {
+        let mut secrets = Secrets::default();
+        let redis = "# requirepass old\nrequirepass \"hunter2\"\nuser default on >hunter3\nreplicaof a 6379\n\
+                     sentinel auth-pass name hunter4\nsentinel monitor name a 6379 2\n";
+        assert_eq!(
+            redis_file(redis.as_bytes(), &mut secrets),
+            "replicaof a 6379\nsentinel monitor name a 6379 2\n"
+        );
+        assert!(!secrets.scrub("AUTH hunter2 hunter4").contains("hunter"));
+
+        let etcd = "ETCD_NAME=a\nETCD_AUTH_TOKEN=hunter5\nETCD_LISTEN_PEER_URLS=https://a:2380\n";
+        assert_eq!(
+            etcd_file(etcd.as_bytes(), &mut secrets),
+            "ETCD_NAME=a\nETCD_LISTEN_PEER_URLS=https://a:2380\n"
+        );
     }
 }
