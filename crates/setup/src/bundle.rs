@@ -6,7 +6,8 @@ use std::path::{Component, Path};
 
 use serde::{Deserialize, Serialize};
 
-use crate::service::Service;
+use crate::plan::seeds;
+use crate::service::{Platform, Service};
 
 /// The version of the formats of a bundle and of a host's state. Raise it if an older `ctool` would misread
 /// them.
@@ -173,6 +174,21 @@ impl Bundle {
             }
         }
         Ok(bundle)
+    }
+
+    /// Returns the bundle with the group and the directory that redis has on `platform`.
+    pub(crate) fn for_platform(&self, platform: Platform) -> Self {
+        let mut bundle = self.clone();
+        if !platform.has_valkey() {
+            return bundle;
+        }
+        for file in bundle.files.iter_mut().filter(|file| file.group.as_deref() == Some("redis")) {
+            file.group = Some(platform.redis_name().to_owned());
+        }
+        for unit in &mut bundle.units {
+            unit.seed = unit.seed.as_deref().map(seeds::for_valkey);
+        }
+        bundle
     }
 
     pub(crate) fn unit(&self, service: Service) -> Option<&Unit> {

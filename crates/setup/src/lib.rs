@@ -23,10 +23,11 @@ mod host;
 mod options;
 mod output;
 mod plan;
+mod probe;
 mod report;
 mod service;
 mod site;
 mod step;
 
-pub use commands::run;
+pub use commands::{HostFinding, HostFindingKind, examine_hosts, run};
 pub use options::SetupCommand;

@@ -4,6 +4,8 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
+pub(crate) const DEFAULT_SSH_COMMAND: &str = "ssh";
+
 /// The subcommands of `ctool setup`.
 #[derive(Debug, Subcommand)]
 pub enum SetupCommand {
@@ -20,8 +22,8 @@ pub enum SetupCommand {
 
     /// Show whether each host matches the site file, and when its certificates expire
     ///
-    /// The exit code is 1 if a host is unreachable or needs a change, or if a certificate expires within 30
-    /// days.
+    /// It also tests the services, and compares the hosts' clocks, archives and connections. The exit code is 1
+    /// if a host is unreachable, needs a change or fails a test, or if a certificate expires within 30 days.
     Status(SiteAccess),
 
     /// Replace all certificates and their keys, and apply the site file
@@ -63,8 +65,8 @@ pub struct SiteAccess {
     /// Do not contact these hosts, such as `oss[3-4]`, for example because they are off (repeatable)
     #[arg(long, value_name = "HOSTS")]
     pub(crate) skip: Vec<String>,
-    /// Command that logs in to a host as root; options, the host and a command are appended
-    #[arg(long, value_name = "COMMAND", default_value = "ssh")]
+    /// Command that logs in to a host as root, or as a user with sudo; options, the host and a command are appended
+    #[arg(long, value_name = "COMMAND", default_value = DEFAULT_SSH_COMMAND)]
     pub(crate) ssh_command: String,
 }
 
@@ -78,7 +80,7 @@ pub(crate) struct ChangeOptions {
     #[arg(short, long)]
     pub(crate) yes: bool,
     /// Replace files whose manual edits conflict with the changes, and keep each as FILE.saved.
-    /// Also replace the keys of another site or of a later time
+    /// Also replace the keys of another site or of a later time, and ignore each error that names this option
     #[arg(long)]
     pub(crate) overwrite: bool,
     /// Also show the content of new configuration files

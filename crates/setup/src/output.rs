@@ -27,6 +27,14 @@ pub(crate) fn print_problems(problems: &[(String, String)]) {
     }
 }
 
+pub(crate) fn print_warnings(reports: &[(String, Report)]) {
+    let warnings =
+        reports.iter().flat_map(|(host, report)| report.warnings.iter().map(|one| (host.as_str(), one)));
+    for (hosts, warning) in by_text(warnings) {
+        print_error(&format!("warning: {hosts}: {warning}"));
+    }
+}
+
 /// With `verbose`, a new configuration file is shown with its content.
 pub(crate) fn print_changes(reports: &[(String, Report)], verbose: bool) {
     let texts = reports.iter().map(|(host, report)| (host.as_str(), changes(report, verbose)));
@@ -51,6 +59,10 @@ fn changes(report: &Report, verbose: bool) -> String {
 
     for service in &report.firewall {
         text += &format!("  {:<9} {} in firewalld\n", "open", ports(*service));
+    }
+    for (verb, units) in [("enable", &report.new_mount_retries), ("disable", &report.obsolete_mount_retries)]
+    {
+        text.extend(units.iter().map(|unit| format!("  {verb:<9} {unit}\n")));
     }
     for unit in &report.actions {
         let (verb, object) = describe_action(unit);

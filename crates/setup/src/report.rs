@@ -3,6 +3,7 @@
 use serde::{Deserialize, Serialize};
 
 use crate::bundle::Destination;
+use crate::probe::{ConnectFailure, ProbeFailures};
 use crate::service::Service;
 
 #[derive(Debug, Clone, Default, PartialEq, Eq, Serialize, Deserialize)]
@@ -16,14 +17,25 @@ pub(crate) struct Report {
     pub starting: Vec<String>,
     /// The services whose ports will be opened in firewalld.
     pub firewall: Vec<Service>,
+    /// The instances of `coordinatool-mount@` to enable, and to disable.
+    pub new_mount_retries: Vec<String>,
+    pub obsolete_mount_retries: Vec<String>,
     /// The reasons why the bundle cannot be installed.
     pub obstacles: Vec<Obstacle>,
     /// The obstacles that `--overwrite` has removed.
     pub overridden: Vec<Obstacle>,
+    pub warnings: Vec<Warning>,
     /// The host has missed a step of the replacement of the certificate authority.
     pub skips_replacement_step: bool,
     /// The installed certificate that expires first.
     pub first_expiry: Option<Expiry>,
+    /// The host's time during its examination, in seconds since the epoch.
+    pub clock: Option<u64>,
+    /// The least number of seconds by which that time is ahead. The host that runs setup computes it.
+    #[serde(skip)]
+    pub clock_lead_seconds: i64,
+    /// The result of a probe. An older ctool ignores the probe, and returns `None`.
+    pub probe_failures: Option<ProbeFailures>,
 }
 
 impl Report {
@@ -31,7 +43,20 @@ impl Report {
     pub(crate) fn has_changes(&self) -> bool {
         self.files.iter().any(|file| file.change != Change::KeepEdit)
             || !self.overridden.is_empty()
+            || !self.firewall.is_empty()
+            || !self.new_mount_retries.is_empty()
+            || !self.obsolete_mount_retries.is_empty()
             || self.actions.iter().any(|unit| !unit.action.is_postponed())
+    }
+
+    /// Removes the obstacles that `--overwrite` can remove.
+    pub(crate) fn override_obstacles(&mut self) {
+        self.overridden.extend(self.obstacles.extract_if(.., |obstacle| obstacle.can_be_overridden()));
+    }
+
+    /// Returns whether an installation would start a service that is not running.
+    pub(crate) fn starts_service(&self) -> bool {
+        self.actions.iter().any(|unit| matches!(unit.action, Action::Initialize | Action::Start))
     }
 
     /// Returns whether a service cannot start yet.
@@ -116,6 +141,55 @@ pub(crate) struct Expiry {
     pub date: String,
 }
 
+/// A port on other hosts that this host cannot reach.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[error("cannot reach TCP port {port} on {hosts}: {cause}")]
+pub(crate) struct ClosedPort {
+    /// A node set.
+    pub hosts: String,
+    pub port: u16,
+    pub cause: ConnectFailure,
+}
+
+/// A finding that does not stop an installation.
+#[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
+#[serde(rename_all = "snake_case")]
+pub(crate) enum Warning {
+    #[error(
+        "{0} is not mounted at boot, so the services may not return after a reboot; add it to /etc/fstab"
+    )]
+    NotMountedAtBoot(String),
+    #[error("the archive's file system is not mounted on {0}; run `mount {0}`")]
+    ArchiveNotMounted(String),
+    #[error("the archive {0} is on this host's root file system; check that no mount is missing")]
+    ArchiveOnRootDisk(String),
+    #[error("cannot check that all hosts share the archive {directory}: {cause}")]
+    ArchiveNotChecked { directory: String, cause: String },
+    #[error("{0} is not valid yet, so TLS fails; correct the clocks, and run `ctool setup renew`")]
+    InstalledCertificateNotValidYet(String),
+    #[error(
+        "the clock differs by {minutes} min from that of the host that runs setup; synchronize the clocks"
+    )]
+    ClockDiffers { minutes: u64 },
+    #[error("{0}; check the firewalls and the host names")]
+    ClosedPort(ClosedPort),
+    #[error("{unit} is running but does not work: {cause}; see `journalctl -u '{unit}'`")]
+    FailingUnit { unit: String, cause: String },
+}
+
+impl Warning {
+    /// Returns whether a part of the site does not work now.
+    pub(crate) fn is_fault(&self) -> bool {
+        matches!(
+            self,
+            Self::ArchiveNotMounted(_)
+                | Self::InstalledCertificateNotValidYet(_)
+                | Self::ClosedPort(_)
+                | Self::FailingUnit { .. }
+        )
+    }
+}
+
 /// A reason why a bundle cannot be installed.
 #[derive(Debug, Clone, PartialEq, Eq, thiserror::Error, Serialize, Deserialize)]
 #[serde(rename_all = "snake_case")]
@@ -139,7 +213,7 @@ pub(crate) enum Obstacle {
     MissingFenceAgent(String),
     #[error("redis {0} is too old for TLS with host names; install 6.2 or later (RHEL 8: module redis:6)")]
     OldRedis(String),
-    #[error("setup can run redis and etcd only on Debian, RHEL 8, RHEL 9 and their derivatives")]
+    #[error("setup can run redis and etcd only on Debian, RHEL 8 to 10 and their derivatives")]
     UnknownPlatform,
     #[error("{0} has manual edits that conflict with setup's changes")]
     EditedFile(String),
@@ -171,9 +245,37 @@ pub(crate) enum Obstacle {
          without their new bundles would reject each other"
     )]
     SkipsReplacementStep,
+    #[error(
+        "the clock is {minutes} min behind that of the host that runs setup, so new certificates may not be \
+         valid yet; correct the wrong clock"
+    )]
+    ClockBehind { minutes: u64 },
+    #[error("the clock is {minutes} min ahead of that of the host that runs setup")]
+    ClockAhead { minutes: u64 },
+    #[error("{0} is not valid yet by this host's clock")]
+    CertificateNotValidYet(String),
+    #[error(
+        "{directory} is not the same directory as on {other_host}, so a file could be restored only by the \
+         mover that has archived it"
+    )]
+    UnsharedArchive { directory: String, other_host: String },
+    #[error(transparent)]
+    ClosedPort(ClosedPort),
 }
 
 impl Obstacle {
+    /// Returns whether the obstacle also harms the site as it is, and not only a change.
+    pub(crate) fn is_fault(&self) -> bool {
+        matches!(
+            self,
+            Self::ClockBehind { .. }
+                | Self::ClockAhead { .. }
+                | Self::CertificateNotValidYet(_)
+                | Self::UnsharedArchive { .. }
+                | Self::ClosedPort(_)
+        )
+    }
+
     /// Returns advice for the administrator, or `None` if `--overwrite` cannot remove this obstacle.
     fn choices(&self) -> Option<&'static str> {
         Some(match self {
@@ -202,6 +304,16 @@ impl Obstacle {
                 "pass --overwrite if the other hosts already have their new bundles, or if the services may be \
                  interrupted until all hosts have them"
             }
+            Self::ClockAhead { .. } => "correct the wrong clock, or pass --overwrite",
+            Self::CertificateNotValidYet(_) => {
+                "correct the clock of this host or of the one that has issued it, and run setup there again; \
+                 alternatively, pass --overwrite"
+            }
+            Self::UnsharedArchive { .. } => {
+                "mount the shared archive on both hosts, after moving any copies there; alternatively, pass \
+                 --overwrite"
+            }
+            Self::ClosedPort(_) => "check the firewalls and the host names, or pass --overwrite",
             _ => return None,
         })
     }

@@ -10,6 +10,10 @@ pub(crate) const SENTINEL_PORT: u16 = 26379;
 pub(crate) const ETCD_CLIENT_PORT: u16 = 2379;
 pub(crate) const ETCD_PEER_PORT: u16 = 2380;
 pub(crate) const POLICY_PORT: u16 = 5128;
+pub(crate) const AGENT_PORT: u16 = 8000;
+pub(crate) const OBSERVER_PORT: u16 = 32221;
+/// The port of the HSM daemon for movers with TLS.
+pub(crate) const MOVER_PORT: u16 = 5124;
 
 /// The services, each after those that it depends on.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord, Serialize, Deserialize)]
@@ -34,6 +38,10 @@ pub(crate) enum Platform {
     Debian,
     Rhel8,
     Rhel9,
+    /// Debian with Valkey in place of redis.
+    DebianValkey,
+    /// RHEL with Valkey in place of redis. RHEL 10 has only Valkey.
+    RhelValkey,
     /// Any other distribution. Setup can run every service there except redis, Sentinel and etcd.
     Other,
 }
@@ -51,8 +59,30 @@ impl Platform {
             _ if is_like("debian") => Self::Debian,
             Some("8") if is_like("rhel") => Self::Rhel8,
             Some("9") if is_like("rhel") => Self::Rhel9,
+            Some("10") if is_like("rhel") => Self::RhelValkey,
             _ => Self::Other,
         }
+    }
+
+    pub(crate) fn with_valkey(self) -> Self {
+        match self {
+            Self::Debian | Self::DebianValkey => Self::DebianValkey,
+            Self::Rhel8 | Self::Rhel9 | Self::RhelValkey => Self::RhelValkey,
+            Self::Other => Self::Other,
+        }
+    }
+
+    pub(crate) fn is_debian(self) -> bool {
+        matches!(self, Self::Debian | Self::DebianValkey)
+    }
+
+    pub(crate) fn has_valkey(self) -> bool {
+        matches!(self, Self::DebianValkey | Self::RhelValkey)
+    }
+
+    /// Returns the name of the user that runs redis or Valkey. Its packages and units begin with that name too.
+    pub(crate) fn redis_name(self) -> &'static str {
+        if self.has_valkey() { "valkey" } else { "redis" }
     }
 }
 
@@ -60,10 +90,11 @@ impl Service {
     /// Returns the name of the systemd unit. The HSM daemon and the mover have one for each mount point.
     pub(crate) fn unit(self, platform: Platform, mount: Option<&str>) -> String {
         let instance = escape_path(mount.unwrap_or_default());
+        let redis = platform.redis_name();
         let name = match self {
-            Self::Redis if platform == Platform::Debian => "redis-server",
-            Self::Redis => "redis",
-            Self::Sentinel => "redis-sentinel",
+            Self::Redis if platform.is_debian() => &format!("{redis}-server"),
+            Self::Redis => redis,
+            Self::Sentinel => &format!("{redis}-sentinel"),
             Self::Etcd => "etcd",
             Self::Agent => "coordinatool-agent",
             Self::Observer => "coordinatool-observer",
@@ -80,8 +111,10 @@ impl Service {
         match (self, platform) {
             (Self::Redis, Platform::Debian) => "redis-server",
             (Self::Sentinel, Platform::Debian) => "redis-sentinel",
-            (Self::Etcd, Platform::Debian) => "etcd-server",
-            (Self::Redis | Self::Sentinel, _) => "redis",
+            (Self::Redis, Platform::DebianValkey) => "valkey-server",
+            (Self::Sentinel, Platform::DebianValkey) => "valkey-sentinel",
+            (Self::Redis | Self::Sentinel, _) => platform.redis_name(),
+            (Self::Etcd, _) if platform.is_debian() => "etcd-server",
             (Self::Etcd, _) => "etcd",
             (Self::Agent | Self::Observer, _) => "coordinatool-agent",
             (Self::Manager | Self::Daemon, _) => "coordinatool",
@@ -95,11 +128,13 @@ impl Service {
     pub(crate) fn seed_path(self, platform: Platform) -> Option<&'static str> {
         Some(match (self, platform) {
             (_, Platform::Other) => return None,
+            (Self::Redis, _) if platform.has_valkey() => "/etc/valkey/valkey.conf",
+            (Self::Sentinel, _) if platform.has_valkey() => "/etc/valkey/sentinel.conf",
             (Self::Redis, Platform::Rhel8) => "/etc/redis.conf",
             (Self::Redis, _) => "/etc/redis/redis.conf",
             (Self::Sentinel, Platform::Rhel8) => "/etc/redis-sentinel.conf",
             (Self::Sentinel, _) => "/etc/redis/sentinel.conf",
-            (Self::Etcd, Platform::Debian) => "/etc/default/etcd",
+            (Self::Etcd, _) if platform.is_debian() => "/etc/default/etcd",
             (Self::Etcd, _) => "/etc/etcd/etcd.conf",
             _ => return None,
         })
@@ -111,10 +146,10 @@ impl Service {
             Self::Redis => &[("redis", &[REDIS_PORT])],
             Self::Sentinel => &[("redis-sentinel", &[SENTINEL_PORT])],
             Self::Etcd => &[("etcd-client", &[ETCD_CLIENT_PORT]), ("etcd-server", &[ETCD_PEER_PORT])],
-            Self::Agent => &[("coordinatool-agent", &[8000])],
-            Self::Observer => &[("coordinatool-observer", &[32221])],
+            Self::Agent => &[("coordinatool-agent", &[AGENT_PORT])],
+            Self::Observer => &[("coordinatool-observer", &[OBSERVER_PORT])],
             Self::Manager => &[("coordinatool-ha", &[HA_PORT])],
-            Self::Daemon => &[("coordinatool-hsm", &[5124, HSM_PORT])],
+            Self::Daemon => &[("coordinatool-hsm", &[MOVER_PORT, HSM_PORT])],
             Self::Mover => &[],
             Self::Policy => &[("coordinatool-policy", &[POLICY_PORT])],
             Self::Web => &[("coordinatool-web", &[8043])],
@@ -135,6 +170,16 @@ impl Service {
     pub(crate) fn is_replicated(self) -> bool {
         matches!(self, Self::Redis | Self::Sentinel | Self::Etcd | Self::Manager | Self::Daemon)
     }
+}
+
+/// Returns the name of the unit that mounts a file system on `point`.
+pub(crate) fn mount_unit(point: &str) -> String {
+    format!("{}.mount", escape_path(point))
+}
+
+/// Returns the name of the unit that repeats the mount on `point` until it succeeds.
+pub(crate) fn mount_retry_unit(point: &str) -> String {
+    format!("coordinatool-mount@{}.service", escape_path(point))
 }
 
 /// Escapes a normalized path like `systemd-escape --path`; see systemd.unit(5).
@@ -174,6 +219,12 @@ mod tests {
                 "ID=\"rhel\"\nID_LIKE=\"fedora\"\nVERSION_ID=\"9.4\"",
                 "redis.service",
                 Some("/etc/redis/sentinel.conf"),
+                Some("/etc/etcd/etcd.conf"),
+            ),
+            (
+                "ID=\"rhel\"\nID_LIKE=\"centos fedora\"\nVERSION_ID=\"10.0\"",
+                "valkey.service",
+                Some("/etc/valkey/sentinel.conf"),
                 Some("/etc/etcd/etcd.conf"),
             ),
             ("ID=\"sles\"\nVERSION_ID=\"15.6\"", "redis.service", None, None),

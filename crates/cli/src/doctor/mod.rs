@@ -7,6 +7,8 @@
 
 mod checks;
 mod facts;
+#[cfg(feature = "ha")]
+mod hosts;
 mod messages;
 mod report;
 mod round_trip;
@@ -48,6 +50,8 @@ async fn examine(options: &DoctorOptions) -> Result<ExitCode> {
     // The round trip can take minutes, so the other findings are printed first.
     let prints_lines = !options.json && !options.nagios;
     let mut findings = checks::all(&facts::gather(options).await?);
+    #[cfg(feature = "ha")]
+    findings.extend(hosts::findings(options).await);
     if prints_lines {
         print(&report::lines(&findings));
     }

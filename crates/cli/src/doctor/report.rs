@@ -68,6 +68,8 @@ pub(super) enum Check {
     Observers,
     WebUi,
     Certificates,
+    /// The hosts in the site file of `ctool setup`.
+    Hosts,
     RoundTrip,
     Cleanup,
 }
@@ -107,6 +109,7 @@ impl Check {
             Self::WebUi => "web UI",
 
             Self::Certificates => "certificates",
+            Self::Hosts => "hosts",
             Self::RoundTrip => "round trip",
             Self::Cleanup => "round trip cleanup",
         }

@@ -56,6 +56,9 @@ pub enum Command {
     /// check that cannot be made from this host names the host and the command for it. The command changes
     /// no setting, and without --round-trip no file in Lustre. The S3 check uploads a small object named
     /// `upload-test-*` to each S3 destination, and deletes it if the server has stored it.
+    ///
+    /// On the host with the site file, the command also examines all hosts over ssh, as `ctool setup status`
+    /// does. That creates and deletes an empty file in each archive directory. --only leaves this out.
     Doctor(DoctorOptions),
 
     /// Pack versions, configuration, status and logs

@@ -6,6 +6,7 @@ use coordinatool_cli_common::text::count;
 
 use super::{Confirm, NotConfirmed, directory_of, open, select_hosts};
 use crate::control::Stage;
+use crate::control::cross_check::Services;
 use crate::control::keys::{Keys, Renewal};
 use crate::control::remote::Hosts;
 use crate::control::rollout::Rollout;
@@ -32,7 +33,9 @@ pub(super) async fn run(options: &ApplyOptions, goal: Goal, confirm: Confirm) ->
     }
     let renewal = if goal == Goal::Renew { Renewal::All } else { Renewal::Due };
     let mut rollout = Rollout::examine(&hosts, keys.bundles(&site, &selected, renewal)?).await?;
+    rollout.compare_hosts(&hosts, &site, Services::Ignore).await?;
     output::print_changes(&rollout.reports, change.verbose);
+    output::print_warnings(&rollout.reports);
     require_no_problems(&rollout, "nothing was changed")?;
     warn_of_missed_steps(&rollout);
 
@@ -48,15 +51,16 @@ pub(super) async fn run(options: &ApplyOptions, goal: Goal, confirm: Confirm) ->
         return Err(NotConfirmed.into());
     }
 
+    keys.set_ssh_command(&access.ssh_command);
     keys.commit()?;
-    rollout.run(&hosts).await?;
+    rollout.run(&hosts, &site).await?;
     while goal == Goal::ReplaceAuthority && keys.stage() != Stage::Single {
         keys.advance(&site)?;
         say(describe_step(keys.stage()));
         rollout = Rollout::examine(&hosts, keys.bundles(&site, &selected, Renewal::Due)?).await?;
         require_no_problems(&rollout, "the replacement has stopped; fix the cause and repeat the command")?;
         keys.commit()?;
-        rollout.run(&hosts).await?;
+        rollout.run(&hosts, &site).await?;
     }
     conclude(options, &site, &mut keys, &rollout, &skipped)
 }

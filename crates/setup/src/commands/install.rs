@@ -1,7 +1,9 @@
 //! `ctool setup install` and `step`: install a bundle on this host.
 
 use std::io::{self, IsTerminal};
+use std::os::unix::process::CommandExt;
 use std::path::Path;
+use std::process::Command;
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_cli_common::console::say;
@@ -35,6 +37,7 @@ pub(super) async fn run(options: &InstallOptions, confirm: Confirm) -> Result {
 
     let reports = [(bundle.host.clone(), report)];
     output::print_changes(&reports, change.verbose);
+    output::print_warnings(&reports);
     if !obstacles.is_empty() {
         output::print_problems(&obstacles);
         return Err("nothing was changed".into());
@@ -76,7 +79,21 @@ fn read_standard_input() -> io::Result<Vec<u8>> {
 
 /// Prints the result as one line of JSON, also if it is an error. A failed step exits with 0, so any other
 /// exit code means that the step could not be run at all.
+///
+/// For a user other than root, this process is replaced with sudo, which runs the step.
 pub(super) async fn run_step() -> Result {
+    if !nix::unistd::geteuid().is_root() {
+        // sudo cannot prompt for a password, because the standard input carries the bundle.
+        let error = Command::new("sudo")
+            .args(["-n", "-u", "root"])
+            .arg(std::env::current_exe()?)
+            .args(["setup", "step"])
+            .exec();
+        return Err(
+            format!("setup must log in as root, or as a user with sudo; cannot run sudo: {error}").into()
+        );
+    }
+
     let result: Result<Report, String> = requested_step().await.map_err(|error| error.to_string());
     say(&serde_json::to_string(&result)?);
     Ok(())
@@ -89,5 +106,11 @@ async fn requested_step() -> Result<Report> {
         |_| "the ctool on that host does not support this setup step; install the same version on all hosts",
     )?;
     let bundle = Bundle::parse(parts.next().unwrap_or_default()).context("cannot install the bundle")?;
+    if let Some(probe) = &request.probe {
+        return Ok(Report {
+            probe_failures: Some(host::run_probe(&bundle, probe).await?),
+            ..Report::default()
+        });
+    }
     host::run_step(&bundle, request.step, request.overwrite).await
 }

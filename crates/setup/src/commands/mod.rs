@@ -17,6 +17,7 @@ use coordinatool_system::files::read_whole;
 use coordinatool_yaml::MAX_TEXT_BYTES;
 
 use self::apply::Goal;
+pub use self::status::{HostFinding, HostFindingKind, examine_hosts};
 use crate::control::keys::Keys;
 use crate::options::{SetupCommand, SiteAccess, SiteFile};
 use crate::plan;

@@ -51,6 +51,9 @@ pub(super) fn decide(base: Option<&Version>, found: Option<&Found>, wanted: &Fil
     if is_damaged(base, found, wanted) {
         return generated(Change::Repair);
     }
+    if is_sample(base, found) {
+        return generated(Change::ReplaceDefault);
+    }
 
     // The file was edited.
     let merged = match &base.text {
@@ -78,6 +81,14 @@ fn is_damaged(base: &Version, found: &Found, wanted: &File) -> bool {
     let is_cut_short =
         !found.content.ends_with('\n') && missing_end.is_some_and(|rest| !rest.starts_with('\n'));
     is_blank || is_cut_short || (is_pem(&wanted.content) && !is_pem(&found.content))
+}
+
+/// Returns whether a new installation of the package has replaced setup's file with the sample. A file whose
+/// settings were commented out by hand still has the comment with which setup's file begins.
+fn is_sample(base: &Version, found: &Found) -> bool {
+    let first_line = base.text.as_deref().and_then(|text| text.lines().next());
+    let lacks_header = first_line.is_some_and(|line| line.starts_with('#') && !found.content.contains(line));
+    lacks_header && has_no_settings(&found.content)
 }
 
 /// Returns whether a text has at least one key or certificate in PEM format, and no incomplete one.

@@ -1,6 +1,7 @@
 //! Compares a bundle with its host, and decides what to change.
 
 mod files;
+mod mounts;
 mod state;
 #[cfg(test)]
 mod tests;
@@ -12,6 +13,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use coordinatool_ha_model::config as ha;
 
 pub(crate) use self::files::{Found, has_no_settings};
+pub(crate) use self::mounts::BootMount;
 pub(crate) use self::state::State;
 use self::state::{PendingVersion, Version};
 pub(crate) use self::units::{Activity, SeedState, UnitState};
@@ -25,9 +27,11 @@ pub(crate) struct Facts {
     /// The files of the bundle and of the [`State`] that exist, by path.
     pub files: BTreeMap<String, Found>,
     pub seeds: BTreeMap<Service, SeedState>,
-    /// The units of the bundle, by name.
+    /// The units of the bundle, and those that would repeat its boot mounts, by name.
     pub units: BTreeMap<String, UnitState>,
     pub mounts: BTreeSet<String>,
+    /// The mounts at boot that contain Lustre or an archive directory, by mount point.
+    pub boot_mounts: BTreeMap<String, BootMount>,
     /// The archive directories that exist.
     pub directories: BTreeSet<String>,
     /// The files in `ha.d`, which define the file systems. Setup does not write them.
@@ -73,13 +77,13 @@ pub(crate) fn compare<'a>(
     comparison.add_seeds(facts, overwrite);
     comparison.report.actions = units::actions(bundle, &comparison.state, facts);
     comparison.report.starting = units::starting(facts);
+    mounts::add_findings(bundle, &comparison.state, facts, &mut comparison.report);
     comparison.check_units(bundle, facts);
     comparison.check_running_services(bundle, facts);
     comparison.check_ha_configuration(facts);
 
     if overwrite {
-        let Report { obstacles, overridden, .. } = &mut comparison.report;
-        overridden.extend(obstacles.extract_if(.., |obstacle| obstacle.can_be_overridden()));
+        comparison.report.override_obstacles();
     }
     comparison
 }
@@ -133,7 +137,7 @@ impl<'a> Comparison<'a> {
             self.state.files.insert(path.clone(), Version::of(file));
             return;
         }
-        if matches!(change, Change::Create | Change::Overwrite | Change::Repair) {
+        if matches!(change, Change::Create | Change::ReplaceDefault | Change::Overwrite | Change::Repair) {
             self.forget_settings(bundle, file);
         }
         let pending = PendingVersion { version: Version::of(file), written: digest(&content) };

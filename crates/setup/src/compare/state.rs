@@ -1,6 +1,6 @@
 //! What setup has installed on a host. It is the base of the three-way comparison.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 
 use serde::{Deserialize, Serialize};
 
@@ -18,6 +18,9 @@ pub(crate) struct State {
     pub pending: BTreeMap<String, PendingVersion>,
     /// By the name of the unit.
     pub units: BTreeMap<String, ActiveUnit>,
+    /// The instances of `coordinatool-mount@` that setup has enabled.
+    #[serde(default)]
+    pub mount_retries: BTreeSet<String>,
 }
 
 impl Default for State {
@@ -28,6 +31,7 @@ impl Default for State {
             files: BTreeMap::new(),
             pending: BTreeMap::new(),
             units: BTreeMap::new(),
+            mount_retries: BTreeSet::new(),
         }
     }
 }

@@ -3,6 +3,7 @@
 use super::*;
 use crate::bundle::Destination;
 use crate::plan::tests::{bundle_of, bundle_with};
+use crate::report::Warning;
 use crate::site::TEMPLATE;
 
 const CONF: &str = "/etc/coordinatool.conf";
@@ -22,6 +23,7 @@ impl Host {
             seeds: BTreeMap::new(),
             units: BTreeMap::new(),
             mounts: ["/mnt/lustre".to_owned()].into(),
+            boot_mounts: BTreeMap::new(),
             directories: ["/archive".to_owned()].into(),
             file_systems: Vec::new(),
         };
@@ -241,4 +243,56 @@ fn a_service_that_keeps_failing_is_reported() {
     let name = host.facts.unit_name(&bundle.units[0]);
     host.facts.units.get_mut(&name).unwrap().activity = Activity::Starting;
     assert_eq!(host.report(&bundle).starting, [name]);
+}
+
+#[test]
+fn the_sample_of_a_reinstalled_package_is_no_edit() {
+    for (name, path, sample) in [
+        ("hsm1", CONF, include_str!("../../../../conf/coordinatool.conf")),
+        ("mgmt1", "/etc/coordinatool-web/web.conf", include_str!("../../../../conf/web.conf")),
+    ] {
+        let bundle = bundle_of(TEMPLATE, name);
+        let mut host = Host::installed(&bundle);
+        let commented: String = host.content(path).lines().map(|line| format!("#{line}\n")).collect();
+        host.put(path, &commented);
+        assert_eq!(host.change(&bundle, path), Some(Change::KeepEdit));
+
+        host.put(path, sample);
+        assert_eq!(host.change(&bundle, path), Some(Change::ReplaceDefault));
+        assert_eq!(host.install(&bundle, false), [Action::Restart]);
+    }
+}
+
+#[test]
+fn a_mover_does_not_start_on_the_empty_mount_point_of_its_archive() {
+    let bundle = bundle_of(TEMPLATE, "mover1");
+    let mut host = Host::new(&bundle);
+    let by_hand = Warning::NotMountedAtBoot("/mnt/lustre".to_owned());
+    assert_eq!(host.report(&bundle).warnings, [by_hand, Warning::ArchiveOnRootDisk("/archive".to_owned())]);
+
+    host.facts.boot_mounts =
+        ["/mnt/lustre", "/archive"].map(|point| (point.to_owned(), BootMount::Network)).into();
+    assert_eq!(host.report(&bundle).actions[0].action, Action::AwaitMount("/archive".to_owned()));
+    host.facts.mounts.insert("/archive".to_owned());
+    let report = host.report(&bundle);
+    assert_eq!((&report.actions[0].action, report.warnings), (&Action::Start, vec![]));
+}
+
+#[test]
+fn only_a_network_mount_that_the_host_makes_at_boot_is_repeated() {
+    let bundle = bundle_of(TEMPLATE, "policy1");
+    let mut host = Host::installed(&bundle);
+    let [archive, lustre] =
+        ["archive", "mnt-lustre"].map(|name| format!("coordinatool-mount@{name}.service"));
+    for unit in [&archive, &lustre] {
+        host.facts.units.insert(unit.clone(), UnitState { is_installed: true, ..UnitState::default() });
+    }
+    assert!(!host.report(&bundle).has_changes());
+
+    host.facts.boot_mounts.insert("/mnt/lustre".to_owned(), BootMount::Network);
+    host.facts.boot_mounts.insert("/archive".to_owned(), BootMount::Local);
+    host.state.mount_retries.insert(archive.clone());
+    let report = host.report(&bundle);
+    assert!(report.has_changes());
+    assert_eq!((report.new_mount_retries, report.obsolete_mount_retries), (vec![lustre], vec![archive]));
 }

@@ -1,7 +1,7 @@
 //! Decides how each unit of a host gets the settings of a bundle.
 
-use super::Facts;
 use super::state::{ActiveUnit, State};
+use super::{Facts, mounts};
 use crate::bundle::{Bundle, Unit};
 use crate::report::{Action, UnitAction};
 
@@ -96,6 +96,10 @@ fn actions_of(unit: &Unit, name: &str, active: Option<&ActiveUnit>, facts: &Fact
 pub(super) fn missing_prerequisite(unit: &Unit, facts: &Facts) -> Option<Action> {
     if let Some(mount) = unit.mount.as_ref().filter(|mount| !facts.mounts.contains(*mount)) {
         return Some(Action::AwaitMount(mount.clone()));
+    }
+    if let Some(point) = unit.directories.iter().find_map(|directory| mounts::missing_mount(directory, facts))
+    {
+        return Some(Action::AwaitMount(point.clone()));
     }
     let missing = unit.directories.iter().find(|directory| !facts.directories.contains(*directory));
     missing.cloned().map(Action::AwaitDirectory)

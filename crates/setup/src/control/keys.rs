@@ -35,6 +35,9 @@ struct Record {
     redis_password: String,
     /// A host without certificates has left the site, and still has to be cleaned up.
     credentials: Credentials,
+    /// The `--ssh-command` of the last change, with which `ctool doctor` reaches the hosts.
+    #[serde(default)]
+    ssh_command: Option<String>,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -88,6 +91,14 @@ impl Keys {
     /// Returns whether no keys were stored before.
     pub(crate) fn is_new(&self) -> bool {
         self.is_new
+    }
+
+    pub(crate) fn ssh_command(&self) -> Option<&str> {
+        self.record.ssh_command.as_deref()
+    }
+
+    pub(crate) fn set_ssh_command(&mut self, command: &str) {
+        self.record.ssh_command = Some(command.to_owned());
     }
 
     pub(crate) fn stage(&self) -> Stage {
@@ -152,7 +163,10 @@ impl Keys {
     fn issue(&mut self, site: &Site, hosts: &[String], renewal: Renewal, now: SystemTime) -> Result {
         let site_issuer = self.authorities.issuer(Signer::Site)?;
         let etcd_issuer = self.authorities.issuer(Signer::Etcd)?;
-        let due_before = seconds(now + RENEWAL_PERIOD);
+        // A certificate that lasts longer than its validity period was issued with a clock that was ahead. It
+        // is not valid yet.
+        let validity = Request::new("", Role::Server).valid;
+        let usable_expiries = seconds(now + RENEWAL_PERIOD) + 1..=seconds(now + validity);
 
         let mut has_replaced = false;
         for host in hosts {
@@ -162,7 +176,8 @@ impl Keys {
 
             for purpose in purposes {
                 let issuer = if purpose.signer() == Signer::Etcd { &etcd_issuer } else { &site_issuer };
-                let is_usable = |old: &Credential| old.authority == issuer.id && old.expires > due_before;
+                let is_usable =
+                    |old: &Credential| old.authority == issuer.id && usable_expiries.contains(&old.expires);
                 if renewal == Renewal::All || !credentials.get(&purpose).is_some_and(is_usable) {
                     has_replaced |= credentials.insert(purpose, sign(issuer, host, purpose)?).is_some();
                 }
@@ -218,6 +233,7 @@ fn new_record() -> Result<Record> {
         origin: Origin { site: random_text(1)?, generation: 1, ..Origin::default() },
         redis_password: random_text(4)?,
         credentials: Credentials::new(),
+        ssh_command: None,
     })
 }
 
@@ -297,6 +313,15 @@ mod tests {
             assert_eq!(files_of_oss1(&mut keys).1 != first, is_renewed);
             assert_eq!(keys.record.origin.generation > 1, is_renewed);
         }
+    }
+
+    #[test]
+    fn a_certificate_from_a_clock_that_was_ahead_is_replaced() {
+        let directory = tempfile::tempdir().unwrap();
+        let mut keys = Keys::open(directory.path(), &site(SITE)).unwrap();
+        let first = files_of_oss1(&mut keys).1;
+        keys.issue(&site(SITE), &["oss1".to_owned()], Renewal::Due, SystemTime::now() - DAY / 12).unwrap();
+        assert_ne!(files_of_oss1(&mut keys).1, first);
     }
 
     #[test]

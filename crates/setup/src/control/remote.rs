@@ -1,7 +1,7 @@
 //! Runs a step on other hosts, by calling their `ctool` over ssh.
 
 use std::sync::Arc;
-use std::time::Duration;
+use std::time::{Duration, SystemTime, UNIX_EPOCH};
 
 use coordinatool_base::error::Result;
 use coordinatool_base::host_name::is_same_host;
@@ -13,6 +13,7 @@ use tokio::process::Command;
 use tokio::sync::Semaphore;
 
 use crate::bundle::Bundle;
+use crate::probe::{Probe, ProbeFailures};
 use crate::report::Report;
 use crate::step::Step;
 
@@ -33,6 +34,9 @@ const USAGE: i32 = 2;
 pub(crate) struct StepRequest {
     pub step: Step,
     pub overwrite: bool,
+    /// Replaces [`Step::Examine`], which an older ctool runs instead.
+    #[serde(default)]
+    pub probe: Option<Probe>,
 }
 
 /// Why a step has failed on a host.
@@ -52,6 +56,15 @@ pub(crate) enum StepError {
     Response(#[source] serde_json::Error),
 }
 
+impl StepError {
+    pub(crate) fn with_advice(&self) -> String {
+        match self {
+            Self::Unreachable(_) => format!("{self}; if the host is off, leave it out with --skip"),
+            _ => self.to_string(),
+        }
+    }
+}
+
 /// The way to the hosts of a site.
 pub(crate) struct Hosts<'a> {
     pub ssh_command: &'a str,
@@ -65,14 +78,31 @@ impl Hosts<'_> {
         step: Step,
         bundles: &[&Bundle],
     ) -> Result<Vec<Result<Report, StepError>>> {
+        let request = |bundle| (bundle, StepRequest { step, overwrite: self.overwrite, probe: None });
+        self.send(bundles.iter().copied().map(request).collect()).await
+    }
+
+    /// Like [`Self::run`], for a probe on each host. A host whose ctool has no probes returns `None`.
+    pub(crate) async fn probe(
+        &self,
+        probes: &[(&Bundle, Probe)],
+    ) -> Result<Vec<Result<Option<ProbeFailures>, StepError>>> {
+        let request =
+            |probe: &Probe| StepRequest { step: Step::Examine, overwrite: false, probe: Some(probe.clone()) };
+        let results =
+            self.send(probes.iter().map(|(bundle, probe)| (*bundle, request(probe))).collect()).await?;
+        Ok(results.into_iter().map(|result| Ok(result?.probe_failures)).collect())
+    }
+
+    async fn send(&self, requests: Vec<(&Bundle, StepRequest)>) -> Result<Vec<Result<Report, StepError>>> {
         let slots = Arc::new(Semaphore::new(MAX_PARALLEL_HOSTS));
-        let request = serde_json::to_string(&StepRequest { step, overwrite: self.overwrite })?;
-        let timeout = if step == Step::Examine { EXAMINE_TIMEOUT } else { STEP_TIMEOUT };
 
         // A bundle travels on standard input, so its keys are in no process list and no temporary file.
         let mut tasks = Vec::new();
-        for bundle in bundles {
+        for (bundle, request) in requests {
+            let timeout = if request.step == Step::Examine { EXAMINE_TIMEOUT } else { STEP_TIMEOUT };
             let command = self.command(&bundle.host)?;
+            let request = serde_json::to_string(&request)?;
             let input = format!("{request}\n{}", serde_json::to_string(bundle)?);
             let slots = Arc::clone(&slots);
             tasks.push(tokio::spawn(async move {
@@ -108,6 +138,7 @@ impl Hosts<'_> {
 
 async fn run_on_host(mut command: Command, input: &str, timeout: Duration) -> Result<Report, StepError> {
     let program = command.as_std().get_program().to_string_lossy().into_owned();
+    let start = SystemTime::now();
     let run = program::run(&mut command, input.as_bytes(), Keep::All(MAX_OUTPUT_BYTES), timeout).await;
     let run = run.map_err(|source| StepError::Run { program, source })?;
 
@@ -119,7 +150,9 @@ async fn run_on_host(mut command: Command, input: &str, timeout: Duration) -> Re
             let result: Result<Report, String> =
                 serde_json::from_str(output.lines().last().unwrap_or_default())
                     .map_err(StepError::Response)?;
-            result.map_err(StepError::Failed)
+            let mut report = result.map_err(StepError::Failed)?;
+            report.clock_lead_seconds = report.clock.map_or(0, |clock| lead(clock, start, SystemTime::now()));
+            Ok(report)
         }
         Some(SSH_FAILED) => Err(StepError::Unreachable(last_line(run.errors.text()))),
         Some(NOT_FOUND) => Err(StepError::NoCtool),
@@ -130,4 +163,10 @@ async fn run_on_host(mut command: Command, input: &str, timeout: Duration) -> Re
             last_line(run.errors.text())
         ))),
     }
+}
+
+/// Returns the least number of seconds by which a clock is ahead, if it showed `clock` between `start` and `end`.
+fn lead(clock: u64, start: SystemTime, end: SystemTime) -> i64 {
+    let [start, end] = [start, end].map(|time| time.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs());
+    clock.wrapping_sub(clock.min(end).max(start)).cast_signed()
 }

@@ -7,11 +7,12 @@ use super::remote::{Hosts, StepError};
 use crate::bundle::Bundle;
 use crate::output;
 use crate::report::Report;
+use crate::site::Site;
 use crate::step::{Step, schedule};
 
 /// The bundles of a site, with the changes that they would cause.
 pub(crate) struct Rollout {
-    bundles: Vec<Bundle>,
+    pub(super) bundles: Vec<Bundle>,
     /// The hosts that have responded, in the order of the bundles.
     pub reports: Vec<(String, Report)>,
     pub errors: Vec<(String, StepError)>,
@@ -35,11 +36,7 @@ impl Rollout {
     pub(crate) fn problems(&self) -> Vec<(String, String)> {
         let mut problems = Vec::new();
         for (host, error) in &self.errors {
-            let advice = match error {
-                StepError::Unreachable(_) => "; if the host is off, leave it out with --skip",
-                _ => "",
-            };
-            problems.push((host.clone(), format!("{error}{advice}")));
+            problems.push((host.clone(), error.with_advice()));
         }
         for (host, report) in &self.reports {
             problems.extend(report.obstacles.iter().map(|obstacle| (host.clone(), obstacle.with_advice())));
@@ -49,12 +46,18 @@ impl Rollout {
 
     /// Makes the changes, and waits until all services work. Stops at the first failure, so that a bad change
     /// reaches only one instance of a running service.
-    pub(crate) async fn run(&self, hosts: &Hosts<'_>) -> Result {
+    pub(crate) async fn run(&mut self, hosts: &Hosts<'_>, site: &Site) -> Result {
         for batch in schedule(&self.reports) {
             output::progress(&batch, &self.reports).iter().for_each(|line| say(line));
             let bundles: Vec<_> =
                 self.bundles.iter().filter(|bundle| batch.hosts.contains(&bundle.host)).collect();
             run_step(hosts, batch.step, &bundles).await?;
+
+            // A second firewall may still block a port, and no service has been started yet.
+            if batch.step == Step::WriteFiles {
+                self.check_opened_ports(hosts, site).await?;
+                stop_at(&self.problems())?;
+            }
         }
 
         say("checking the services");
@@ -68,10 +71,15 @@ async fn run_step(hosts: &Hosts<'_>, step: Step, bundles: &[&Bundle]) -> Result 
     for (bundle, result) in bundles.iter().zip(hosts.run(step, bundles).await?) {
         errors.extend(result.err().map(|error| (bundle.host.clone(), error.to_string())));
     }
+    stop_at(&errors)
+}
+
+/// Prints the errors, each with its host, and fails if there is one.
+fn stop_at(errors: &[(String, String)]) -> Result {
     if errors.is_empty() {
         return Ok(());
     }
 
-    output::print_problems(&errors);
+    output::print_problems(errors);
     Err("setup has stopped; fix the cause and repeat the command, which continues from here".into())
 }

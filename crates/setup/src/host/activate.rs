@@ -101,7 +101,7 @@ impl Activation<'_> {
 
         systemd::control(&["stop"], self.name).await?;
         disk::save_copy(path)?;
-        seed::write(self.unit.service, path, &content).await
+        seed::write(self.unit.service, self.platform, path, &content).await
     }
 
     /// Does not wait for the service's peers, which may be installed after this host.
@@ -118,6 +118,7 @@ impl Activation<'_> {
             let (content, _) = disk::read(path)?.ok_or_else(|| format!("{path} is missing"))?;
             seed::write(
                 Service::Etcd,
+                self.platform,
                 path,
                 &with_initial_cluster(&content, &admission.members, admission.state),
             )

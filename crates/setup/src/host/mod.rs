@@ -7,20 +7,24 @@ mod disk;
 mod etcd;
 mod firewall;
 mod manager;
+mod probe;
 mod program;
 mod readiness;
 mod redis;
 mod seed;
 mod survey;
 mod systemd;
+mod validity;
 
 use std::path::Path;
+use std::time::{SystemTime, UNIX_EPOCH};
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_system::atomic_file::open_parent;
 use coordinatool_system::files::{lock_directory, remove_if_there};
 
 use self::disk::Access;
+pub(crate) use self::probe::run as run_probe;
 use crate::bundle::{Bundle, FORMAT};
 use crate::compare::{Activity, Comparison, Facts, State, Write, compare};
 use crate::report::{Change, Report};
@@ -42,18 +46,22 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
     }
 
     let stored = load_state()?;
-    let facts = survey::facts(bundle, &stored).await?;
+    let platform = survey::platform(bundle)?;
+    let bundle = &bundle.for_platform(platform);
+    let facts = survey::facts(bundle, &stored, platform).await?;
     let Comparison { mut report, writes, mut state } = compare(bundle, &stored, &facts, overwrite);
     if matches!(step, Step::Examine | Step::WriteFiles) {
         add_findings(bundle, &state, &facts, &mut report).await?;
     }
     if step == Step::Examine {
         let edits = manager::unloaded_edits(&stored, &report).await;
-        if overwrite {
-            report.overridden.extend(edits);
-        } else {
-            report.obstacles.extend(edits);
-        }
+        report.obstacles.extend(edits);
+        report.clock = SystemTime::now().duration_since(UNIX_EPOCH).ok().map(|time| time.as_secs());
+    }
+    if overwrite {
+        report.override_obstacles();
+    }
+    if step == Step::Examine {
         return Ok(report);
     }
     if let Some(obstacle) = report.obstacles.first() {
@@ -64,6 +72,7 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
         Step::WriteFiles => {
             write_files(&writes, &stored, &mut state)?;
             firewall::open(&report.firewall).await?;
+            change_mount_retries(&report, &mut state).await?;
         }
         Step::Verify => verify(bundle, &facts, &report).await?,
         _ => {
@@ -81,12 +90,30 @@ pub(crate) async fn run_step(bundle: &Bundle, step: Step, overwrite: bool) -> Re
 
 /// Adds the findings that do not depend on the comparison.
 async fn add_findings(bundle: &Bundle, state: &State, facts: &Facts, report: &mut Report) -> Result {
-    report.obstacles.splice(..0, survey::obstacles(bundle).await);
-    report.first_expiry = survey::first_expiry(bundle);
+    report.obstacles.splice(..0, survey::obstacles(bundle, facts.platform).await);
+    validity::add_findings(bundle, facts, report);
 
-    // Ports are opened only once, so that an administrator can later restrict them to another zone.
-    let new = bundle.units.iter().filter(|unit| !state.units.contains_key(&facts.unit_name(unit)));
-    report.firewall = firewall::closed(new.map(|unit| unit.service).collect()).await?;
+    let services = |is_known: bool| {
+        let units = bundle.units.iter();
+        let units = units.filter(|unit| state.units.contains_key(&facts.unit_name(unit)) == is_known);
+        units.map(|unit| unit.service).collect()
+    };
+    report.firewall = firewall::closed(services(false), services(true)).await?;
+    Ok(())
+}
+
+/// The units take effect at the next boot. An administrator may have a reason for a mount that is missing now.
+async fn change_mount_retries(report: &Report, state: &mut State) -> Result {
+    for unit in &report.new_mount_retries {
+        state.mount_retries.insert(unit.clone());
+        save_state(state)?;
+        systemd::control(&["enable"], unit).await?;
+    }
+    for unit in &report.obsolete_mount_retries {
+        systemd::control(&["disable", "--now"], unit).await?;
+        state.mount_retries.remove(unit);
+        save_state(state)?;
+    }
     Ok(())
 }
 

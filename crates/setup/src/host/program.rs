@@ -20,6 +20,12 @@ pub(super) fn is_installed(name: &str) -> bool {
     AgentPath::from_environment().find(name).is_ok()
 }
 
+/// Returns the name of a program's file, after following symbolic links.
+pub(super) fn real_name(name: &str) -> Option<String> {
+    let path = AgentPath::from_environment().find(name).ok()?.canonicalize().ok()?;
+    Some(path.file_name()?.to_string_lossy().into_owned())
+}
+
 pub(super) fn command(name: &str, arguments: &[&str]) -> Command {
     let path = AgentPath::new(&std::env::var_os("PATH").unwrap_or_default(), "".as_ref()).find(name);
     let mut command = program::command(path.unwrap_or_else(|_| name.into()));

@@ -26,7 +26,7 @@ pub(super) async fn wait(bundle: &Bundle, service: Service, unit: &str) -> Resul
     }
 }
 
-async fn check(bundle: &Bundle, service: Service, unit: &str) -> Result {
+pub(super) async fn check(bundle: &Bundle, service: Service, unit: &str) -> Result {
     match service {
         Service::Redis => redis::check_server(bundle).await,
         Service::Sentinel => redis::check_sentinel(bundle).await,

@@ -1,10 +1,10 @@
-//! Queries and controls redis and Sentinel with `redis-cli`.
+//! Queries and controls redis and Sentinel with `redis-cli`. Valkey has the same commands.
 
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
 
-use super::program::{QUERY_TIMEOUT, command, retry, retry_for, run};
+use super::program::{QUERY_TIMEOUT, command, is_installed, retry, retry_for, run};
 use crate::bundle::Bundle;
 use crate::plan::Purpose;
 use crate::plan::seeds::MASTER_NAME;
@@ -16,12 +16,16 @@ const RELOAD_TIMEOUT: Duration = Duration::from_secs(15);
 /// Sentinel supports host names, which the certificates contain, since this version.
 const MIN_VERSION: (u32, u32) = (6, 2);
 
+fn client_program() -> &'static str {
+    if is_installed("valkey-cli") { "valkey-cli" } else { "redis-cli" }
+}
+
 /// Returns the lines of the reply. The password is in the environment, where other users cannot read it.
 async fn ask(bundle: &Bundle, host: &str, port: u16, words: &[&str]) -> Result<Vec<String>> {
     let [authority, certificate, key] = Purpose::Redis.files();
     let tls = ["--tls", "--cacert", &authority, "--cert", &certificate, "--key", &key];
     // With `-e`, an error reply makes the program fail.
-    let mut client = command("redis-cli", &["-e", "-h", host, "-p", &port.to_string()]);
+    let mut client = command(client_program(), &["-e", "-h", host, "-p", &port.to_string()]);
     client.args(tls).args(words).env("REDISCLI_AUTH", bundle.redis_password.as_deref().unwrap_or_default());
     Ok(run(&mut client, COMMAND_TIMEOUT).await?.lines().map(str::to_owned).collect())
 }
@@ -36,7 +40,7 @@ pub(super) async fn outdated_version() -> Option<String> {
 
 /// Returns whether a redis server with the package's configuration runs on this host and holds data.
 pub(super) async fn default_server_has_keys() -> bool {
-    let keyspace = run(&mut command("redis-cli", &["INFO", "keyspace"]), COMMAND_TIMEOUT).await;
+    let keyspace = run(&mut command(client_program(), &["INFO", "keyspace"]), COMMAND_TIMEOUT).await;
     keyspace.is_ok_and(|keyspace| keyspace.lines().any(|line| line.starts_with("db")))
 }
 

@@ -13,6 +13,16 @@ use crate::service::{Platform, Service};
 /// The master that the sample configuration of Sentinel monitors.
 const SAMPLE_MONITOR: &str = "sentinel monitor mymaster 127.0.0.1 ";
 
+/// Returns whether setup has written the service's file for this site.
+pub(super) fn is_own(service: Service, platform: Platform, site_id: &str) -> bool {
+    let content = service.seed_path(platform).and_then(|path| disk::read(path).ok()?);
+    content.is_some_and(|(content, _)| has_marker(&content, site_id))
+}
+
+fn has_marker(content: &str, site_id: &str) -> bool {
+    content.lines().any(|line| line == marker(site_id))
+}
+
 pub(super) async fn state(
     service: Service,
     platform: Platform,
@@ -20,7 +30,7 @@ pub(super) async fn state(
     site_id: &str,
 ) -> Result<SeedState> {
     let Some((content, _)) = disk::read(path)? else { return Ok(SeedState::Missing) };
-    if content.lines().any(|line| line == marker(site_id)) {
+    if has_marker(&content, site_id) {
         return Ok(SeedState::Own);
     }
 
@@ -38,7 +48,7 @@ pub(super) async fn state(
 
 /// Returns whether a package owns the file, and the package manager finds its content unchanged.
 async fn is_as_packaged(path: &str, platform: Platform) -> bool {
-    let mut verify = if platform == Platform::Debian {
+    let mut verify = if platform.is_debian() {
         let owner = run(&mut command("dpkg-query", &["--search", path]), QUERY_TIMEOUT).await;
         let Some((package, _)) = owner.as_deref().unwrap_or_default().split_once(": ") else { return false };
         command("dpkg", &["--verify", package])
@@ -57,10 +67,13 @@ async fn is_as_packaged(path: &str, platform: Platform) -> bool {
     !changes.lines().any(is_changed)
 }
 
-pub(super) async fn write(service: Service, path: &str, content: &str) -> Result {
+pub(super) async fn write(service: Service, platform: Platform, path: &str, content: &str) -> Result {
     // redis and Sentinel rewrite their files.
-    let access =
-        if service == Service::Etcd { Access::of_root(None, 0o644) } else { Access::of_user("redis", 0o640) };
+    let access = if service == Service::Etcd {
+        Access::of_root(None, 0o644)
+    } else {
+        Access::of_user(platform.redis_name(), 0o640)
+    };
     disk::replace(path, content, access?)?;
 
     // The new file has the SELinux label of its directory, which on RHEL 8 is /etc.

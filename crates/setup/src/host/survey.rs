@@ -3,28 +3,40 @@
 use std::collections::{BTreeMap, BTreeSet};
 use std::net::{IpAddr, ToSocketAddrs, UdpSocket};
 use std::path::Path;
-use std::time::UNIX_EPOCH;
 
 use coordinatool_base::error::{Context, Result};
 use coordinatool_base::host_name::is_same_host;
 use coordinatool_ha_io::config_files;
 use coordinatool_ha_model::config as ha;
 use coordinatool_system::{hostname, mount_table};
-use coordinatool_tls::mover::files::certificates;
-use coordinatool_tls::pki::peer::Facts as Certificate;
 
 use super::disk::{self, Access};
-use super::program::is_installed;
+use super::program::{is_installed, real_name};
 use super::{redis, seed, systemd};
 use crate::bundle::{Bundle, FileKind};
 use crate::compare::{Facts, Found, State};
-use crate::report::{Expiry, Obstacle};
-use crate::service::{Platform, Service};
+use crate::report::Obstacle;
+use crate::service::{Platform, Service, mount_retry_unit};
 
-pub(super) async fn facts(bundle: &Bundle, state: &State) -> Result<Facts> {
+/// A host with both redis and Valkey uses redis, unless setup has configured its Valkey before.
+pub(super) fn platform(bundle: &Bundle) -> Result<Platform> {
     let os_release = std::fs::read_to_string("/etc/os-release").context("cannot read /etc/os-release")?;
     let platform = Platform::of(&os_release);
+    if !is_installed("valkey-server") {
+        return Ok(platform);
+    }
 
+    // The compatibility packages of Valkey install links with the names of redis.
+    let has_redis = real_name("redis-server").is_some_and(|name| !name.starts_with("valkey"));
+    let valkey = platform.with_valkey();
+    Ok(if !has_redis || seed::is_own(Service::Redis, valkey, &bundle.origin.site) {
+        valkey
+    } else {
+        platform
+    })
+}
+
+pub(super) async fn facts(bundle: &Bundle, state: &State, platform: Platform) -> Result<Facts> {
     let mut seeds = BTreeMap::new();
     for unit in &bundle.units {
         if let Some(path) = unit.service.seed_path(platform) {
@@ -32,7 +44,9 @@ pub(super) async fn facts(bundle: &Bundle, state: &State) -> Result<Facts> {
         }
     }
 
+    let boot_mounts = systemd::boot_mounts(&possible_mount_points(bundle)).await?;
     let names = bundle.units.iter().map(|unit| unit.service.unit(platform, unit.mount.as_deref()));
+    let names = names.chain(boot_mounts.keys().map(|point| mount_retry_unit(point)));
     let directories = bundle.units.iter().flat_map(|unit| &unit.directories);
     Ok(Facts {
         platform,
@@ -40,9 +54,17 @@ pub(super) async fn facts(bundle: &Bundle, state: &State) -> Result<Facts> {
         seeds,
         units: systemd::states(&names.collect::<Vec<_>>()).await?,
         mounts: mount_points()?,
+        boot_mounts,
         directories: directories.filter(|path| Path::new(path).is_dir()).cloned().collect(),
         file_systems: file_systems(bundle)?,
     })
+}
+
+/// Returns the paths that the services need, and all their parents except the root directory.
+fn possible_mount_points(bundle: &Bundle) -> BTreeSet<String> {
+    let paths = bundle.units.iter().flat_map(|unit| unit.mount.iter().chain(&unit.directories));
+    let points = paths.flat_map(|path| Path::new(path.trim_end_matches('/')).ancestors());
+    points.filter(|point| point.parent().is_some()).map(|point| point.display().to_string()).collect()
 }
 
 fn file_systems(bundle: &Bundle) -> Result<Vec<ha::File>> {
@@ -75,7 +97,7 @@ fn mount_points() -> Result<BTreeSet<String>> {
 }
 
 /// Returns the reasons why this host cannot run the bundle's services, apart from its files and units.
-pub(super) async fn obstacles(bundle: &Bundle) -> Vec<Obstacle> {
+pub(super) async fn obstacles(bundle: &Bundle, platform: Platform) -> Vec<Obstacle> {
     // A host can have one name for each of its networks, and `hostname` prints only one of them.
     let found = hostname();
     if !is_same_host(&found, &bundle.host) && !addresses(&bundle.host).into_iter().any(is_local) {
@@ -90,7 +112,7 @@ pub(super) async fn obstacles(bundle: &Bundle) -> Vec<Obstacle> {
     {
         obstacles.push(Obstacle::LoopbackName(bundle.host.clone()));
     }
-    if bundle.unit(Service::Redis).is_some() {
+    if bundle.unit(Service::Redis).is_some() && !platform.has_valkey() {
         obstacles.extend(redis::outdated_version().await.map(Obstacle::OldRedis));
     }
     let missing = bundle.fence_agents.iter().filter(|agent| !is_installed(agent));
@@ -108,17 +130,4 @@ fn addresses(host: &str) -> Vec<IpAddr> {
 /// Only a local address can be bound. Nothing is sent.
 fn is_local(address: IpAddr) -> bool {
     UdpSocket::bind((address, 0)).is_ok()
-}
-
-/// Returns the installed certificate that expires first. The comparison reports missing and damaged files.
-pub(super) fn first_expiry(bundle: &Bundle) -> Option<Expiry> {
-    let mut expiries = Vec::new();
-    for file in bundle.files.iter().filter(|file| file.kind == FileKind::Certificate) {
-        for certificate in certificates(Path::new(&file.path)).unwrap_or_default() {
-            let Ok(facts) = Certificate::parse(&certificate) else { continue };
-            let time = facts.until.duration_since(UNIX_EPOCH).unwrap_or_default().as_secs();
-            expiries.push(Expiry { path: file.path.clone(), time, date: facts.until_text });
-        }
-    }
-    expiries.into_iter().min_by_key(|expiry| expiry.time)
 }

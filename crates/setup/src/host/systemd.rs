@@ -1,29 +1,66 @@
 //! Queries and controls units with `systemctl`.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::error::Result;
 
 use super::program::{QUERY_TIMEOUT, command, run};
-use crate::compare::{Activity, UnitState};
+use crate::compare::{Activity, BootMount, UnitState};
+use crate::service::mount_unit;
 
 /// Longer than `TimeoutStartSec` of the HSM daemon, which recovers its queue before it is ready.
 const CONTROL_TIMEOUT: Duration = Duration::from_secs(16 * 60);
 
 pub(super) async fn states(units: &[String]) -> Result<BTreeMap<String, UnitState>> {
-    if units.is_empty() {
-        return Ok(BTreeMap::new());
-    }
-    let mut show = command("systemctl", &["show", "--property=LoadState,ActiveState,UnitFileState"]);
-    let output = run(show.args(units), QUERY_TIMEOUT).await?;
+    let properties = show(units, "--property=LoadState,ActiveState,UnitFileState").await?;
+    Ok(units.iter().cloned().zip(properties.iter().map(|text| parse_state(text))).collect())
+}
 
-    // An empty line separates the units, which are in the order of the arguments.
-    Ok(units.iter().cloned().zip(output.split("\n\n").map(parse_state)).collect())
+/// Returns those of `points` on which systemd mounts a file system at boot, from fstab(5) or a unit file.
+pub(super) async fn boot_mounts(points: &BTreeSet<String>) -> Result<BTreeMap<String, BootMount>> {
+    let mut units = Vec::new();
+    for unit in points.iter().map(|point| mount_unit(point)) {
+        let automount = format!("{}.automount", unit.trim_end_matches(".mount"));
+        units.extend([unit, automount]);
+    }
+    let properties = show(&units, "--property=RequiredBy,WantedBy").await?;
+
+    let mut mounts = BTreeMap::new();
+    for (point, pair) in points.iter().zip(properties.chunks_exact(2)) {
+        let [by_mount, by_automount] = [&pair[0], &pair[1]].map(|text| targets_that_start(text));
+        if !by_automount.is_empty() {
+            mounts.insert(point.clone(), BootMount::OnDemand);
+        } else if by_mount.contains(&"local-fs.target") {
+            mounts.insert(point.clone(), BootMount::Local);
+        } else if !by_mount.is_empty() {
+            mounts.insert(point.clone(), BootMount::Network);
+        }
+    }
+    Ok(mounts)
+}
+
+fn targets_that_start(properties: &str) -> Vec<&str> {
+    let lists = ["RequiredBy", "WantedBy"].into_iter().filter_map(|name| property(properties, name));
+    lists.flat_map(str::split_whitespace).filter(|unit| unit.ends_with(".target")).collect()
+}
+
+/// Returns the properties of each unit, in the order of `units`.
+async fn show(units: &[String], properties: &str) -> Result<Vec<String>> {
+    if units.is_empty() {
+        return Ok(Vec::new());
+    }
+    // Without `--all`, older versions omit the empty properties.
+    let output = run(command("systemctl", &["show", "--all", properties]).args(units), QUERY_TIMEOUT).await?;
+    Ok(output.split("\n\n").map(str::to_owned).collect())
+}
+
+fn property<'a>(properties: &'a str, name: &str) -> Option<&'a str> {
+    properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='))
 }
 
 fn parse_state(properties: &str) -> UnitState {
-    let value = |name: &str| properties.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix('='));
+    let value = |name| property(properties, name);
     UnitState {
         is_installed: value("LoadState").is_some_and(|state| state != "not-found"),
         is_enabled: value("UnitFileState") == Some("enabled"),

@@ -3,6 +3,7 @@
 mod certificates;
 mod check;
 mod configuration;
+mod connections;
 pub(crate) mod seeds;
 #[cfg(test)]
 pub(crate) mod tests;
@@ -19,6 +20,7 @@ use serde_json::json;
 pub(crate) use self::certificates::{Purpose, Signer};
 pub(crate) use self::configuration::HA_FILE;
 use self::configuration::REDIS_PASSWORD;
+pub(crate) use self::connections::needed_ports;
 use crate::bundle::{Bundle, FORMAT, File, FileKind, Members, Origin};
 use crate::site::{self, Role, SECRETS_DIRECTORY, Site, is_secret_name_character};
 

@@ -11,6 +11,8 @@ pub(crate) const MASTER_NAME: &str = "coordinatool";
 /// cluster of its own there.
 pub(crate) const ETCD_DATA_DIRECTORY: &str = "/var/lib/etcd/coordinatool";
 
+const REDIS_DIRECTORY_LINE: &str = "dir /var/lib/redis";
+
 /// The length of a Sentinel's id (`CONFIG_RUN_ID_SIZE` in redis's server.h).
 const SENTINEL_ID_DIGITS: usize = 40;
 
@@ -61,7 +63,7 @@ fn common_redis_lines(site_id: &str, password: &str) -> String {
     let [authority, certificate, key] = Purpose::Redis.files();
     format!(
         "{}\n\
-         dir /var/lib/redis\n\
+         {REDIS_DIRECTORY_LINE}\n\
          port 0\n\
          tls-replication yes\n\
          tls-ca-cert-file {authority}\n\
@@ -93,6 +95,11 @@ pub(crate) fn with_master(seed: &str, host: &str, master: &str) -> String {
     text
 }
 
+/// Returns the seed of redis or Sentinel for Valkey, which has another data directory.
+pub(crate) fn for_valkey(seed: &str) -> String {
+    seed.replace(REDIS_DIRECTORY_LINE, "dir /var/lib/valkey")
+}
+
 /// Whether a new etcd member forms a cluster with the others, or joins one that is running.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(crate) enum ClusterState {
@@ -100,6 +107,9 @@ pub(crate) enum ClusterState {
     Existing,
 }
 
+/// By default, etcd rejects a member whose source address is not that of the name in its certificate
+/// (`checkCertSAN` in its `transport` package), which happens on a host with two addresses. The check adds
+/// little here, because etcd's authority signs only the managers' certificates.
 pub(super) fn etcd(site_id: &str, host: &str, members: &[String]) -> String {
     let [authority, certificate, key] = Purpose::Etcd.files();
     let seed = format!(
@@ -118,6 +128,7 @@ pub(super) fn etcd(site_id: &str, host: &str, members: &[String]) -> String {
          ETCD_PEER_TRUSTED_CA_FILE={authority}\n\
          ETCD_PEER_CERT_FILE={certificate}\n\
          ETCD_PEER_KEY_FILE={key}\n\
+         ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true\n\
          ETCD_AUTO_COMPACTION_RETENTION=1h\n",
         marker(site_id),
         peer_url(host)
