@@ -101,7 +101,8 @@ add_results() { # FILE...
 copy_tree() { # DIRECTORY: copies the source tree with its uncommitted changes, but without what was built
 	mkdir -p "$1"
 	if [[ -e .git ]]; then
-		git ls-files -z --cached --others --exclude-standard | tar --null --files-from=- -cf -
+		# git also lists a deleted file until its deletion is staged.
+		git ls-files -z --cached --others --exclude-standard | tar --null --ignore-failed-read --files-from=- -cf -
 	else
 		tar --exclude=./target --exclude=./vendor -cf - .
 	fi | tar -xf - -C "$1"

@@ -1,41 +1,45 @@
 #!/bin/bash
-# Upgrades a running site from the packages of the previous release, and goes back, as docs/site/upgrade.md describes.
+# Upgrades a running site from the packages of earlier releases, and goes back, as docs/site/upgrade.md describes.
 #
-#     tests/upgrade.sh [DIRECTORY]
+#     tests/upgrade.sh [--built DIRECTORY] [RELEASE...]     default: all of RELEASES
 #
-# DIRECTORY holds the built programs of the previous release. Without it, they are built from git's history, in
-# target/previous-release. Needs root. On Debian, the script first installs the tools that it needs.
+# The programs of a release are built from git's history into DIRECTORY/RELEASE/programs, unless they are there. The
+# default DIRECTORY is target/released. Needs root. On Debian, the script first installs the tools that it needs.
 set -euo pipefail
-old_programs=${1:+$(realpath "$1")}
-cd "$(dirname "$0")/.."
-. tests/install_packages.sh
-
-PREVIOUS_RELEASE=6455f6e7
-
-install_programs dh:debhelper dpkg-buildpackage:dpkg-dev systemd-sysusers:systemd etcd:etcd-server \
-	redis-server:redis-server redis-sentinel:redis-sentinel sqlite3:sqlite3 curl:curl ip:iproute2 /usr/bin/python3:python3
-
-programs=$(realpath -m "${CARGO_TARGET_DIR:-target}")/debug
-work=$PWD/target/previous-release
-rm -rf "$work"/{source,old,new}
-mkdir -p "$work"/{source,old}
-git archive "$PREVIOUS_RELEASE" | tar -xf - -C "$work/source"
-
-if [[ -z $old_programs ]]; then
-	old_programs=$work/target/debug
-	CARGO_TARGET_DIR=$work/target "$work/source/packaging/build.sh" programs --profile dev
+built=
+if [[ ${1:-} == --built ]]; then
+	built=$(realpath "${2:?--built needs a directory}")
+	shift 2
 fi
+cd "$(dirname "$0")/.."
+. tests/site/prepare.sh
 
-# These are the steps of that release's packaging/build.sh, which needs a git clone and takes no built programs.
-echo "Packing the previous release (log: $work/deb.log) ..."
-(
-	cd "$work/source"
-	version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
-	cp -r packaging/debian debian
-	sed -i "s/@VERSION@/$version/; s/@DATE@/$(date -R)/" debian/changelog
-	COORDINATOOL_BUILT=$old_programs COORDINATOOL_QUICK=1 dpkg-buildpackage -b -us -uc -d
-) >"$work/deb.log" 2>&1 || { tail -n 40 "$work/deb.log" >&2; exit 1; }
-mv "$work"/*.deb "$work/old"
+RELEASES=(6455f6e7 b02f3c53)
+(($#)) || set -- "${RELEASES[@]}"
+built=${built:-$PWD/target/released}
 
-packaging/build.sh deb --profile dev --out "$work/new" >/dev/null
-exec tests/site/upgrade.py --programs "$programs" --old "$work/old" --new "$work/new"
+install_programs jq:jq
+prepare_site
+
+for release; do
+	[[ -d $built/$release/programs ]] || tests/released/build.sh "$built" "$release"
+	work=$site_build/$release
+	rm -rf "$work"
+	mkdir -p "$work/source"
+	git archive "$release" | tar -xf - -C "$work/source"
+
+	# These are the steps of that release's packaging/build.sh, which needs a git clone and takes no built programs.
+	echo "Packing the release $release (log: $work/deb.log) ..."
+	(
+		cd "$work/source"
+		version=$(sed -n 's/^version = "\(.*\)"$/\1/p' Cargo.toml)
+		cp -r packaging/debian debian
+		sed -i "s/@VERSION@/$version/; s/@DATE@/$(date -R)/" debian/changelog
+		COORDINATOOL_BUILT=$built/$release/programs COORDINATOOL_QUICK=1 dpkg-buildpackage -b -us -uc -d
+	) >"$work/deb.log" 2>&1 || { tail -n 40 "$work/deb.log" >&2; exit 1; }
+
+	options=(--old "$work")
+	[[ ! -d $work/source/crates/setup ]] || options+=(--setup)
+	tests/site/upgrade.py "${lab_options[@]}" "${options[@]}"
+	rm -rf "$work"
+done

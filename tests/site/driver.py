@@ -22,6 +22,16 @@ PATIENCE_SECONDS = int(os.environ.get("COORDINATOOL_TEST_PATIENCE", 180))
 COMMAND_TIMEOUT_SECONDS = 600
 POLL_SECONDS = 1.0
 
+# The messages of systemd about a unit, by their ids in sd-messages.h.
+UNIT_EVENTS = {
+    "39f53479d3a045ac8e11786248231fbf": "start",
+    "9d1aaa27d60140bd96365438aad20286": "stop",
+    "7b05ebc668384222baa8881179cfda54": "reload",
+    "d9b373ed55a64feb8242e02dbe79a49c": "failure",
+    "5eb03494b6584870a536b337290809b3": "automatic-restart",
+}
+SERVICES = ("coordinatool", "redis", "valkey", "etcd")
+
 
 class Failure(Exception):
     pass
@@ -47,6 +57,20 @@ def wait(what: str, probe: Callable[[], T]) -> T:
 
 
 @dataclass(frozen=True)
+class Event:
+    """A change of a service, or a power action."""
+
+    host: str
+    # A value of UNIT_EVENTS, or `power-ACTION`.
+    kind: str
+    # Without its suffix. Empty for a power action.
+    unit: str
+
+    def is_unplanned(self) -> bool:
+        return self.kind in ("failure", "automatic-restart", "power-off")
+
+
+@dataclass(frozen=True)
 class Leaders:
     """Everything that a failover or a takeover would change."""
 
@@ -62,8 +86,10 @@ class Leaders:
 class Site:
     def __init__(self, lab: Path) -> None:
         self.lab = lab
-        self.off: set[str] = set()
         self.managers = list(layout.MANAGERS)
+        # Or `valkey`.
+        self.redis = "redis"
+        self.setup_options = ""
 
     def run(self, host: str, command: str, text: str = "", code: int = 0) -> str:
         """Runs a command with `text` as its input, requires the exit code, and returns all its output."""
@@ -76,6 +102,9 @@ class Site:
             check=False,
         )
         output = result.stdout + result.stderr
+        if "ctool setup" in command:
+            with open(self.lab / "logs/setup.log", "a", encoding="utf-8") as log:
+                log.write(f"{time.strftime('%T')} {host}# {command}\n{output}\n")
         require(
             result.returncode == code, f"`{command}` on {host} exited with {result.returncode}:\n{output}"
         )
@@ -96,18 +125,26 @@ class Site:
         require(old in text, f"{path} on {host} does not contain {old!r}")
         self.write(host, path, text.replace(old, new))
 
-    def setup(self, arguments: str, code: int = 0) -> str:
-        return self.run("mgmt1", f"ctool setup {arguments}", code=code)
+    def install_packages(self, host: str, *packages: str) -> None:
+        self.run(host, "dpkg --install " + " ".join(f"{layout.LAB}/packages/{name}_*.deb" for name in packages))
 
-    def power(self, action: str, host: str) -> None:
-        subprocess.run([self.lab / "power", action, host], check=True)
-        if action == "off":
-            self.off.add(host)
-        else:
-            self.off.discard(host)
+    def setup(self, arguments: str, code: int = 0) -> str:
+        return self.run("mgmt1", f"ctool setup {arguments} {self.setup_options}", code=code)
+
+    def power(self, action: str, *hosts: str) -> None:
+        subprocess.run([self.lab / "switch", action, *hosts], check=True)
+
+    def is_on(self, host: str) -> bool:
+        return (self.lab / "power" / host).read_text().strip() == "on"
+
+    def boot_id(self, host: str) -> str:
+        return self.read(host, "/proc/sys/kernel/random/boot_id")
+
+    def is_active(self, host: str, unit: str) -> bool:
+        return self.run(host, f"systemctl show --value --property=ActiveState {unit}").strip() == "active"
 
     def admin_host(self) -> str:
-        return next(host for host in self.managers if host not in self.off)
+        return next(filter(self.is_on, self.managers))
 
     def ctool(self, arguments: str) -> str:
         return self.run(self.admin_host(), f"ctool {arguments}")
@@ -124,10 +161,24 @@ class Site:
     def hsm_status(self) -> Any:
         return self.query("hsm status --server hsm1,hsm2")
 
+    def server_state(self, name: str) -> str:
+        return str(next(host["state"] for host in self.ha_status()["hosts"] if host["id"] == name))
+
+    def ha_alerts(self) -> list[Any]:
+        return list(self.ha_status()["alerts"])
+
+    def doctor_failures(self, check: str) -> list[Any]:
+        findings = self.query("doctor")["findings"]
+        return [finding for finding in findings if (finding["check"], finding["status"]) == (check, "failed")]
+
+    def connected_movers(self) -> list[str]:
+        return sorted(mover["id"] for mover in self.hsm_status()["movers"] if mover["connected"])
+
     def sentinel(self, host: str, command: str) -> list[str]:
         files = "--cacert ca.crt --cert redis.crt --key redis.key"
-        password = "REDISCLI_AUTH=$(grep ^masterauth /etc/redis/redis.conf | grep -Eo '[0-9a-f]{64}')"
-        client = f"cd /etc/coordinatool-redis && {password} redis-cli -e --tls {files} -h {host} -p 26379"
+        configuration = f"/etc/{self.redis}/{self.redis}.conf"
+        password = f"REDISCLI_AUTH=$(grep ^requirepass {configuration} | grep -Eo '[0-9a-f]{{64}}')"
+        client = f"cd /etc/coordinatool-redis && {password} {self.redis}-cli -e --tls {files} -h {host} -p 26379"
         return self.run(host, f"{client} SENTINEL {command} coordinatool").splitlines()
 
     def mounted(self) -> dict[str, str]:
@@ -143,8 +194,23 @@ class Site:
             line for line in (self.lab / "site/ledger").read_text().splitlines() if line.split()[1] == kind
         ]
 
-    def events(self) -> list[tuple[str, ...]]:
-        return [tuple(line.split()) for line in (self.lab / "events").read_text().splitlines()]
+    def events(self, since: float) -> list[Event]:
+        """Returns the events on all hosts after a time, from their journals and from the lab."""
+        files = f"--file={self.lab}/logs/*/*/system*.journal*"
+        matches = ["_PID=1", *(f"MESSAGE_ID={message}" for message in UNIT_EVENTS)]
+        query = ["journalctl", files, f"--since=@{since:.6f}", "--output=json", *matches]
+        entries = map(json.loads, subprocess.run(query, capture_output=True, check=True).stdout.splitlines())
+        events = [
+            Event(entry["_HOSTNAME"], UNIT_EVENTS[entry["MESSAGE_ID"]], entry["UNIT"].removesuffix(".service"))
+            for entry in entries
+            if entry["UNIT"].startswith(SERVICES)
+        ]
+
+        for line in (self.lab / "power-actions").read_text().splitlines():
+            moment, host, action = line.split()
+            if float(moment) >= since:
+                events.append(Event(host, f"power-{action}", ""))
+        return events
 
     def leaders(self) -> Leaders:
         ha = self.ha_status()
@@ -221,19 +287,22 @@ class Site:
         failed = [request for request in self.requests() if request["status"].lower() != "succeed"]
         require(not failed, f"requests have failed: {failed}")
         require(not self.disk_events("VIOLATION"), "a target was mounted twice")
+        violations = (self.lab / "violations").read_text()
+        require(not violations, f"a server would have been harmed:\n{violations}")
 
     @contextmanager
     def undisturbed(self, *may_stop: str) -> Iterator[None]:
         """Like `under_load`. In addition, nothing may fail over, and only the given units may stop."""
         wait("all standbys are ready", self.has_all_standbys)
         before = self.leaders()
-        first_event = len(self.events())
+        start = time.time()
         with self.under_load():
             yield
 
         require(self.leaders() == before, f"a failover has occurred:\n{before}\n{self.leaders()}")
-        ends = [event for event in self.events()[first_event:] if event[1] in ("stop", "exit", "power-off")]
         unexpected = [
-            event for event in ends if event[1] != "stop" or event[2].removesuffix(".service") not in may_stop
+            event
+            for event in self.events(start)
+            if event.is_unplanned() or (event.kind == "stop" and event.unit not in may_stop)
         ]
         require(not unexpected, f"services were interrupted: {unexpected}")

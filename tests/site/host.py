@@ -1,205 +1,208 @@
-"""The first process of a simulated host. Usage: host.py LAB HOST
+"""One host of the simulated site: a container that boots systemd from its own layer over the shared image."""
 
-lab.py starts it in new namespaces. The host's root directory is this machine's, with a private layer on top.
-"""
-
-import glob
-import json
+import contextlib
 import os
-import pwd
 import shutil
-import socket
+import signal
 import subprocess
-import sys
+import threading
+import time
 import uuid
+from collections.abc import Callable
 from pathlib import Path
 
 import layout
-import rpc
-import units
+from layout import LAB
 
-PATH = "/usr/local/sbin:/usr/local/bin:/usr/sbin:/usr/bin:/sbin:/bin"
-# Services that do not run as root may be unable to enter the directories of the programs and of this script.
-PROGRAMS = Path("/opt/lab/programs")
-SCRIPTS = Path("/opt/lab/scripts")
-PACKAGED_PROGRAMS = ["", "-agent", "-client", "-mover", "-observer", "-policy", "-web"]
-WEB_ACCOUNT_ID = 64123
-
-# What this machine may have of an installation of its own.
-LEFTOVERS = [
-    "/etc/coordinatool*",
-    "/etc/halo",
-    "/etc/sysconfig/coordinatool*",
-    "/etc/systemd/system/multi-user.target.wants/*",
-    "/usr/bin/coordinatool*",
-    "/usr/bin/ctool",
-    "/usr/bin/firewall-cmd",
-    "/usr/lib/systemd/system/coordinatool*",
-    "/usr/local/bin/coordinatool*",
-    "/usr/local/bin/ctool",
-    "/usr/sbin/fence_*",
-    "/var/lib/coordinatool*",
-    "/var/lib/etcd/*",
-    "/var/lib/redis/*",
-]
+SCRIPTS = Path(__file__).resolve().parent
+# systemd-nspawn(1) exits with this code when its container reboots.
+REBOOT = 133
+BOOT_TIMEOUT_SECONDS = 300
 
 
 class Host:
-    def __init__(self, lab: Path, name: str) -> None:
-        self.lab = lab
+    def __init__(self, name: str, image: Path, on_halt: Callable[[str], None]) -> None:
+        """`on_halt` is called with the name whenever the host has lost all its processes."""
         self.name = name
-        settings = json.loads((lab / "settings.json").read_text())
-        self.programs = Path(settings["programs"])
-        self.source = Path(settings["source"])
-        self.is_bare: bool = settings["is_bare"]
-        self.mock_root = lab / "site" / "hosts" / name
-        self.manager = units.Manager(lab, self.adapt)
+        self.image = image
+        self.on_halt = on_halt
+        self.disk = Path("/run/disks") / name
+        self.root = self.disk / "root"
+        self.init_file = Path(f"/run/init-{name}")
+        self.machine: threading.Thread | None = None
+        self.must_halt = False
+        # Held during a power action.
+        self.lock = threading.Lock()
+        self.set_state("off")
 
-    def enter_root(self) -> None:
-        disk = self.lab / "disks" / self.name
-        root = self.lab / "root"
-        for name in ("upper", "work"):
-            (disk / name).mkdir(parents=True, exist_ok=True)
-        mount("-t", "overlay", "-o", f"lowerdir=/,upperdir={disk}/upper,workdir={disk}/work", "overlay", root)
-        # The embedded Lustre finds directories by FID through links to its own entry in /proc.
-        if self.name in layout.LUSTRE_CLIENTS:
-            mount("--bind", "/proc", root / "proc")
-        else:
-            mount("-t", "proc", "proc", root / "proc")
-        mount("-t", "sysfs", "-o", "ro", "sysfs", root / "sys")
-        mount("-t", "tmpfs", "-o", "mode=755", "tmpfs", root / "run")
-        mount("--rbind", "/dev", root / "dev")
+    def state(self) -> str:
+        return (LAB / "power" / self.name).read_text().strip()
 
-        shared = [(path, path) for path in (self.source, self.programs, self.lab)]
-        shared += [(self.programs, PROGRAMS), (Path(__file__).parent, SCRIPTS)]
-        if self.name in layout.LUSTRE_CLIENTS:
-            shared += [
-                (self.lab / "lustre", Path(layout.MOUNT)),
-                (self.lab / "archive", Path(layout.ARCHIVE)),
-            ]
-        for source, target in shared:
-            inside = root / target.relative_to("/")
-            inside.mkdir(parents=True, exist_ok=True)
-            mount("--bind", source, inside)
-        os.chroot(root)
-        os.chdir("/root")
+    def set_state(self, state: str) -> None:
+        draft = LAB / "power" / f".{self.name}"
+        draft.write_text(f"{state}\n")
+        draft.rename(LAB / "power" / self.name)
+
+    def run(self, command: str) -> subprocess.CompletedProcess[str]:
+        words = [SCRIPTS / "enter.sh", self.name, command]
+        return subprocess.run(words, stdin=subprocess.DEVNULL, capture_output=True, text=True, check=False)
+
+    def is_installed(self) -> bool:
+        return self.disk.exists()
 
     def install_system(self) -> None:
-        for path in [Path(name) for pattern in LEFTOVERS for name in glob.glob(pattern)]:
-            if path.is_dir() and not path.is_symlink():
-                shutil.rmtree(path)
-            else:
-                path.unlink()
-        units.ENABLED.mkdir(parents=True, exist_ok=True)
+        for name in ("upper", "work", "root"):
+            (self.disk / name).mkdir(parents=True)
+        layers = f"lowerdir={self.image},upperdir={self.disk}/upper,workdir={self.disk}/work"
+        run("mount", "-t", "overlay", "-o", layers, "overlay", self.root)
 
-        hosts = [f"{layout.address(host)} {host}\n" for host in layout.HOSTS]
-        write("/etc/hosts", "127.0.0.1 localhost\n" + "".join(hosts))
-        write("/etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n")
-        write("/root/.bashrc", "PS1='\\h:\\W# '\n")
+        addresses = [f"{layout.address(host)} {host}\n" for host in layout.HOSTS]
+        self.write("etc/hosts", "127.0.0.1 localhost\n" + "".join(addresses))
+        self.write("etc/hostname", f"{self.name}\n")
+        self.write("etc/machine-id", f"{uuid.uuid4().hex}\n")
+        self.write("etc/nsswitch.conf", "passwd: files\ngroup: files\nhosts: files\n")
+        self.write("etc/environment", "")
+        self.write("root/.bashrc", "PS1='\\h:\\W# '\n")
+        self.copy_files("all")
 
-        client = f"/usr/bin/python3 -BS {SCRIPTS}/client.py {self.lab}"
-        for path in ("bin/ssh", "bin/systemctl", "bin/journalctl", "bin/power", "sbin/fence_ipmilan"):
-            write(f"/usr/{path}", f'#!/bin/sh\nexec {client} {Path(path).name} "$@"\n', 0o755)
-
-        # HSM and changelogs are in the embedded Lustre, and everything else is in the mock servers.
-        embedded = f"LUSTRE_SIM_ROOT={self.lab}/lustre exec {self.lab}/lustre/.lustre/bin"
+        if self.name in layout.FIREWALL_HOSTS:
+            self.enable("firewalld")
         if layout.is_server(self.name):
-            choice = f'case "$*" in *hsm*|*changelog*) {embedded}/lctl "$@";; esac'
-            write("/usr/sbin/lctl", f'#!/bin/sh\n{choice}\nexec {self.mock_root}/bin/lctl "$@"\n', 0o755)
-            agent = "resource.d/lustre/Lustre"
-            write(f"/usr/lib/ocf/{agent}", (self.source / "tests/ha_agents/ocf" / agent).read_text(), 0o755)
-        if self.name in layout.LUSTRE_CLIENTS:
-            write("/usr/bin/lfs", f'#!/bin/sh\nexec {layout.MOUNT}/.lustre/bin/lfs "$@"\n', 0o755)
-            Path("/usr/bin/lustre-sim").symlink_to(PROGRAMS / "lustre-sim")
+            self.install_server()
+        elif self.name in layout.LUSTRE_CLIENTS:
+            self.install_client()
+        else:
+            self.copy_files("manager")
+            # Debian starts these services with their default configuration when their packages are installed.
+            self.enable("redis-server", "redis-sentinel", "etcd")
 
-        # Debian starts these services with their default configuration when their packages are installed.
-        if self.name.startswith("mgmt"):
-            self.manager.systemctl(["enable", "redis-server", "redis-sentinel", "etcd"])
+    def install_server(self) -> None:
+        self.copy_files("server")
+        agents = "ocf/resource.d/lustre"
+        shutil.copy(SCRIPTS.parent / "ha_agents" / agents / "Lustre", self.root / "usr/lib" / agents / "Mock")
+        self.enable("iscsi", "lnet")
 
-    def install_packages(self) -> None:
-        """Imitates the packages of coordinatool, with links to the built programs."""
-        for suffix in PACKAGED_PROGRAMS:
-            Path(f"/usr/bin/coordinatool{suffix}").symlink_to(PROGRAMS / f"coordinatool{suffix}")
-        Path("/usr/bin/ctool").symlink_to(PROGRAMS / "ctool")
-        for unit in (self.source / "systemd").glob("*.service"):
-            write(f"/usr/lib/systemd/system/{unit.name}", unit.read_text())
+        points = [f"/mnt/{target}" for target, hosts in layout.TARGETS.items() if self.name in hosts]
+        self.write("etc/fstab", "".join(f"target {point} tmpfs noauto,_netdev 0 0\n" for point in points))
+        for point in points:
+            Path(f"{self.root}{point}").mkdir()
 
-        write("/etc/coordinatool.conf", (self.source / "conf/coordinatool.conf").read_text())
-        write("/etc/coordinatool-web/web.conf", (self.source / "conf/web.conf").read_text())
-        Path("/etc/coordinatool/ha.d").mkdir(parents=True)
-        if not any(user.pw_name == "coordinatool-web" for user in pwd.getpwall()):
-            with open("/etc/passwd", "a", encoding="utf-8") as users:
-                users.write(f"coordinatool-web:x:{WEB_ACCOUNT_ID}:{WEB_ACCOUNT_ID}::/:/usr/sbin/nologin\n")
-            with open("/etc/group", "a", encoding="utf-8") as groups:
-                groups.write(f"coordinatool-web:x:{WEB_ACCOUNT_ID}:\n")
+    def install_client(self) -> None:
+        self.copy_files("client")
+        (self.root / "usr/bin/lustre-sim").symlink_to(LAB / "programs/lustre-sim")
+        variables = f"LD_PRELOAD={LAB}/programs/liblustreapi.so\nLUSTRE_SIM_CLIENT={layout.number(self.name)}\n"
+        self.write("etc/environment", variables)
+        for point in (layout.MOUNT, layout.ARCHIVE):
+            Path(f"{self.root}{point}").mkdir()
 
-    def environment(self) -> dict[str, str]:
-        environment = {
-            "PATH": PATH,
-            "HOME": "/root",
-            "LANG": "C.UTF-8",
-            "TERM": os.environ.get("TERM", "dumb"),
-        }
-        if self.name in layout.LUSTRE_CLIENTS:
-            environment["LD_PRELOAD"] = str(PROGRAMS / "liblustreapi.so")
-            environment["LUSTRE_SIM_CLIENT"] = str(layout.number(self.name))
-        return environment
+    def write(self, path: str, text: str) -> None:
+        (self.root / path).write_text(text)
 
-    def adapt(self, unit: str) -> tuple[dict[str, str], list[str]]:
-        """Points the agent and the observer to this host's mock server."""
-        root = ["--root", str(self.mock_root)]
-        if unit == "coordinatool-agent.service":
-            return self.environment(), [*root, "--boot-id", "/run/boot-id", "--no-cgroups"]
-        if unit == "coordinatool-observer.service":
-            return {"PATH": str(self.mock_root / "bin")}, [*root, "--period", "20"]
-        return self.environment(), []
+    def copy_files(self, kind: str) -> None:
+        """The files get the usual owner and modes, whatever the clone has."""
+        run("cp", "-r", "--no-preserve=ownership", f"{SCRIPTS}/files/{kind}/.", self.root)
 
-    def handle(self, words: list[str], streams: list[int]) -> int:
-        stdin, stdout, stderr = streams
-        if words[0] == "systemctl":
-            code, output = self.manager.systemctl(words[1:])
-            os.write(stderr if code in (1, 5) else stdout, output.encode())
-            return code
+    def enable(self, *units: str) -> None:
+        run("systemctl", "--quiet", "--root", self.root, "enable", *units)
 
-        shell = subprocess.run(
-            ["bash", "--norc", "-c", words[1]],
-            env=self.environment(),
-            stdin=stdin,
-            stdout=stdout,
-            stderr=stderr,
-            start_new_session=True,
-            check=False,
-        )
-        return shell.returncode if shell.returncode >= 0 else 128 - shell.returncode
+    def erase(self) -> None:
+        if self.is_installed():
+            run("umount", self.root)
+            shutil.rmtree(self.disk)
 
-    def run(self) -> None:
-        os.umask(0o022)
-        socket.sethostname(self.name)
-        (self.lab / "logs" / self.name).mkdir(parents=True, exist_ok=True)
-        self.enter_root()
-        if not SCRIPTS.with_name("installed").exists():
-            self.install_system()
-            if not self.is_bare:
-                self.install_packages()
-            SCRIPTS.with_name("installed").touch()
+    def power_on(self) -> None:
+        """Returns when systemd has started."""
+        if self.machine and self.machine.is_alive():
+            return
+        self.must_halt = False
+        self.set_state("on")
+        self.machine = threading.Thread(target=self.run_until_halted, daemon=True)
+        self.machine.start()
+        while not self.init_file.exists():
+            if not self.machine.is_alive():
+                raise RuntimeError(f"{self.name} has not started; see logs/{self.name}/console")
+            time.sleep(0.02)
 
-        write("/run/boot-id", f"{uuid.uuid4()}\n")
-        listener = rpc.listen(rpc.host_socket(self.lab, self.name))
-        self.manager.boot()
-        rpc.serve(listener, self.handle)
+    def power_off(self) -> None:
+        self.must_halt = True
+        if self.machine:
+            self.machine.join()
+
+    def wait_booted(self) -> None:
+        deadline = time.monotonic() + BOOT_TIMEOUT_SECONDS
+        while self.run("systemctl is-system-running --wait").stdout.strip() not in ("running", "degraded"):
+            if time.monotonic() > deadline:
+                raise RuntimeError(f"{self.name} has not booted")
+            time.sleep(0.2)
+
+    def run_until_halted(self) -> None:
+        while self.boot() == REBOOT and not self.must_halt:
+            pass
+        self.set_state("off")
+
+    def boot(self) -> int:
+        """Runs the container until it ends, and returns its exit code."""
+        # The hardware address stays the same, because the other hosts have cached it.
+        peer = f"lan address 02:00:00:00:00:{layout.number(self.name):02x} netns {self.name}"
+        ip(f"netns add {self.name}", f"link add {self.name} up master switch type veth peer name {peer}")
+        address = f"address add {layout.address(self.name)}/24 dev lan"
+        ip("link set lo up", "link set lan up", address, namespace=self.name)
+
+        container = self.start_container()
+        init = None
+        while container.poll() is None and not (self.must_halt and init):
+            if not init and (init := find_init(container.pid)):
+                self.init_file.write_text(str(init))
+            time.sleep(0.1)
+
+        # The link goes first, so that no peer learns of the end. All processes die with process 1.
+        self.init_file.unlink(missing_ok=True)
+        ip(f"link delete {self.name}", f"netns delete {self.name}")
+        if init and container.poll() is None:
+            with contextlib.suppress(ProcessLookupError):
+                os.kill(init, signal.SIGKILL)
+        code = container.wait()
+        self.on_halt(self.name)
+        return code
+
+    def start_container(self) -> subprocess.Popen[bytes]:
+        logs = LAB / "logs" / self.name
+        logs.mkdir(exist_ok=True)
+        cgroup = Path(f"/sys/fs/cgroup/{self.name}-{time.monotonic_ns()}")
+        cgroup.mkdir()
+
+        options = [
+            f"--directory={self.root}",
+            f"--machine={self.name}",
+            f"--network-namespace-path=/run/netns/{self.name}",
+            "--capability=CAP_NET_ADMIN,CAP_IPC_LOCK",
+            f"--bind={LAB}",
+            f"--bind={logs}:/var/log/journal",
+            "--bind=/proc:/srv/lab-processes",
+            # This machine need not run systemd.
+            "--register=no",
+            "--keep-unit",
+            "--console=passive",
+            "--link-journal=no",
+            "--resolv-conf=off",
+            "--timezone=off",
+        ]
+        in_cgroup = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', str(cgroup)]
+        environment = {"PATH": os.environ["PATH"], "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1", "SYSTEMD_NSPAWN_LOCK": "0"}
+        with open(logs / "console", "ab") as console:
+            command = [*in_cgroup, "systemd-nspawn", "--quiet", "--boot", *options]
+            return subprocess.Popen(command, env=environment, stdout=console, stderr=console)
 
 
-def mount(*arguments: str | Path) -> None:
-    subprocess.run(["mount", *arguments], check=True)
+def find_init(parent: int) -> int | None:
+    children = subprocess.run(["pgrep", "-P", str(parent), "-x", "systemd"], capture_output=True, check=False)
+    return int(children.stdout) if children.stdout else None
 
 
-def write(name: str, text: str, mode: int = 0o644) -> None:
-    path = Path(name)
-    path.parent.mkdir(parents=True, exist_ok=True)
-    path.unlink(missing_ok=True)
-    path.write_text(text)
-    path.chmod(mode)
+def run(*command: str | Path) -> None:
+    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
 
 
-if __name__ == "__main__":
-    Host(Path(sys.argv[1]), sys.argv[2]).run()
+def ip(*lines: str, namespace: str = "") -> None:
+    options = ["-netns", namespace] if namespace else []
+    subprocess.run(["ip", *options, "-batch", "-"], input="\n".join(lines), text=True, check=True)

@@ -1,275 +1,229 @@
 #!/usr/bin/python3 -B
 """Runs a simulated Lustre site on this machine, until it is killed. It needs root.
 
-Each host has its own namespaces, and reaches only the other hosts. The file system is mounted, and the
-packages are installed, but nothing is configured. These files appear in DIR:
+Each host is a container with its own systemd, and reaches only the other hosts. The file system is mounted,
+and the packages are installed, but nothing is configured. These files appear in DIR:
 
-    ready                        exists when all hosts have booted
-    on HOST [COMMAND]            runs a command or a shell on a host, like ssh
-    power on|off|reinstall HOST  switches a host's power; reinstall also erases its disk
-    logs/HOST/UNIT.log           the output of each unit
-    events                       each start, stop, exit and reload of a unit, and each power action
+    ready                  exists when all hosts have booted
+    on HOST [COMMAND]      runs a command or a shell on a host
+    switch ACTION HOST...  switches the power on or off. `unplug` also stops the BMC, and `reinstall`
+                           erases the disk and boots a new system with the packages
+    logs/HOST              the host's journal, for `journalctl -D`
+    logs/setup.log         the output of each `ctool setup` that a scenario has run
 """
 
 import argparse
-import json
+import contextlib
 import os
-import re
 import shutil
 import signal
-import socket
-import struct
 import subprocess
 import sys
 import threading
 import time
+from collections.abc import Iterator
+from concurrent.futures import ThreadPoolExecutor
 from pathlib import Path
 
 import layout
-import rpc
-from client import IS_OFF
+import lustre
+from host import SCRIPTS, Host, ip, run
+from layout import LAB
 
-SCRIPTS = Path(__file__).resolve().parent
-MDT = f"{layout.FSNAME}-MDT0000"
-PARAMETER_INTERVAL_SECONDS = 0.5
+# The directory of the packages that a host installs at its first boot, below the lab's directory.
+PACKAGES = "packages"
+CGROUP_PREFIX = "coordinatool-site-"
+# Each container's systemd needs several, and they all count for root.
+MIN_INOTIFY_INSTANCES = 1024
 
 
 class Lab:
-    def __init__(self, directory: Path, programs: Path) -> None:
-        self.directory = directory
-        self.programs = programs
-        self.running: dict[str, subprocess.Popen[bytes]] = {}
-        self.power_lock = threading.Lock()
+    """Runs as process 1 of the lab's namespaces."""
+
+    def __init__(self, directory: Path, image: Path) -> None:
+        # The hosts' disks are in /run. An overlay needs a file system that is no overlay itself.
+        for path in ("/run", "/srv", "/mnt"):
+            run("mount", "-t", "tmpfs", "tmpfs", path)
+        run("mount", "-t", "cgroup2", "cgroup2", "/sys/fs/cgroup")
+        LAB.mkdir()
+        run("mount", "--bind", directory, LAB)
+        ip("link add switch up type bridge")
+        self.hosts = {name: Host(name, image, lustre.on_halt) for name in layout.HOSTS}
 
     def run(self) -> None:
-        # `ip netns` keeps its names in /run. The hosts' layers must not lie inside their lower layer.
-        for path in (Path("/run"), self.directory / "disks"):
-            run("mount", "-t", "tmpfs", "tmpfs", path)
-        ip("link add switch up type bridge")
-        self.start_lustre()
-        self.create_servers()
-        threading.Thread(target=self.publish_parameters, daemon=True).start()
+        lustre.start()
+        self.switch_all("on", [name for name in layout.HOSTS if name not in layout.SPARE_HOSTS])
+        for target, (home, _) in layout.TARGETS.items():
+            self.hosts[home].run(f"mount /mnt/{target}").check_returncode()
+        (LAB / "ready").touch()
 
-        listener = rpc.listen(rpc.power_socket(self.directory))
-        for host in layout.HOSTS:
-            self.power_on(host)
-        for host in layout.HOSTS:
-            self.wait_booted(host)
-        (self.directory / "ready").touch()
-        rpc.serve(listener, self.handle)
-
-    def start_lustre(self) -> None:
-        root = self.directory / "lustre"
-        ready = self.directory / "lustre-ready"
-        options = [
-            "--fsname",
-            layout.FSNAME,
-            "--mdts",
-            "1",
-            "--osts",
-            "4",
-            "--root",
-            root,
-            "--ready-file",
-            ready,
-        ]
-        # Each host mounts its root directory here, so the server sees the clients' files below this path.
-        options += ["--mount", f"{self.directory}/root{layout.MOUNT}"]
-        with open(self.directory / "logs/lustre.log", "wb") as log:
-            server = subprocess.Popen(
-                [self.programs / "lustre-sim", "serve", *options], stdout=log, stderr=log
-            )
-        while not ready.exists():
-            if server.poll() is not None:
-                sys.exit(f"the embedded Lustre has exited; see {log.name}")
-            time.sleep(0.02)
-
-    def create_servers(self) -> None:
-        """Formats and mounts the targets on the mock servers."""
-        for host in filter(layout.is_server, layout.HOSTS):
-            self.control_site("host", host, nid(host))
-
-        mgs_nodes = [f"--mgsnode={nid(host)}" for host in layout.TARGETS["MDT0000"]]
-        for number, (target, hosts) in enumerate(layout.TARGETS.items()):
-            device = f"sd{'bcdefgh'[number]}"
-            self.control_site("disk", f"5000c5000000000{number}", *(f"{host}:{device}" for host in hosts))
-            options = ["--mgs", "--mdt"] if target.startswith("MDT") else ["--ost", *mgs_nodes]
-            options += [f"--fsname={layout.FSNAME}", f"--index={int(target[3:], 16)}"]
-            options += [f"--servicenode={nid(host)}" for host in hosts]
-
-            for host in hosts:
-                (self.mock_root(host) / "mnt" / target).mkdir()
-            programs = self.mock_root(hosts[0]) / "bin"
-            run(programs / "mkfs.lustre", *options, f"/dev/{device}")
-            run(programs / "mount", "-t", "lustre", f"/dev/{device}", f"/mnt/{target}")
-
-    def control_site(self, *arguments: str) -> None:
-        run(self.programs / "lustre-sim-site", self.directory / "site", *arguments)
-
-    def mock_root(self, host: str) -> Path:
-        return self.directory / "site/hosts" / host
-
-    def publish_parameters(self) -> None:
-        """Shows the embedded MDT's HSM parameters to the observer of the mock server that mounts the MDT."""
-        parameters = self.directory / "parameters"
-        (parameters / "hsm").mkdir(parents=True)
-        lustre = self.directory / "lustre"
-        query = [lustre / ".lustre/bin/lctl", "get_param", "mdt.*.hsm_control", "mdt.*.hsm.*"]
-        names = ["hsm_control", "hsm.max_requests", "hsm.active_request_timeout", "hsm.loop_period"]
-        names += ["hsm.active_requests", "hsm.actions", "hsm.agents"]
         while True:
-            output = subprocess.run(query, cwd=lustre, capture_output=True, text=True, check=False).stdout
-            parts = re.split(rf"^mdt\.{MDT}\.([\w.]+)=", output, flags=re.MULTILINE)
-            values = dict(zip(parts[1::2], parts[2::2]))
-            for name in names:
-                (parameters / "draft").write_text(values.get(name, "").lstrip("\n"))
-                (parameters / "draft").rename(parameters / name.replace(".", "/"))
+            for request in (LAB / "requests").glob("*.new"):
+                action, *names = request.read_text().split()
+                request.unlink()
+                threading.Thread(target=self.serve, args=(request, action, names), daemon=True).start()
+            time.sleep(0.1)
 
-            for host in layout.TARGETS["MDT0000"]:
-                link = self.mock_root(host) / "sys/fs/lustre/mdt" / MDT
-                link.parent.mkdir(parents=True, exist_ok=True)
-                if f"svname={MDT}" not in (self.mock_root(host) / "proc/self/mountinfo").read_text():
-                    link.unlink(missing_ok=True)
-                elif not link.is_symlink():
-                    link.symlink_to(parameters)
-            time.sleep(PARAMETER_INTERVAL_SECONDS)
+    def serve(self, request: Path, action: str, names: list[str]) -> None:
+        try:
+            self.switch_all(action, names)
+        except (RuntimeError, OSError, subprocess.CalledProcessError) as error:
+            request.with_suffix(".failed").write_text(f"{error}\n")
+        else:
+            request.with_suffix(".done").touch()
 
-    def power_on(self, host: str) -> None:
-        if host in self.running:
-            return
-        rpc.record_event(self.directory, host, "power-on")
-        rpc.host_socket(self.directory, host).unlink(missing_ok=True)
+    def switch_all(self, action: str, names: list[str]) -> None:
+        with ThreadPoolExecutor(len(names)) as pool:
+            list(pool.map(lambda name: self.switch(action, self.hosts[name]), names))
 
-        # The hardware address stays the same, because the other hosts have cached it.
-        peer = f"lan address 02:00:00:00:00:{layout.number(host):02x} netns {host}"
-        ip(f"netns add {host}", f"link add {host} up master switch type veth peer name {peer}")
-        ip(
-            "link set lo up",
-            "link set lan up",
-            f"address add {layout.address(host)}/24 dev lan",
-            namespace=host,
-        )
-
-        # bash is the host's process 1, and collects the orphans. It would report each power-off.
-        enter = [
-            "nsenter",
-            f"--net=/run/netns/{host}",
-            "unshare",
-            "--mount",
-            "--uts",
-            "--ipc",
-            "--pid",
-            "--fork",
-        ]
-        first = [
-            "bash",
-            "-c",
-            'exec 3>&2 2>/dev/null; "$@" 2>&3; exit',
-            "init",
-            sys.executable,
-            "-B",
-            SCRIPTS / "host.py",
-            self.directory,
-            host,
-        ]
-        self.running[host] = subprocess.Popen([*enter, *first], stdin=subprocess.DEVNULL)
-
-    def wait_booted(self, host: str) -> int:
-        """Returns the process id of the host's service manager."""
-        while self.running[host].poll() is None:
-            with socket.socket(socket.AF_UNIX, socket.SOCK_SEQPACKET) as connection:
-                if connection.connect_ex(str(rpc.host_socket(self.directory, host))) == 0:
-                    credentials = connection.getsockopt(socket.SOL_SOCKET, socket.SO_PEERCRED, 12)
-                    return int(struct.unpack("3i", credentials)[0])
-            time.sleep(0.02)
-        raise RuntimeError(f"{host} has not booted")
-
-    def power_off(self, host: str) -> None:
-        if host not in self.running:
-            return
-        rpc.record_event(self.directory, host, "power-off")
-
-        # The link goes first, so that no peer learns of the end. All processes die with process 1.
-        ip(f"link delete {host}", f"netns delete {host}")
-        os.kill(self.wait_booted(host), signal.SIGKILL)
-        self.running.pop(host).wait()
-        if layout.is_server(host):
-            self.control_site("power-off", host)
-
-    def handle(self, words: list[str], streams: list[int]) -> int:
-        if (
-            len(words) != 2
-            or words[0] not in ("on", "off", "reinstall", "status")
-            or words[1] not in layout.HOSTS
-        ):
-            usage = f"usage: power on|off|reinstall|status HOST\nThe hosts are {' '.join(layout.HOSTS)}.\n"
-            os.write(streams[2], usage.encode())
-            return 1
-
-        action, host = words
-        with self.power_lock:
-            if action == "status":
-                os.write(streams[1], b"Status: ON\n" if host in self.running else b"Status: OFF\n")
-                return 0 if host in self.running else IS_OFF
-            if action in ("off", "reinstall"):
-                self.power_off(host)
+    def switch(self, action: str, host: Host) -> None:
+        with host.lock:
+            with open(LAB / "power-actions", "a", encoding="utf-8") as actions:
+                actions.write(f"{time.time()} {host.name} {action}\n")
+            if action != "on":
+                host.power_off()
+            if action == "unplug":
+                host.set_state("unplugged")
             if action == "reinstall":
-                shutil.rmtree(self.directory / "disks" / host)
-            if action in ("on", "reinstall"):
-                self.power_on(host)
-                self.wait_booted(host)
-        return 0
+                host.erase()
+
+            if action in ("on", "reinstall") and host.is_installed():
+                host.power_on()
+            elif action in ("on", "reinstall"):
+                host.install_system()
+                host.power_on()
+                host.wait_booted()
+                install_packages(host)
 
 
-def nid(host: str) -> str:
-    return f"{layout.address(host)}@tcp"
+def install_packages(host: Host) -> None:
+    files = [f"{LAB}/{PACKAGES}/{package}_*.deb" for package in layout.packages(host.name)]
+    if files and (LAB / PACKAGES).exists():
+        result = host.run(f"dpkg --install {' '.join(files)}")
+        if result.returncode != 0:
+            raise RuntimeError(f"cannot install the packages on {host.name}: {result.stderr}")
 
 
-def run(*command: str | Path) -> None:
-    subprocess.run(command, check=True, stdout=subprocess.DEVNULL)
-
-
-def ip(*lines: str, namespace: str = "") -> None:
-    options = ["-netns", namespace] if namespace else []
-    subprocess.run(["ip", *options, "-batch", "-"], input="\n".join(lines), text=True, check=True)
-
-
-def start(directory: Path, programs: Path, source: Path, is_bare: bool) -> subprocess.Popen[bytes]:
-    """Starts the lab in an empty directory. It ends when the returned process or the caller is killed."""
-    for name in ("archive", "disks", "logs", "lustre", "sockets"):
+def fill_directory(directory: Path, programs: Path, packages: dict[str, Path]) -> None:
+    for name in ("archive", "logs", "lustre", "power", "programs", "requests"):
         (directory / name).mkdir(parents=True)
-    settings = {"programs": str(programs), "source": str(source), "is_bare": is_bare}
-    (directory / "settings.json").write_text(json.dumps(settings))
-    for name, program in (("on", "ssh"), ("power", "power")):
-        script = f'#!/bin/sh\nexec {sys.executable} -BS {SCRIPTS}/client.py {directory} {program} "$@"\n'
-        (directory / name).write_text(script)
+    for name in ("power-actions", "violations"):
+        (directory / name).touch()
+
+    # These are copies, so that a build does not change a running lab.
+    for name in ("lustre-sim", "lustre-sim-site", "liblustreapi.so"):
+        shutil.copy(programs / name, directory / "programs")
+    for name, source in packages.items():
+        (directory / name).mkdir()
+        for package in source.glob("*.deb"):
+            shutil.copy(package, directory / name)
+
+
+def write_commands(directory: Path, pid: int) -> None:
+    """`pid` is the parent of the lab's process 1."""
+    namespaces = f"--mount=/proc/{pid}/ns/mnt --pid=/proc/{pid}/ns/pid_for_children"
+    commands = {
+        "on": f"nsenter {namespaces} {SCRIPTS}/enter.sh",
+        "switch": f"env LAB={directory} {SCRIPTS}/files/all/usr/local/bin/power",
+    }
+    for name, command in commands.items():
+        (directory / name).write_text(f'#!/bin/sh\nexec {command} "$@"\n')
         (directory / name).chmod(0o755)
 
+
+def create_cgroup() -> Path:
+    """Also removes the cgroups of labs that were killed."""
+    listing = ["findmnt", "--noheadings", "--first-only", "--types=cgroup2", "--output=TARGET"]
+    root = Path(subprocess.run(listing, capture_output=True, text=True, check=True).stdout.strip())
+    for old in root.glob(f"{CGROUP_PREFIX}*"):
+        if not Path("/proc", old.name.removeprefix(CGROUP_PREFIX)).exists() and is_empty(old):
+            remove_cgroup(old)
+
+    cgroup = root / f"{CGROUP_PREFIX}{os.getpid()}"
+    cgroup.mkdir()
+    return cgroup
+
+
+def is_empty(cgroup: Path) -> bool:
+    return "populated 0" in (cgroup / "cgroup.events").read_text()
+
+
+def remove_cgroup(cgroup: Path) -> None:
+    for directory, _, _ in os.walk(cgroup, topdown=False):
+        os.rmdir(directory)
+
+
+@contextlib.contextmanager
+def running(directory: Path, programs: Path, build: Path, packages: dict[str, Path]) -> Iterator[subprocess.Popen[bytes]]:
+    """Runs the lab in an empty directory, and enters the block when all hosts have booted.
+
+    `build` is the result of prepare.sh. Each directory of `packages` appears in the lab under its key.
+    """
+    # Services that do not run as root must be able to enter it.
+    os.umask(0o022)
+    directory.mkdir(exist_ok=True)
+    directory.chmod(0o755)
+    fill_directory(directory, programs, packages)
+    inotify_limit = Path("/proc/sys/fs/inotify/max_user_instances")
+    if int(inotify_limit.read_text()) < MIN_INOTIFY_INSTANCES:
+        inotify_limit.write_text(str(MIN_INOTIFY_INSTANCES))
+    cgroup = create_cgroup()
+
     # All processes and mounts are inside these namespaces, and the network has no way out.
-    isolate = ["unshare", "--mount-proc", "--net", "--pid", "--fork", "--kill-child"]
-    inside = [sys.executable, "-B", __file__, directory, "--programs", programs, "--inside"]
-    command = ["setpriv", "--pdeathsig", "KILL", *isolate, *inside]
-    return subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
+    in_cgroup = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', cgroup]
+    isolate = ["unshare", "--cgroup", "--mount-proc", "--net", "--pid", "--fork", "--kill-child"]
+    inside = [sys.executable, "-B", __file__, directory, "--build", build, "--inside"]
+    command = ["setpriv", "--pdeathsig", "KILL", *in_cgroup, *isolate, *inside]
+    process = subprocess.Popen(command, stdin=subprocess.DEVNULL, start_new_session=True)
+    try:
+        write_commands(directory, process.pid)
+        while not (directory / "ready").exists():
+            if process.poll() is not None:
+                sys.exit(f"the simulated site has not started; see {directory}/logs")
+            time.sleep(0.1)
+        yield process
+    finally:
+        process.kill()
+        process.wait()
+        while not is_empty(cgroup):
+            time.sleep(0.1)
+        remove_cgroup(cgroup)
+        for name in ("programs", *packages):
+            shutil.rmtree(directory / name)
+
+
+def add_options(parser: argparse.ArgumentParser) -> None:
+    def absolute(text: str) -> Path:
+        return Path(text).resolve()
+
+    target = SCRIPTS.parents[1] / "target"
+    parser.add_argument("--programs", type=absolute, default=target / "debug", help="the built programs")
+    parser.add_argument("--build", type=absolute, default=target / "site", help="the image and the packages")
+
+
+def packages_of_build(build: Path) -> dict[str, Path]:
+    return {PACKAGES: build / "packages", "valkey": build / "valkey"}
+
+
+def exit_on_sigterm() -> None:
+    """Without this, the signal would skip the cleanup."""
+    signal.signal(signal.SIGTERM, lambda *_: sys.exit(128 + signal.SIGTERM))
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(
-        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
-    )
+    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
     parser.add_argument("directory", metavar="DIR", type=Path, help="a directory that does not exist yet")
-    parser.add_argument("--programs", type=Path, required=True, help="the directory of the built programs")
-    parser.add_argument("--source", type=Path, default=SCRIPTS.parents[1], help="the checkout with the units")
-    parser.add_argument("--bare", action="store_true", help="do not install coordinatool on the hosts")
+    add_options(parser)
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)
     options = parser.parse_args()
     directory = options.directory.resolve()
     if options.inside:
-        return Lab(directory, options.programs).run()
+        return Lab(directory, options.build / "image").run()
 
-    lab = start(directory, options.programs.resolve(), options.source.resolve(), options.bare)
-    for number in (signal.SIGINT, signal.SIGTERM):
-        signal.signal(number, lambda *_: lab.kill())
-    sys.exit(0 if lab.wait() == -signal.SIGKILL else 1)
+    exit_on_sigterm()
+    with running(directory, options.programs, options.build, packages_of_build(options.build)) as process:
+        print("The site is ready.", flush=True)
+        process.wait()
 
 
 if __name__ == "__main__":

@@ -1,18 +1,19 @@
-"""Configures the simulated site of lab.py by hand, as the manual of the previous release describes it."""
+"""Configures the simulated site of lab.py as the manual of an earlier release describes it."""
 
 import layout
-from client import BMC_PASSWORD, BMC_USER
-from driver import Site
+from driver import SITE_FILE, Site
+from layout import BMC_PASSWORD, BMC_USER, DAEMON_UNIT, LAB, MOVER_UNIT
 
 DAEMONS = ["hsm1", "hsm2"]
 MOVERS = ["mover1", "mover2"]
 POLICY_HOST = "policy1"
 WEB_HOST = "mgmt1"
 
-DAEMON_UNIT = "coordinatool@mnt-lustre"
-MOVER_UNIT = "coordinatool-native-mover@mnt-lustre"
 TLS = "/etc/coordinatool/tls"
 ETCD_TLS = "/etc/coordinatool/etcd"
+
+MDT_PARAMETERS = "mdt.*.hsm_control=enabled mdt.*.hsm.max_requests=1000 mdt.*.hsm.loop_period=1"
+RULES = '- {name: auto, action: archive, quiet: 1s, every: 2s, when: name == "auto-*"}'
 
 POLICY = f"""\
 mount: {layout.MOUNT}
@@ -23,7 +24,7 @@ tls_ca: {TLS}/ca.crt
 tls_cert: {TLS}/{POLICY_HOST}.crt
 tls_key: {TLS}/{POLICY_HOST}.key
 rules:
-  - {{name: auto, action: archive, quiet: 1s, every: 2s, when: name == "auto-*"}}
+  {RULES}
 """
 
 WEB = f"""\
@@ -57,14 +58,14 @@ def issue_certificates(site: Site) -> None:
     ]
     for directory, commands in (("ca", main_authority), ("etcd-ca", etcd_authority)):
         for command in commands:
-            site.run("mgmt1", f"ctool cert {command} --dir {site.lab}/{directory}")
+            site.run("mgmt1", f"ctool cert {command} --dir {LAB}/{directory}")
 
 
 def install_certificates(
     site: Site, host: str, names: list[str], to: str = TLS, authority: str = "ca"
 ) -> None:
     files = " ".join(f"{name}.crt {name}.key" for name in names)
-    site.run(host, f"mkdir -p {to} && cd {site.lab}/{authority} && cp ca.crt {files} {to}")
+    site.run(host, f"mkdir -p {to} && cd {LAB}/{authority} && cp ca.crt {files} {to}")
 
 
 def set_options(site: Site, host: str, program: str, options: str) -> None:
@@ -141,8 +142,7 @@ def start_managers(site: Site) -> None:
 
 
 def start_hsm(site: Site) -> None:
-    parameters = "mdt.*.hsm_control=enabled mdt.*.hsm.max_requests=1000 mdt.*.hsm.loop_period=1"
-    site.run("mds1", f"lctl set_param {parameters}")
+    site.run("mds1", f"lctl set_param {MDT_PARAMETERS}")
     site.run("mgmt1", "cat >> /etc/redis/redis.conf", "bind 0.0.0.0\nprotected-mode no\n")
     site.run("mgmt1", "systemctl enable --now redis-server")
 
@@ -169,12 +169,25 @@ def start_web(site: Site) -> None:
     install_certificates(site, WEB_HOST, ["web"], "/etc/coordinatool-web")
     site.write(WEB_HOST, "/etc/coordinatool-web/web.conf", WEB)
     site.run(WEB_HOST, "coordinatool-web user add check --token > /root/token")
-    # Unlike systemd, its substitute does not change the owner of the files in a state directory.
-    site.run(WEB_HOST, "chown -R coordinatool-web /etc/coordinatool-web/web.key /var/lib/coordinatool-web")
+    site.run(WEB_HOST, "chown coordinatool-web /etc/coordinatool-web/web.key")
     site.run(WEB_HOST, "systemctl enable --now coordinatool-web")
 
 
+def configure_with_setup(site: Site) -> None:
+    site.run("mds1", f"lctl set_param -P {MDT_PARAMETERS}")
+    site.run("mds1", f"lctl --device {layout.FSNAME}-MDT0000 changelog_register")
+    site.setup("init")
+    site.write("mgmt1", "/etc/coordinatool/site-secrets/bmc-password", BMC_PASSWORD)
+    site.run("mgmt1", f"cat >> {SITE_FILE}", f"  rules:\n    {RULES}\nhsm:\n  failover_timeout_ms: 6000\n")
+    site.setup("apply -y")
+    site.ctool(f"fs import {layout.FSNAME} -y")
+    site.run(WEB_HOST, "coordinatool-web user add check --token > /root/token")
+
+
 def configure(site: Site) -> None:
+    """Configures all hosts by hand. That includes switching off firewalld."""
+    for host in layout.FIREWALL_HOSTS:
+        site.run(host, "systemctl disable --now firewalld")
     issue_certificates(site)
     start_servers(site)
     start_etcd(site)

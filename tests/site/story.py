@@ -5,7 +5,6 @@ Each scenario begins and ends with a healthy site. After a failure, the director
 """
 
 import argparse
-import json
 import re
 import shutil
 import subprocess
@@ -16,18 +15,18 @@ from collections.abc import Callable
 from functools import partial
 from pathlib import Path
 
+import differences
 import lab
 import layout
-import rpc
-from client import BMC_PASSWORD
+import outages
+from checks import check_policy_engine, check_web
 from driver import SITE_FILE, Failure, Site, require, wait
+from layout import BMC_PASSWORD, LAB, MOVER_UNIT, SITE_HOSTS
+from outages import lose
 
 SOURCE = Path(__file__).resolve().parents[2]
 # The installation of the packages is one of them.
 MAX_TYPED_COMMANDS = 10
-SITE_HOSTS = [*layout.MANAGERS, *layout.SERVERS, "hsm1", "hsm2", "mover1", "mover2", "policy1"]
-HOME_SERVERS = {target: hosts[0] for target, hosts in layout.TARGETS.items()}
-MOVER = "coordinatool-native-mover@mnt-lustre"
 
 # The requests of a lost mover would otherwise wait for ten minutes. The rule shows that the engine works.
 TEST_SETTINGS = """\
@@ -44,13 +43,13 @@ This shell is on mgmt1 of a simulated site. The packages are installed, and the 
 `{layout.FSNAME}` is mounted. Follow docs/start/site.md from the section "Set it up".
 
   hosts        {" ".join(SITE_HOSTS)}
-  spare hosts  mgmt4 oss5 oss6 mover3, and the Lustre client login1
+  spare hosts  mgmt4 oss5 oss6 mover3 (all off), and the Lustre client login1
   BMCs         HOST-bmc, with the user fence and the password {BMC_PASSWORD}
 
   ssh HOST COMMAND             run a command on another host
   power off|on|reinstall HOST  switch a host's power, or also erase its disk
 
-The mock servers have no cgroups and few statistics, which causes some warnings.
+The mock servers have few statistics, which causes some warnings.
 Type `exit` to stop the site and remove its files.
 """
 
@@ -89,71 +88,6 @@ def change_settings(site: Site) -> None:
     with site.under_load():
         site.setup("apply -y")
     check_policy_engine(site)
-
-
-def check_policy_engine(site: Site) -> None:
-    name = f"{layout.MOUNT}/auto-{time.monotonic_ns()}"
-    site.run("login1", f"date > {name}")
-    check = f"ctool policy run auto >/dev/null; lfs hsm_state {name}"
-    wait("the policy engine has archived a file", lambda: "archived" in site.run("policy1", check))
-
-
-def check_web(site: Site) -> None:
-    """Waits until the web UI, with a certificate from the present authority, reaches all services."""
-    token = site.run("mgmt1", "coordinatool-web user add check --token").strip()
-    curl = "curl -fsS -H @- --cacert /etc/coordinatool/ca/ca.crt https://mgmt1:8043"
-
-    def get(path: str) -> str:
-        return site.run("mgmt1", f"{curl}{path}", f"Authorization: Bearer {token}")
-
-    # The manager reports the targets, and the daemon the movers.
-    wait(
-        "the web UI shows the site",
-        lambda: f"{layout.FSNAME}-OST0003" in get("/ha") and "mover2" in get("/hsm"),
-    )
-
-    def faults() -> set[str]:
-        return {alert["fault"] for alert in json.loads(get("/api/v1/site"))["response"]["alerts"]}
-
-    outages = {"observer_silent", "hsm_daemon_down", "policy_engine_down"}
-    wait("the web UI reaches all services", lambda: not outages & faults())
-
-
-def lose(site: Site, host: str) -> None:
-    has_targets = host in HOME_SERVERS.values()
-    wait("all standbys are ready", site.has_all_standbys)
-    with site.under_load():
-        site.power("off", host)
-        wait("all targets are mounted", lambda: site.mounted().keys() == layout.TARGETS.keys())
-
-        def is_replaced() -> bool:
-            leaders = site.leaders()
-            return host not in (leaders.manager, leaders.daemon, leaders.redis)
-
-        wait(f"no service relies on {host}", is_replaced)
-        site.round_trip()
-
-        # The managers fence only a server that has targets.
-        if has_targets:
-            site.ctool(f"ha power on {host}")
-            site.ctool(f"ha reset {host}")
-        site.power("on", host)
-        wait(f"{host} is back", site.has_all_standbys)
-        if has_targets:
-            site.ctool(f"ha failback --onto {host}")
-    require(site.mounted() == HOME_SERVERS, f"the targets are on {site.mounted()}")
-
-
-def lose_the_redis_master(site: Site) -> None:
-    lose(site, site.leaders().redis)
-
-
-def lose_each_host(site: Site) -> None:
-    for host in SITE_HOSTS:
-        print(f"  {host}", flush=True)
-        lose(site, host)
-    check_policy_engine(site)
-    check_web(site)
 
 
 def served_certificates(site: Site) -> dict[str, str]:
@@ -201,6 +135,7 @@ def replace_authority(site: Site) -> None:
 
 
 def add_and_remove_hosts(site: Site) -> None:
+    site.power("on", "oss5", "oss6", "mover3")
     original = site.read("mgmt1", SITE_FILE)
     site.write(
         "mgmt1", SITE_FILE, original.replace("oss[1-4]", "oss[1-6]").replace("mover[1-2]", "mover[1-3]")
@@ -218,13 +153,15 @@ def add_and_remove_hosts(site: Site) -> None:
         wait("mover3 is connected", lambda: "mover3" in site.ctool("mover list --server hsm1,hsm2"))
 
     site.write("mgmt1", SITE_FILE, original)
-    with site.undisturbed("coordinatool-agent", "coordinatool-observer", MOVER):
+    with site.undisturbed("coordinatool-agent", "coordinatool-observer", MOVER_UNIT):
         site.setup("apply -y")
     require(
         len(site.ha_status()["hosts"]) == len(layout.SERVERS), "the managers still have the removed servers"
     )
     for host in ("oss5", "mover3"):
         require(not site.run(host, "find /etc/coordinatool -name '*.key'"), f"{host} has kept its keys")
+        links = site.run(host, "find /etc/systemd/system -type l -name 'coordinatool*'")
+        require(not links, f"{host} has kept these units enabled: {links}")
 
 
 def keep_manual_edits(site: Site) -> None:
@@ -263,6 +200,7 @@ def refuse_mistakes(site: Site) -> None:
             site.setup("status")
 
         # The next reload would also load this unfinished edit.
+        site.power("on", "oss5")
         path = "/etc/coordinatool/ha.yaml"
         site.edit("mgmt3", path, "manage: true", "manage: false")
         site.edit("mgmt1", SITE_FILE, "oss[1-4]", "oss[1-5]")
@@ -289,9 +227,9 @@ def survive_being_killed(site: Site) -> None:
     before = site.read("mgmt1", "/etc/coordinatool/ca/ca.crt")
     with site.undisturbed("redis-sentinel", "etcd"):
         for allowed_events in (1, 9, 9):
-            first_event = len(site.events())
+            start = time.time()
             site.run("mgmt1", "setsid ctool setup replace-authority -y >killed.log 2>&1 & echo $! >pid")
-            wait("setup has made progress", lambda: len(site.events()) >= first_event + allowed_events)
+            wait("setup has made progress", lambda: len(site.events(start)) >= allowed_events)
             site.run("mgmt1", "kill -KILL -- -$(cat pid)")
 
             # As with ssh, a step that has begun on another host runs to its end.
@@ -325,6 +263,7 @@ def replace_managers(site: Site) -> None:
         site.setup("apply -y")
         wait("mgmt2 is back", site.has_all_standbys)
 
+        site.power("on", "mgmt4")
         site.power("off", "mgmt3")
         site.setup("apply -y", code=1)
         site.edit("mgmt1", SITE_FILE, "mgmt[1-3]", "mgmt[1-2,4]")
@@ -355,9 +294,55 @@ def protect_keys(site: Site) -> None:
         require(password not in processes and BMC_PASSWORD not in processes, f"{host} shows a secret")
 
 
+def collect_a_support_bundle(site: Site) -> None:
+    site.run("mgmt1", "rm -f bundle.tar.gz && ctool support-bundle bundle.tar.gz")
+    for name in ("logs/redis.txt", "logs/etcd.txt", "redis/sentinel.conf", "default/etcd"):
+        text = site.run("mgmt1", f"tar -xOf bundle.tar.gz --wildcards '*/{name}'")
+        require("mgmt" in text, f"{name} in the support bundle has only: {text}")
+
+    password = site.read("hsm1", "/etc/coordinatool/secrets/redis-password").strip()
+    everything = site.run("mgmt1", "tar -xOf bundle.tar.gz")
+    require(password not in everything and BMC_PASSWORD not in everything, "the support bundle has a secret")
+
+
+def use_valkey(site: Site) -> None:
+    for host in layout.MANAGERS:
+        site.run(host, "dpkg --purge redis-sentinel redis-server redis-tools")
+        site.run(host, f"dpkg --install {LAB}/valkey/*.deb")
+    site.redis = "valkey"
+
+
+def use_sudo(site: Site) -> None:
+    """Gives the user anna the rule of the manual. root can no longer log in."""
+    page = (SOURCE / "docs/start/site.md").read_text()
+    rule = next(line for line in page.splitlines() if "NOPASSWD" in line)
+    for host in SITE_HOSTS:
+        site.run(host, "useradd --create-home anna && install -d -o anna ~anna/.ssh")
+        site.run(host, "install -o anna .ssh/authorized_keys ~anna/.ssh && rm .ssh/authorized_keys")
+    site.setup("status", code=1)
+
+    site.setup_options = "--ssh-command 'ssh -l anna'"
+    require("sudo" in site.setup("apply -y", code=1), "the error does not name sudo")
+    for host in SITE_HOSTS:
+        site.write(host, "/etc/sudoers.d/coordinatool", f"{rule}\n")
+    with site.undisturbed("valkey-sentinel"):
+        site.setup("renew -y")
+    site.setup("status")
+
+    # The doctor has no such option, and logs in like the last change.
+    findings = [finding for finding in site.query("doctor")["findings"] if finding["check"] == "hosts"]
+    require([finding["status"] for finding in findings] == ["ok"], f"the doctor has found {findings}")
+
+    site.setup_options = ""
+    for host in SITE_HOSTS:
+        site.run(host, "cp ~anna/.ssh/authorized_keys .ssh")
+
+
 def grow_a_small_site(site: Site) -> None:
     """Begins with one manager and one HSM node, on hosts that are not quite ready, and adds the standbys."""
     site.run("mds1", "lctl set_param -P mdt.*.hsm_control=enabled mdt.*.hsm.loop_period=1")
+    for host in ("hsm1", "hsm2"):
+        site.install_packages(host, "coordinatool-mover")
     site.setup("init")
     site.write("mgmt1", "/etc/coordinatool/site-secrets/bmc-password", BMC_PASSWORD)
     small = site.read("mgmt1", SITE_FILE).partition("# The keys of policy.yaml")[0]
@@ -374,24 +359,21 @@ def grow_a_small_site(site: Site) -> None:
     site.write("hsm1", "/etc/coordinatool.conf", "host elsewhere\n")
     site.setup("apply -y", code=1)
     unit = "/usr/lib/systemd/system/coordinatool-observer.service"
-    site.run("oss4", f"mv {unit} /root/unit")
+    site.run("oss4", f"mv {unit} /root/unit && systemctl daemon-reload")
     site.setup("apply -y --overwrite", code=1)
-    site.run("oss4", f"mv /root/unit {unit}")
+    site.run("oss4", f"mv /root/unit {unit} && systemctl daemon-reload")
     site.run("mgmt1", "! test -e /etc/coordinatool/ca && ! ssh oss1 test -e /etc/coordinatool/tls")
 
     # HA starts although Lustre is not mounted. The web UI can read its files despite the umask.
     site.run("hsm1", f"umount {layout.MOUNT}")
-    site.write("oss1", "/usr/bin/firewall-cmd", '#!/bin/sh\necho "$@" >> /root/firewall\n')
-    site.run("oss1", "chmod +x /usr/bin/firewall-cmd")
     site.run("mgmt1", "umask 077; ctool setup apply -y --overwrite", code=1)
     site.ctool(f"fs import {layout.FSNAME} -y")
-    opened = site.read("oss1", "/root/firewall").split()
-    require(
-        {"--add-port=8000/tcp", "--add-service=coordinatool-observer"} <= set(opened), f"firewalld: {opened}"
-    )
+    site.run("oss1", "firewall-cmd --query-port=8000/tcp")
+    site.run("oss1", "firewall-cmd --permanent --query-service=coordinatool-observer")
 
     site.power("off", "hsm1")
     site.power("on", "hsm1")
+    wait("hsm1 has booted", lambda: site.is_active("hsm1", "multi-user.target"))
     site.setup("apply -y")
     site.round_trip()
 
@@ -408,12 +390,23 @@ def grow_a_small_site(site: Site) -> None:
 
 
 Scenario = Callable[[Site], None]
-SHORT: list[Scenario] = [follow_the_manual, protect_keys, change_settings, renew, lose_the_redis_master]
+SHORT: list[Scenario] = [follow_the_manual, protect_keys, change_settings, outages.cut_power_clients_first]
 FULL: list[Scenario] = [
-    follow_the_manual,
-    protect_keys,
-    change_settings,
-    lose_each_host,
+    *SHORT,
+    outages.cut_power_managers_first,
+    outages.cut_power_managers_last,
+    outages.reboot_each_role,
+    outages.boot_with_a_hanging_mount,
+    outages.mount_by_hand,
+    outages.reinstall_each_role,
+    outages.reinstall_packages,
+    outages.lose_the_redis_master,
+    outages.lose_each_host,
+    differences.refuse_a_wrong_clock,
+    differences.refuse_an_unshared_archive,
+    differences.find_a_closed_port,
+    differences.send_from_a_second_address,
+    collect_a_support_bundle,
     renew,
     replace_authority,
     add_and_remove_hosts,
@@ -424,7 +417,7 @@ FULL: list[Scenario] = [
     replace_managers,
 ]
 # It needs a site that is not set up yet.
-GROWTH: list[Scenario] = [grow_a_small_site, refuse_a_skipped_step]
+GROWTH: list[Scenario] = [use_valkey, grow_a_small_site, use_sudo, refuse_a_skipped_step]
 
 
 def run_scenarios(site: Site, scenarios: list[Scenario]) -> None:
@@ -435,28 +428,21 @@ def run_scenarios(site: Site, scenarios: list[Scenario]) -> None:
         print(f"  passed in {time.monotonic() - start:.0f} s", flush=True)
 
 
-def run_in_new_lab(programs: Path, work: Callable[[Site], None]) -> None:
+def run_in_new_lab(programs: Path, build: Path, work: Callable[[Site], None]) -> None:
     directory = Path(tempfile.mkdtemp(prefix="site-")).resolve()
-    process = lab.start(directory, programs.resolve(), SOURCE, is_bare=False)
-    is_kept = False
     try:
-        wait("the hosts have booted", lambda: (directory / "ready").exists() or process.poll() is not None)
-        require(process.poll() is None, "the simulated site has not started")
-        work(Site(directory))
+        with lab.running(directory, programs, build, lab.packages_of_build(build)):
+            work(Site(directory))
     except Exception:
-        is_kept = True
-        print(f"The logs are in {directory}/logs.", file=sys.stderr)
+        print(f"`journalctl -D {directory}/logs/HOST` shows a host's log.", file=sys.stderr)
         raise
-    finally:
-        process.kill()
-        process.wait()
-        if not is_kept:
-            shutil.rmtree(directory, ignore_errors=True)
+    shutil.rmtree(directory)
 
 
 def open_shell(site: Site) -> None:
     print(GREETING, flush=True)
-    if subprocess.run([site.lab / "on", "mgmt1"], check=False).returncode == rpc.UNREACHABLE:
+    subprocess.run([site.lab / "on", "mgmt1"], check=False)
+    if not site.is_on("mgmt1"):
         print("\nmgmt1 is off, so this shell is on mgmt2. Use `power on mgmt1` and `ssh mgmt1`.", flush=True)
         subprocess.run([site.lab / "on", "mgmt2"], check=False)
 
@@ -467,10 +453,10 @@ def main() -> None:
     parser.add_argument("scenarios", nargs="*", metavar="SCENARIO", help=", ".join(by_name))
     parser.add_argument("--full", action="store_true", help="run all scenarios instead of a short selection")
     parser.add_argument("--shell", action="store_true", help="open a shell on mgmt1, and set up nothing")
-    place = parser.add_mutually_exclusive_group(required=True)
-    place.add_argument("--programs", type=Path, help="the directory of the built programs")
-    place.add_argument("--lab", type=Path, help="the directory of a running lab.py")
+    parser.add_argument("--lab", type=Path, help="the directory of a running lab.py")
+    lab.add_options(parser)
     options = parser.parse_args()
+    lab.exit_on_sigterm()
 
     selected = [by_name[name] for name in options.scenarios]
     groups = [selected] if selected else [FULL, GROWTH] if options.full else [SHORT]
@@ -480,7 +466,7 @@ def main() -> None:
             if options.lab:
                 work(Site(options.lab.resolve()))
             else:
-                run_in_new_lab(options.programs, work)
+                run_in_new_lab(options.programs, options.build, work)
     except Failure as failure:
         sys.exit(f"FAILED: {failure}")
 

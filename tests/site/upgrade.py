@@ -11,6 +11,7 @@ import re
 import shutil
 import sys
 import tempfile
+import time
 from collections.abc import Callable
 from dataclasses import dataclass
 from pathlib import Path
@@ -18,7 +19,9 @@ from pathlib import Path
 import lab
 import layout
 import old_site
+import outages
 from driver import PATIENCE_SECONDS, Failure, Site, require, wait
+from layout import DAEMON_UNIT, LAB, MOVER_UNIT
 from old_site import DAEMONS, MOVERS, POLICY_HOST, WEB_HOST
 
 SOURCE = Path(__file__).resolve().parents[2]
@@ -29,6 +32,7 @@ FILE_COUNT = 8
 
 
 def packages_of(host: str) -> list[str]:
+    """Returns the packages of a site that was configured by hand."""
     if host in layout.SERVERS:
         return ["coordinatool-agent"]
     if host in MOVERS:
@@ -41,8 +45,9 @@ def packages_of(host: str) -> list[str]:
 class BusySite(Site):
     """A site whose load restores and rewrites old files, so that each release reads the other's copies."""
 
-    def __init__(self, directory: Path) -> None:
+    def __init__(self, directory: Path, uses_setup: bool) -> None:
         super().__init__(directory)
+        self.uses_setup = uses_setup
         self.contents: dict[str, str] = {}
         self.releases: dict[str, str] = {}
         self.trips = itertools.count()
@@ -96,8 +101,7 @@ class BusySite(Site):
         failover = hsm["failover"]
         is_healthy = [daemon["healthy"] for daemon in failover["daemons"]]
         require(failover["serving"] and is_healthy == [True, True], f"daemons: {failover}")
-        movers = sorted(mover["id"] for mover in hsm["movers"] if mover["connected"])
-        require(movers == MOVERS, f"movers: {hsm['movers']}")
+        require(self.connected_movers() == MOVERS, f"movers: {hsm['movers']}")
         return True
 
     def install(self, host: str, release: str) -> None:
@@ -105,8 +109,9 @@ class BusySite(Site):
         if self.releases.get(host) == release:
             return
         self.releases[host] = release
-        files = " ".join(f"{self.lab}/{release}/{package}_*.deb" for package in packages_of(host))
-        self.run(host, f"dpkg --force-confold --force-unsafe-io --no-triggers -i {files}")
+        packages = layout.packages(host) if self.uses_setup else packages_of(host)
+        files = " ".join(f"{LAB}/{release}/{package}_*.deb" for package in packages)
+        self.run(host, f"dpkg --force-confold --install {files}")
 
 
 @dataclass(frozen=True)
@@ -127,8 +132,8 @@ def read_steps() -> list[Step]:
     hosts_by_unit: dict[str, Callable[[BusySite], list[str]]] = {
         "coordinatool-agent": lambda _: layout.SERVERS,
         "coordinatool-ha": lambda site: with_last(layout.MANAGERS, site.leading_manager()),
-        old_site.DAEMON_UNIT: lambda site: with_last(DAEMONS, site.active_daemon()),
-        old_site.MOVER_UNIT: lambda _: MOVERS,
+        DAEMON_UNIT: lambda site: with_last(DAEMONS, site.active_daemon()),
+        MOVER_UNIT: lambda _: MOVERS,
         "coordinatool-policy": lambda _: [POLICY_HOST],
         "coordinatool-web": lambda _: [WEB_HOST],
     }
@@ -201,7 +206,7 @@ def switch_site(site: BusySite, steps: list[Step], release: str) -> None:
     """Only the leading manager and the active daemon may hand over, once each."""
     print(f"Installing the {release} release", flush=True)
     mounts = site.disk_events("mounted")
-    first_event = len(site.events())
+    start = time.time()
 
     with site.under_load():
         for step in steps:
@@ -216,17 +221,31 @@ def switch_site(site: BusySite, steps: list[Step], release: str) -> None:
             check_web(site)
 
     require(site.disk_events("mounted") == mounts, "a target has moved")
-    ends = [event for event in site.events()[first_event:] if event[1] in ("exit", "power-off")]
+    ends = [event for event in site.events(start) if event.is_unplanned()]
     require(not ends, f"a service has crashed, or a host was fenced: {ends}")
     check_no_replaced_program_runs(site, [host for step in steps for host in step.hosts(site)])
+
+
+def check_upgraded_site(site: BusySite) -> None:
+    """The units that the old release has enabled must now also start when Lustre is mounted late."""
+    for host, unit in (("hsm1", DAEMON_UNIT), ("mover1", MOVER_UNIT)):
+        site.run(host, f"test -L /etc/systemd/system/mnt-lustre.mount.wants/{unit}.service")
+
+    if site.uses_setup:
+        with site.undisturbed():
+            site.setup("apply -y")
+        outages.cut_power_clients_first(site)
 
 
 def upgrade_and_go_back(site: BusySite) -> None:
     steps = read_steps()
     print("Setting up the old release", flush=True)
-    for host in [*layout.MANAGERS, *layout.SERVERS, *DAEMONS, *MOVERS, POLICY_HOST]:
+    for host in layout.SITE_HOSTS:
         site.install(host, "old")
-    old_site.configure(site)
+    if site.uses_setup:
+        old_site.configure_with_setup(site)
+    else:
+        old_site.configure(site)
     wait("the old site is ready", site.has_all_standbys)
     check_policy_engine(site)
     check_web(site)
@@ -237,33 +256,28 @@ def upgrade_and_go_back(site: BusySite) -> None:
         site.store(kept)
         switch_site(site, order, release)
         site.check_restore(kept)
+        if release == "new":
+            check_upgraded_site(site)
 
     site.check_restore(list(site.contents))
-    print(f"All {len(site.requests())} requests have succeeded, and no target has moved.")
+    print(f"All {len(site.requests())} requests have succeeded.")
 
 
 def main() -> None:
     parser = argparse.ArgumentParser(description=__doc__)
-    parser.add_argument("--programs", type=Path, required=True, help="the directory with the embedded Lustre")
+    lab.add_options(parser)
     parser.add_argument("--old", type=Path, required=True, help="the directory of the old Debian packages")
-    parser.add_argument("--new", type=Path, required=True, help="the directory of the new Debian packages")
+    parser.add_argument("--setup", action="store_true", help="configure the old release with `ctool setup`")
     options = parser.parse_args()
+    lab.exit_on_sigterm()
 
     directory = Path(tempfile.mkdtemp(prefix="upgrade-")).resolve()
-    for release in ("old", "new"):
-        shutil.copytree(getattr(options, release), directory / release)
-    process = lab.start(directory, options.programs.resolve(), SOURCE, is_bare=True)
+    packages = {"old": options.old, "new": options.build / "packages"}
     try:
-        wait("the hosts have booted", lambda: (directory / "ready").exists() or process.poll() is not None)
-        require(process.poll() is None, "the simulated site has not started")
-        upgrade_and_go_back(BusySite(directory))
+        with lab.running(directory, options.programs, options.build, packages):
+            upgrade_and_go_back(BusySite(directory, options.setup))
     except Failure as failure:
-        sys.exit(f"FAILED: {failure}\nThe logs are in {directory}/logs.")
-    finally:
-        process.kill()
-        process.wait()
-        for release in ("old", "new"):
-            shutil.rmtree(directory / release)
+        sys.exit(f"FAILED: {failure}\n`journalctl -D {directory}/logs/HOST` shows a host's log.")
     shutil.rmtree(directory)
 
 

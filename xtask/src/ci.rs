@@ -81,6 +81,7 @@ fn all_steps(full: bool) -> Result<Vec<Step>> {
     steps.extend([
         // In one run, the tests of one area use the processors while those of another wait for timers.
         Step::new("areas", Foreground, &format!("tests/run.sh {}", areas.join(" "))),
+        Step::new("power-cut", Foreground, "tests/demo_site.sh"),
         // Unoptimized: this only checks that the benchmark still works.
         Step::new("benchmark", Foreground, "cargo test --workspace --bench hsm --bench mover -- --quick"),
         Step::new("clippy", Background, "cargo xtask clippy"),
