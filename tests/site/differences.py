@@ -76,15 +76,19 @@ def find_a_closed_port(site: Site) -> None:
         # Setup leaves a port alone that the administrator has restricted to the site's network.
         rule = "rule family=ipv4 source address=198.18.0.0/24 service name=coordinatool-agent accept"
         site.run("oss1", f"firewall-cmd --permanent --add-rich-rule='{rule}'")
-        site.run("oss1", "firewall-cmd --permanent --remove-service=coordinatool-agent && firewall-cmd --reload")
+        site.run(
+            "oss1", "firewall-cmd --permanent --remove-service=coordinatool-agent && firewall-cmd --reload"
+        )
         site.setup("status")
 
 
 def send_from_a_second_address(site: Site) -> None:
-    """etcd accepts a member whose source address is not that of its name, and setup finds one that hangs."""
+    """etcd accepts a member that sends from another address, and setup finds a member that hangs."""
     network = "198.18.0.0/24 dev lan"
     with site.under_load():
-        site.run("mgmt3", f"ip address add 198.18.0.203/24 dev lan && ip route replace {network} src 198.18.0.203")
+        site.run(
+            "mgmt3", f"ip address add 198.18.0.203/24 dev lan && ip route replace {network} src 198.18.0.203"
+        )
         site.run("mgmt3", "systemctl restart etcd")
         wait("setup has nothing to do", lambda: site.setup("status"))
 

@@ -126,7 +126,9 @@ class Site:
         self.write(host, path, text.replace(old, new))
 
     def install_packages(self, host: str, *packages: str) -> None:
-        self.run(host, "dpkg --install " + " ".join(f"{layout.LAB}/packages/{name}_*.deb" for name in packages))
+        self.run(
+            host, "dpkg --install " + " ".join(f"{layout.LAB}/packages/{name}_*.deb" for name in packages)
+        )
 
     def setup(self, arguments: str, code: int = 0) -> str:
         return self.run("mgmt1", f"ctool setup {arguments} {self.setup_options}", code=code)
@@ -172,13 +174,16 @@ class Site:
         return [finding for finding in findings if (finding["check"], finding["status"]) == (check, "failed")]
 
     def connected_movers(self) -> list[str]:
-        return sorted(mover["id"] for mover in self.hsm_status()["movers"] if mover["connected"])
+        # Only a standby may respond, and it has no list of movers.
+        return sorted(mover["id"] for mover in self.hsm_status().get("movers", []) if mover["connected"])
 
     def sentinel(self, host: str, command: str) -> list[str]:
         files = "--cacert ca.crt --cert redis.crt --key redis.key"
         configuration = f"/etc/{self.redis}/{self.redis}.conf"
         password = f"REDISCLI_AUTH=$(grep ^requirepass {configuration} | grep -Eo '[0-9a-f]{{64}}')"
-        client = f"cd /etc/coordinatool-redis && {password} {self.redis}-cli -e --tls {files} -h {host} -p 26379"
+        client = (
+            f"cd /etc/coordinatool-redis && {password} {self.redis}-cli -e --tls {files} -h {host} -p 26379"
+        )
         return self.run(host, f"{client} SENTINEL {command} coordinatool").splitlines()
 
     def mounted(self) -> dict[str, str]:
@@ -201,7 +206,9 @@ class Site:
         query = ["journalctl", files, f"--since=@{since:.6f}", "--output=json", *matches]
         entries = map(json.loads, subprocess.run(query, capture_output=True, check=True).stdout.splitlines())
         events = [
-            Event(entry["_HOSTNAME"], UNIT_EVENTS[entry["MESSAGE_ID"]], entry["UNIT"].removesuffix(".service"))
+            Event(
+                entry["_HOSTNAME"], UNIT_EVENTS[entry["MESSAGE_ID"]], entry["UNIT"].removesuffix(".service")
+            )
             for entry in entries
             if entry["UNIT"].startswith(SERVICES)
         ]
@@ -234,7 +241,8 @@ class Site:
         daemons = (hsm.get("failover") or {}).get("daemons", [])
         require(all(host["state"] == "connected" for host in ha["hosts"]), f"servers: {ha['hosts']}")
         require(all(group["phase"] == "running" for group in ha["groups"]), f"targets: {ha['groups']}")
-        require(sorted(manager["host"] for manager in ha["managers"]) == self.managers, f"{ha['managers']}")
+        managers = sorted(manager["host"] for manager in ha.get("managers", []))
+        require(managers == self.managers, f"managers: {managers}")
         require([daemon["healthy"] for daemon in daemons] == [True, True], f"daemons: {daemons}")
         for host in self.managers:
             replicas = self.sentinel(host, "REPLICAS")

@@ -90,7 +90,9 @@ class Host:
     def install_client(self) -> None:
         self.copy_files("client")
         (self.root / "usr/bin/lustre-sim").symlink_to(LAB / "programs/lustre-sim")
-        variables = f"LD_PRELOAD={LAB}/programs/liblustreapi.so\nLUSTRE_SIM_CLIENT={layout.number(self.name)}\n"
+        variables = (
+            f"LD_PRELOAD={LAB}/programs/liblustreapi.so\nLUSTRE_SIM_CLIENT={layout.number(self.name)}\n"
+        )
         self.write("etc/environment", variables)
         for point in (layout.MOUNT, layout.ARCHIVE):
             Path(f"{self.root}{point}").mkdir()
@@ -99,7 +101,6 @@ class Host:
         (self.root / path).write_text(text)
 
     def copy_files(self, kind: str) -> None:
-        """The files get the usual owner and modes, whatever the clone has."""
         run("cp", "-r", "--no-preserve=ownership", f"{SCRIPTS}/files/{kind}/.", self.root)
 
     def enable(self, *units: str) -> None:
@@ -188,7 +189,11 @@ class Host:
             "--timezone=off",
         ]
         in_cgroup = ["sh", "-c", 'echo $$ > "$0/cgroup.procs" && exec "$@"', str(cgroup)]
-        environment = {"PATH": os.environ["PATH"], "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1", "SYSTEMD_NSPAWN_LOCK": "0"}
+        environment = {
+            "PATH": os.environ["PATH"],
+            "SYSTEMD_NSPAWN_UNIFIED_HIERARCHY": "1",
+            "SYSTEMD_NSPAWN_LOCK": "0",
+        }
         with open(logs / "console", "ab") as console:
             command = [*in_cgroup, "systemd-nspawn", "--quiet", "--boot", *options]
             return subprocess.Popen(command, env=environment, stdout=console, stderr=console)

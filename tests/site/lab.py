@@ -154,7 +154,9 @@ def remove_cgroup(cgroup: Path) -> None:
 
 
 @contextlib.contextmanager
-def running(directory: Path, programs: Path, build: Path, packages: dict[str, Path]) -> Iterator[subprocess.Popen[bytes]]:
+def running(
+    directory: Path, programs: Path, build: Path, packages: dict[str, Path]
+) -> Iterator[subprocess.Popen[bytes]]:
     """Runs the lab in an empty directory, and enters the block when all hosts have booted.
 
     `build` is the result of prepare.sh. Each directory of `packages` appears in the lab under its key.
@@ -211,7 +213,9 @@ def exit_on_sigterm() -> None:
 
 
 def main() -> None:
-    parser = argparse.ArgumentParser(description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter)
+    parser = argparse.ArgumentParser(
+        description=__doc__, formatter_class=argparse.RawDescriptionHelpFormatter
+    )
     parser.add_argument("directory", metavar="DIR", type=Path, help="a directory that does not exist yet")
     add_options(parser)
     parser.add_argument("--inside", action="store_true", help=argparse.SUPPRESS)

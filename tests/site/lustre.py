@@ -1,4 +1,4 @@
-"""The file system of the simulated site: the embedded Lustre for clients, and mock servers with shared disks."""
+"""The simulated site's file system: the embedded Lustre for clients, and mock servers with shared disks."""
 
 import re
 import subprocess
@@ -23,7 +23,13 @@ def start() -> None:
 
 def start_embedded_lustre() -> None:
     ready = LAB / "lustre-ready"
-    options = [f"--fsname={layout.FSNAME}", "--mdts=1", "--osts=4", f"--root={LAB}/lustre", f"--ready-file={ready}"]
+    options = [
+        f"--fsname={layout.FSNAME}",
+        "--mdts=1",
+        "--osts=4",
+        f"--root={LAB}/lustre",
+        f"--ready-file={ready}",
+    ]
     # The server sees the clients' files below this path.
     options.append(f"--mount={layout.MOUNT}")
     with open(LAB / "logs/lustre.log", "wb") as log:
@@ -42,7 +48,9 @@ def create_servers() -> None:
     mgs_nodes = [f"--mgsnode={nid(host)}" for host in layout.TARGETS["MDT0000"]]
     for number, (target, hosts) in enumerate(layout.TARGETS.items()):
         device = layout.device(target)
-        control_servers("disk", f"5000c5000000000{number}", *(f"{host}:{Path(device).name}" for host in hosts))
+        control_servers(
+            "disk", f"5000c5000000000{number}", *(f"{host}:{Path(device).name}" for host in hosts)
+        )
         options = ["--mgs", "--mdt"] if target.startswith("MDT") else ["--ost", *mgs_nodes]
         options += [f"--fsname={layout.FSNAME}", f"--index={int(target[3:], 16)}"]
         options += [f"--servicenode={nid(host)}" for host in hosts]

@@ -63,7 +63,10 @@ def store_file(site: Site) -> str:
     """Returns the path of a new released file, which is also its content."""
     name = f"{layout.MOUNT}/released-{os.urandom(6).hex()}"
     archived = f"lustre-sim wait --timeout {PATIENCE_SECONDS} state --set archived {name}"
-    site.run("login1", f"echo {name} > {name} && lustre-sim archive {name} && {archived} && lustre-sim release {name}")
+    site.run(
+        "login1",
+        f"echo {name} > {name} && lustre-sim archive {name} && {archived} && lustre-sim release {name}",
+    )
     return name
 
 
@@ -95,7 +98,9 @@ def switch_on_clients(site: Site) -> None:
     """Returns when the mounts of all Lustre clients have failed at least once."""
     site.power("on", *HSM_HOSTS)
     for host in HSM_HOSTS:
-        failed = f"journalctl --boot --unit={LUSTRE_MOUNT} --output=cat --output-fields=JOB_RESULT | grep failed"
+        failed = (
+            f"journalctl --boot --unit={LUSTRE_MOUNT} --output=cat --output-fields=JOB_RESULT | grep failed"
+        )
         wait(f"{host} has failed to mount Lustre", lambda: site.run(host, failed))
 
 
@@ -217,7 +222,9 @@ def reinstall_packages(site: Site) -> None:
     with site.undisturbed():
         for host in ONE_HOST_OF_EACH_ROLE:
             site.install_packages(host, *layout.packages(host))
-            stale = site.run(host, "systemctl show --value --property=NeedDaemonReload 'coordinatool*'").split()
+            stale = site.run(
+                host, "systemctl show --value --property=NeedDaemonReload 'coordinatool*'"
+            ).split()
             require(set(stale) == {"no"}, f"systemd on {host} has not read the new units")
 
     links = "find /etc/systemd/system -type l -name 'coordinatool@*'"
@@ -225,7 +232,9 @@ def reinstall_packages(site: Site) -> None:
         with site.under_load():
             site.run("hsm1", f"dpkg {action} coordinatool")
             require(not site.is_active("hsm1", DAEMON_UNIT), f"the daemon still runs after {action}")
-            require(bool(site.run("hsm1", links)) == keeps_links, f"the unit's links are wrong after {action}")
+            require(
+                bool(site.run("hsm1", links)) == keeps_links, f"the unit's links are wrong after {action}"
+            )
 
             site.run("hsm1", "firewall-cmd --reload")
             site.install_packages("hsm1", "coordinatool")

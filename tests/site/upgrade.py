@@ -96,12 +96,14 @@ class BusySite(Site):
         hsm = self.hsm_status()
         require(all(host["state"] == "connected" for host in ha["hosts"]), f"servers: {ha['hosts']}")
         require(all(group["phase"] == "running" for group in ha["groups"]), f"targets: {ha['groups']}")
-        require(sorted(manager["host"] for manager in ha["managers"]) == self.managers, f"{ha['managers']}")
+        managers = sorted(manager["host"] for manager in ha.get("managers", []))
+        require(managers == self.managers, f"managers: {managers}")
 
         failover = hsm["failover"]
         is_healthy = [daemon["healthy"] for daemon in failover["daemons"]]
         require(failover["serving"] and is_healthy == [True, True], f"daemons: {failover}")
-        require(self.connected_movers() == MOVERS, f"movers: {hsm['movers']}")
+        movers = self.connected_movers()
+        require(movers == MOVERS, f"connected movers: {movers}")
         return True
 
     def install(self, host: str, release: str) -> None:
