@@ -16,6 +16,7 @@ use coordinatool_policy_api::time::Timestamp;
 pub use self::error::{Expected, ParseError, PatternError};
 pub use self::expression::Expression;
 pub(crate) use self::glob::{Glob, escape};
+pub use self::parser::ambiguous_ages;
 pub(crate) use self::parser::ost_index;
 use self::predicate::FileTime;
 pub use self::predicate::Predicate;

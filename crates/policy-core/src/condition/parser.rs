@@ -8,8 +8,6 @@
 //! list       = "(" value {"," value} ")" | "[" value {"," value} "]"
 //! ```
 
-use std::time::Duration;
-
 use coordinatool_base::duration::may_mean_months;
 
 use super::glob::{Glob, PathGlob};
@@ -255,7 +253,7 @@ fn predicate(
         Attribute::Flag => Predicate::Flag(FLAGS.parse(value)?),
         Attribute::Ost => Predicate::Ost(comparison, ost_index(value)?),
         Attribute::Number(kind) => Predicate::Number(kind, comparison, number(kind, value, context)?),
-        Attribute::Age(time) => Predicate::Age(time, comparison, age(value)?),
+        Attribute::Age(time) => Predicate::Age(time, comparison, parse_duration(value)?),
     })
 }
 
@@ -267,13 +265,18 @@ pub(crate) fn ost_index(value: &str) -> Result<u32> {
     Ok(parse_number(value, 0..=u16::MAX)?.into())
 }
 
-/// Parses an age. `6m` is rejected, because for the age of a file it more often means months than minutes.
-fn age(value: &str) -> Result<Duration> {
-    let age = parse_duration(value)?;
-    if may_mean_months(value) {
-        return Err(ParseError::AmbiguousAge(value.to_owned()));
+/// Returns the ages in a valid condition that have the form `6m`, which a user may mean as months.
+pub fn ambiguous_ages(text: &str) -> Vec<&str> {
+    let mut ages = Vec::new();
+    for comparison in lexer::tokens(text).unwrap_or_default().windows(3) {
+        if let [Token::Word(name), Token::Symbol(_), Token::Word(value) | Token::Quoted(value)] = *comparison
+            && matches!(attribute(name), Ok(Attribute::Age(_)))
+            && may_mean_months(value)
+        {
+            ages.push(value);
+        }
     }
-    Ok(age)
+    ages
 }
 
 /// Parses a number. An owner or a group can also be given by name.

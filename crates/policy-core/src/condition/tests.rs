@@ -102,6 +102,7 @@ fn the_canonical_text_is_stable() {
         (r#"name == 'a"b' and (iname == c and true)"#, r#"name == "a\"b" and iname == "c""#),
         ("owner not in (alice, 0) and group == staff", "not (owner == 7 or owner == 0) and group == 8"),
         ("size>1.5G or (links<2 and project!=1)", "size > 1536MiB or links < 2 and not project == 1"),
+        ("last_access > 1w and last_modified <= 90m", "last_access > 7d and last_modified <= 90min"),
         ("last_access > 1w and last_modified <= 1h30m", "last_access > 7d and last_modified <= 90min"),
         ("not not last_changed >= 0", "last_changed >= 0s"),
         ("pool == a and ost in (1, 2)", r#"pool == "a" and (ost == 1 or ost == 2)"#),

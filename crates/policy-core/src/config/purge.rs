@@ -11,7 +11,7 @@ use super::Config;
 use super::error::InvalidValue;
 use super::rules::parse_interval;
 use super::settings::parse_path;
-use crate::condition::{Condition, Context};
+use crate::condition::{Condition, Context, ParseError, ambiguous_ages};
 use crate::policy::{Policy, Watermark};
 use crate::purge::{Exemption, InodeLevel, InodeWatermark, Notify, Purge};
 use crate::units::{DAY, parse_number, parse_percent};
@@ -88,6 +88,15 @@ fn parse_period(text: &str) -> Result<Duration, InvalidValue> {
     Ok(period)
 }
 
+/// Parses a condition of a purge rule, in which `6m` is an error as in [`parse_period`].
+pub(super) fn parse_condition(text: &str, context: &Context<'_>) -> Result<Condition, ParseError> {
+    let condition = Condition::parse(text, context)?;
+    match ambiguous_ages(text).first() {
+        Some(age) => Err(ParseError::AmbiguousAge((*age).to_owned())),
+        None => Ok(condition),
+    }
+}
+
 fn inode_watermark(reader: &mut Reader, field: Field<'_>) -> Option<InodeWatermark> {
     let field = reader.mapping_with_keys(field, &["high", "low"])?;
     let high = reader.required(
@@ -120,7 +129,7 @@ fn exemption(reader: &mut Reader, field: Field<'_>, context: &Context<'_>) -> Op
         start_of_day(text).ok_or_else(|| InvalidValue::Date(text.to_owned()))
     });
     let when = reader.required(&field, "when", "the condition for the exempt files");
-    let when = reader.parsed(&when, |text| Condition::parse(text, context))?;
+    let when = reader.parsed(&when, |text| parse_condition(text, context))?;
     Some(Exemption { when, end: end.map(|start| start.plus(DAY_IN_ALL_ZONES)) })
 }
 
@@ -238,6 +247,9 @@ mod tests {
         for keys in [
             "when: size > 0",
             "age: 6m",
+            "age: 60d, when: last_access > 6m",
+            "age: 60d, unless: [size > 1m, last_modified < 6m]",
+            "age: 60d, exemptions: [{when: last_access < 6m}]",
             "age: 0",
             "age: 60d, notice: 0",
             "age: 60d, quarantine: 1m",

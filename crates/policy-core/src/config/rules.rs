@@ -9,7 +9,7 @@ use coordinatool_yaml::{Field, Reader};
 
 use super::error::InvalidValue;
 use super::purge;
-use crate::condition::{Condition, Context, ost_index};
+use crate::condition::{Condition, Context, ParseError, ost_index};
 use crate::file::ArchiveId;
 use crate::hints::Hints;
 use crate::keywords::Keywords;
@@ -124,7 +124,7 @@ pub(super) fn read(reader: &mut Reader, file: &Field<'_>, context: &Context<'_>,
     let rules =
         fields.into_iter().take(MAX_RULES).filter_map(|field| rule(reader, field, &mut names, context));
     policy.rules = rules.collect();
-    policy.exclude = exclusion(reader, &file.get("exclude"), context);
+    policy.exclude = exclusion(reader, &file.get("exclude"), |text| Condition::parse(text, context));
 }
 
 fn rule(
@@ -136,8 +136,11 @@ fn rule(
     let rule = reader.mapping_with_keys(field, &[COMMON_KEYS, ACTION_KEYS, purge::KEYS].concat())?;
     let name = reader.required(&rule, "name", "a word that identifies the rule");
     let name = reader.parsed(&name, |text| parse_name(text, names));
-    let when = reader.optional(&rule, "when", |text| Condition::parse(text, context));
-    let unless = exclusion(reader, &rule.get("unless"), context);
+    let is_purge =
+        rule.get("action").text().is_some_and(|action| matches!(KINDS.parse(action), Ok(Kind::Purge)));
+    let parse_condition = if is_purge { purge::parse_condition } else { Condition::parse };
+    let when = reader.optional(&rule, "when", |text| parse_condition(text, context));
+    let unless = exclusion(reader, &rule.get("unless"), |text| parse_condition(text, context));
     let every = reader.optional(&rule, "every", parse_interval);
 
     // The other keys and their defaults depend on the action.
@@ -334,8 +337,12 @@ fn limits(reader: &mut Reader, rule: &Field<'_>, kind: Kind) -> Limits {
 }
 
 /// Reads one condition, or a list of which any one excludes a file.
-fn exclusion(reader: &mut Reader, field: &Field<'_>, context: &Context<'_>) -> Condition {
-    let conditions = reader.each_parsed(field, |text| Condition::parse(text, context));
+fn exclusion(
+    reader: &mut Reader,
+    field: &Field<'_>,
+    parse: impl Fn(&str) -> Result<Condition, ParseError>,
+) -> Condition {
+    let conditions = reader.each_parsed(field, parse);
     Condition::any(conditions.unwrap_or_default())
 }
 

@@ -261,6 +261,12 @@ fn an_age_in_m_is_ambiguous() {
         let rule = format!("{{name: a, action: archive, every: 6m, when: last_access > {age}}}");
         super::parse(&format!("mount: /mnt\nchangelog_user: cl1\nrules: [{rule}]"), &super::NoAccounts)
     };
-    assert!(parse("18m").is_err());
-    assert!(parse("18min").is_ok() && parse("1h30m").is_ok());
+    let (short, long) = (parse("18m").unwrap(), parse("18min").unwrap());
+    assert_eq!(short.config, long.config);
+    assert_eq!((short.warnings.len(), long.warnings.len()), (1, 0));
+    assert_eq!(parse("1h30m and size > 6m").unwrap().warnings, []);
+
+    let excluding =
+        "mount: /mnt\nchangelog_user: cl1\nexclude: [last_access < 6m, size > 6m, last_changed < '1m']";
+    assert_eq!(super::parse(excluding, &super::NoAccounts).unwrap().warnings.len(), 2);
 }

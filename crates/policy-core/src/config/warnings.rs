@@ -11,19 +11,21 @@ use coordinatool_yaml::Node;
 
 use super::settings::longest_grace;
 use super::{ChangelogUser, Config, Problem};
-use crate::condition::{Condition, Predicate};
+use crate::condition::{self, Condition, Predicate};
 use crate::policy::{Action, MdtSetting, Rule};
 use crate::units::HOUR;
 
 /// The keys whose values are the ages of files, and not intervals.
 const AGE_KEYS: [&str; 5] = ["grace", "keep_catalogs", "keep_deleted", "quiet", "unarchived_alert"];
+/// The keys whose values are a condition, or a list of conditions.
+const CONDITION_KEYS: [&str; 3] = ["exclude", "unless", "when"];
 
 /// `root` is the YAML from which `config` was read.
 pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {
     let mut warnings = Vec::new();
     for (key, node) in root.entries().unwrap_or_default() {
         let key_name = &key.text;
-        for message in setting_warning(config, key_name).into_iter().chain(ambiguous_age(key_name, node)) {
+        for message in setting_warning(config, key_name).into_iter().chain(age_warnings(key_name, node)) {
             warnings.push(Problem::new(key.place.line, &format!("{key_name}: {message}")));
         }
 
@@ -38,24 +40,31 @@ pub(super) fn find(config: &Config, root: &Node) -> Vec<Problem> {
     warnings
 }
 
-/// Warns about an age such as `6m`, which is often meant as months.
-fn ambiguous_age(key: &str, value: &Node) -> Option<String> {
-    if !AGE_KEYS.contains(&key) {
-        return None;
-    }
-    age_warning(value.text()?)
+/// Warns about each age such as `6m`, which is often meant as months.
+fn age_warnings(key: &str, value: &Node) -> Vec<String> {
+    let ages = if AGE_KEYS.contains(&key) {
+        Vec::from_iter(value.text())
+    } else if CONDITION_KEYS.contains(&key) {
+        let items = value.items().unwrap_or_default().iter().filter_map(|item| item.text());
+        value.text().into_iter().chain(items).flat_map(condition::ambiguous_ages).collect()
+    } else {
+        Vec::new()
+    };
+    ages.into_iter().filter_map(age_warning).collect()
 }
 
 fn ambiguous_ages(rule: &Rule, node: &Node) -> Vec<String> {
     // A short grace period has its own warning, which shows the period in minutes.
-    if matches!(rule.action, Action::Remove { grace } if grace < HOUR) {
-        return Vec::new();
-    }
+    let has_short_grace = matches!(rule.action, Action::Remove { grace } if grace < HOUR);
 
-    let entries = node.entries().unwrap_or_default().iter();
-    entries
-        .filter_map(|(key, value)| Some(format!("{}: {}", key.text, ambiguous_age(&key.text, value)?)))
-        .collect()
+    let mut warnings = Vec::new();
+    for (key, value) in node.entries().unwrap_or_default() {
+        let key = key.text.as_str();
+        if key != "grace" || !has_short_grace {
+            warnings.extend(age_warnings(key, value).iter().map(|warning| format!("{key}: {warning}")));
+        }
+    }
+    warnings
 }
 
 fn setting_warning(config: &Config, key: &str) -> Option<String> {

@@ -1,11 +1,12 @@
 //! Finds the files of a subtree that match a condition, for `find` and `du`.
 
+use coordinatool_base::duration::age_warning;
 use coordinatool_cli_common::policy::SearchOptions;
 use coordinatool_cli_common::search_arguments::is_condition;
 use coordinatool_cli_common::text::count;
 use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
-use coordinatool_policy_core::condition::{Condition, Context, FileView, Truth};
+use coordinatool_policy_core::condition::{Condition, Context, FileView, Truth, ambiguous_ages};
 use coordinatool_policy_core::deleted::Deleted;
 use coordinatool_policy_core::file::{Attributes, Details, Entry, FileType, Row};
 use coordinatool_policy_core::paths::{Paths, is_at_or_below};
@@ -68,6 +69,9 @@ impl Query {
             }
             both => both,
         };
+        for warning in condition.into_iter().flat_map(ambiguous_ages).filter_map(age_warning) {
+            warn(&warning);
+        }
         let condition = condition
             .map_or(Ok(Condition::Constant(true)), |text| Condition::parse(text, &context))
             .map_err(|error| Exit::Usage.because(format!("invalid condition: {error}")))?;
