@@ -19,9 +19,15 @@ pub struct DuReportOptions {
     /// Print the history of only this user, group or project
     #[arg(long, value_name = "NAME", requires = "history")]
     pub only: Option<String>,
-    /// Read the whole index, even if the totals from the engine's last survey of the index would be enough
+    /// Read the whole index, even if the totals from the engine's last survey of the index would be enough. This is
+    /// the default with --json and --csv
     #[arg(long)]
     pub fresh: bool,
+    /// With --json or --csv, use the engine's last survey where a table would
+    #[arg(long, conflicts_with_all = ["fresh", "history"])]
+    // The survey never answers an ordinary user, so the engine need not get this option.
+    #[serde(skip)]
+    pub survey: bool,
     /// Print comma-separated values, with sizes in bytes
     #[arg(long, conflicts_with = "json")]
     pub csv: bool,

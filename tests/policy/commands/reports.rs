@@ -104,17 +104,27 @@ fn a_large_index_answers_from_its_survey_unless_the_question_needs_the_files() {
         .commit(&Transaction { put_documents: vec![(Report::KEY.into(), text)], ..Default::default() })
         .unwrap();
 
-    assert_eq!(column(&site.json("du", 0)["rows"], "bytes"), [24, 8]);
-    assert_eq!(column(&site.json("du a", 0)["rows"], "name"), ["b/", "d/", "."]);
+    // Programs get the survey only on request.
+    let fresh = site.json("du", 0);
+    assert!(fresh["surveyed"].is_null() && fresh["total"]["bytes"] == 8, "{fresh}");
+    assert!(fresh["time"].as_i64().unwrap() >= report.profiles.time.0);
+    let has_surveyed_directory = |options| site.run(&format!("du {options}"), 0).contains("ab/");
+    assert_eq!(["", "--csv", "--csv --survey"].map(has_surveyed_directory), [true, false, true]);
+
+    assert_eq!(column(&site.json("du --survey", 0)["rows"], "bytes"), [24, 8]);
+    assert_eq!(column(&site.json("du --survey a", 0)["rows"], "name"), ["b/", "d/", "."]);
     for options in
         ["--by user", "--by group", "--by project", "--by state", "--by age", "--by size", "--largest 2"]
     {
-        let mut surveyed = site.json(&format!("du {options}"), 0);
+        let mut surveyed = site.json(&format!("du --survey {options}"), 0);
         assert_eq!(surveyed["surveyed"].take(), report.profiles.time.0, "{options}");
-        assert_eq!(surveyed, site.json(&format!("du {options} --fresh"), 0), "{options}");
+        assert_eq!(surveyed["time"], report.profiles.time.0, "{options}");
+        let fresh = site.json(&format!("du {options} --fresh"), 0);
+        surveyed["time"] = fresh["time"].clone();
+        assert_eq!(surveyed, fresh, "{options}");
     }
     for arguments in ["a/b", "a/top", "c", "'size > 1B'", "--by user a", "--deleted", "--largest 101"] {
-        assert!(site.json(&format!("du {arguments}"), 0)["surveyed"].is_null(), "{arguments}");
+        assert!(site.json(&format!("du --survey {arguments}"), 0)["surveyed"].is_null(), "{arguments}");
     }
 
     // The survey counts files that an ordinary user may not see.

@@ -6,7 +6,7 @@ mod render;
 mod sheet;
 mod summation;
 
-use coordinatool_cli_common::console::print;
+use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::du::Grouping;
 use coordinatool_cli_common::policy::DuOptions;
 use coordinatool_cli_common::table::columns;
@@ -17,7 +17,7 @@ use coordinatool_policy_core::survey::LARGE_INDEX_FILES;
 use coordinatool_policy_core::survey::report::{self as survey, LARGEST_FILES};
 
 use self::summation::Summation;
-use super::output::warn;
+use super::output::{time, warn};
 use super::search::Query;
 use super::site::Site;
 use super::{Exit, Result, freshness};
@@ -52,6 +52,11 @@ pub(super) fn run_on(site: &Site, options: &DuOptions) -> Result<Exit> {
         warn(&warning);
     }
     print(&report.render(json, columns()));
+
+    // JSON has a field for the time. A further line would break the programs that read CSV or the table.
+    if !json {
+        print_error(&format!("counted at {}", time(report.time())));
+    }
     Ok(Exit::success_if(is_complete))
 }
 
@@ -60,6 +65,11 @@ pub(super) fn run_on(site: &Site, options: &DuOptions) -> Result<Exit> {
 fn survey_with_answer(site: &Site, options: &DuOptions, query: &Query) -> Result<Option<survey::Report>> {
     // The survey also counts the files that an ordinary user may not see.
     if site.requester.is_some() {
+        return Ok(None);
+    }
+    // A program cannot notice that numbers are old, unless it has asked for such numbers.
+    let is_for_program = options.search.common.json || options.report.csv;
+    if is_for_program && !options.report.survey {
         return Ok(None);
     }
     if options.report.fresh || options.search.deleted || options.search.purge || query.has_condition() {

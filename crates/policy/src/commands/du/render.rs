@@ -69,6 +69,11 @@ struct JsonFile {
 }
 
 impl Report<'_> {
+    /// Returns when the counting began.
+    pub(super) fn time(&self) -> Timestamp {
+        self.surveyed.unwrap_or(self.now)
+    }
+
     /// Returns the messages for standard error.
     pub(in crate::commands) fn warnings(&self) -> Vec<String> {
         let mut warnings = Vec::new();
@@ -155,6 +160,7 @@ impl Report<'_> {
             }
         };
         document["complete"] = self.is_complete.into();
+        document["time"] = json!(self.time());
         document["surveyed"] = json!(self.surveyed);
         document
     }
