@@ -70,3 +70,52 @@ fn only_the_destructive_forms_of_a_command_prompt() {
         assert_eq!(at_terminal(&site(), line, "n").1, prompts, "{line}");
     }
 }
+
+/// Types `line` into an interactive shell that controls a terminal. Returns whether the shell has shown a prompt
+/// of `ctool`, which is answered with no.
+fn prompts_in_shell(site: &Manager, shell: &str, line: &str) -> bool {
+    let ctool = command_for(site, "ctool");
+    let mut command = std::process::Command::new("setsid");
+    command.args(["--ctty", "--wait"]).args(shell.split(' ')).current_dir(site.directory.path());
+    command.envs(ctool.get_envs().filter_map(|(name, value)| Some((name, value?))));
+    command.env("CTOOL", ctool.get_program()).env("TERM", "dumb").env("HISTFILE", "/dev/null");
+
+    let (mut ours, theirs) = terminal();
+    command.stdin(theirs.try_clone().unwrap()).stdout(theirs.try_clone().unwrap()).stderr(theirs);
+    let mut child = command.spawn().unwrap();
+    drop(command);
+    ours.write_all(format!("{line}; exit\n").as_bytes()).unwrap();
+
+    // The read ends with EIO when the shell has exited.
+    let mut shown = Vec::new();
+    let mut byte = [0];
+    while ours.read_exact(&mut byte).is_ok() {
+        shown.extend(byte);
+        if shown.ends_with(b"[y/N] ") {
+            ours.write_all(b"n\n").unwrap();
+        }
+    }
+    child.wait().unwrap();
+    String::from_utf8_lossy(&shown).contains("[y/N]")
+}
+
+#[test]
+fn a_script_that_was_started_from_a_terminal_is_not_prompted() {
+    let fence = "$CTOOL ha fence oss1";
+    let cases = [
+        (fence.to_owned(), true),
+        (format!("for host in 1; do {fence}; done"), true),
+        (format!("echo '{fence}; true' >script; bash script"), false),
+        (format!("echo '{fence}' >script; sh script"), false),
+        (format!("echo 'set -m; {fence}; true' >script; bash script"), false),
+        (format!("echo 'exec {fence}' >script; bash script"), false),
+        (format!("echo 'exec {fence}' >script; sh script"), false),
+    ];
+    for shell in ["bash --norc", "zsh -f"] {
+        for (line, prompts) in &cases {
+            let site = site();
+            assert_eq!(prompts_in_shell(&site, shell, line), *prompts, "{shell}: {line}");
+            assert_eq!(site.posts().is_empty(), *prompts, "{shell}: {line}");
+        }
+    }
+}

@@ -38,6 +38,11 @@ pub fn is_interactive() -> bool {
     io::stdin().is_terminal() && io::stderr().is_terminal() && !is_background_job
 }
 
+/// Returns whether standard input is the terminal of this process's session.
+pub fn input_is_controlling_terminal() -> bool {
+    rustix::termios::tcgetpgrp(io::stdin()).is_ok()
+}
+
 /// Returns `--yes` for a command that prompts only on a terminal. It is not a field of the command's options,
 /// because those structs are public in an earlier release and cannot get new fields.
 pub fn yes_option() -> Arg {

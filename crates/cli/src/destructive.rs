@@ -1,4 +1,4 @@
-//! The destructive commands that prompt only on a terminal.
+//! The destructive commands that prompt only if a person has typed them.
 //!
 //! Earlier releases ran these commands without a prompt, so in a script they must still run without one.
 //! Commands that have always prompted, such as `ctool fs stop`, do that themselves, and need `--yes` in a

@@ -53,6 +53,7 @@ mod status;
 pub mod stream;
 #[cfg(feature = "ha")]
 mod support_bundle;
+mod typed_command;
 pub mod users;
 
 pub use self::c_client::main;

@@ -98,7 +98,7 @@ fn execute(Parsed { command, is_confirmed }: Parsed, args: &[OsString]) -> ExitC
     }
     if !is_confirmed
         && let Some(question) = destructive::question(&command)
-        && prompt::is_interactive()
+        && crate::typed_command::was_typed()
         && !prompt::confirm(&question)
     {
         return Outcome::Usage.into();
