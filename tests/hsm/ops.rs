@@ -533,3 +533,27 @@ fn help_lists_all_commands_and_completion_is_valid() {
     assert!(client_ok(&bed, &["cancel", "--help"]).contains("--dry-run"));
     assert!(client_ok(&bed, &["explain", "--help"]).contains("FID"));
 }
+
+#[test]
+fn undrain_succeeds_for_a_mover_that_is_gone_but_not_for_a_mistyped_id() {
+    let bed = Testbed::start("undrain-gone");
+    let daemon = Daemon::start(&bed, &Settings::new().line("client_grace_ms 100"));
+    let mut gone = mover(&bed, "m1", 1).start(&bed);
+    daemon.wait_mover("m1");
+    gone.stop();
+    bed.wait("the daemon has removed the mover", || {
+        !client(&bed, &["movers", "--json"])
+            .json()
+            .as_array()
+            .unwrap()
+            .iter()
+            .any(|mover| mover["id"] == "m1")
+    });
+
+    client_ok(&bed, &["mover", "undrain", "m1"]);
+    client_ok(&bed, &["mover", "drain", "m1"]);
+    for _ in 0..2 {
+        client_ok(&bed, &["mover", "undrain", "m1"]);
+    }
+    assert_eq!(client(&bed, &["mover", "undrain", "m2"]).code, 3);
+}

@@ -315,10 +315,9 @@ pub async fn drain(api: &Api, options: &DrainOptions) -> CommandResult {
 pub(super) async fn undrain(api: &Api, options: &MoverOptions, allow_absent: bool) -> CommandResult {
     let id = &options.mover;
     if !allow_absent {
-        // The list also has the drained movers that are not connected.
-        let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
-        if !movers.iter().any(|mover| mover.id == *id) {
-            let hint = match nearest(id, movers.iter().map(|mover| mover.id.as_str())) {
+        let known = known_mover_ids(api).await?;
+        if !known.contains(id) {
+            let hint = match nearest(id, known.iter().map(String::as_str)) {
                 Some(similar) => format!("did you mean `{similar}`?"),
                 None => "check the id with `ctool mover list`".to_owned(),
             };
@@ -327,6 +326,17 @@ pub(super) async fn undrain(api: &Api, options: &MoverOptions, allow_absent: boo
         }
     }
     mover(api, "undrain", options, false).await
+}
+
+/// Returns the ids of the movers that are connected or drained, or that the daemon has seen earlier.
+async fn known_mover_ids(api: &Api) -> Result<Vec<String>, ApiError> {
+    let movers: Vec<Mover> = api.get("/api/v1/hsm/movers").await?;
+    let seen = match api.get("/api/v1/hsm/seen-movers").await {
+        // An older daemon lacks this route.
+        Err(ApiError::Refused { status, .. }) if status.as_u16() == 404 => Vec::new(),
+        result => result?,
+    };
+    Ok(movers.into_iter().map(|mover| mover.id).chain(seen).collect())
 }
 
 /// Runs `ctool hsm lock` or `ctool hsm unlock`.

@@ -75,7 +75,7 @@ pub enum MoverCommand {
     Undrain {
         #[command(flatten)]
         mover: MoverOptions,
-        /// Succeed even if no mover with this id is connected or drained, instead of exiting with 3
+        /// Succeed even if the daemon has not seen a mover with this id since its start, instead of exiting with 3
         #[arg(long)]
         allow_absent: bool,
     },

@@ -201,6 +201,12 @@ impl Coordinator {
         self.views.resume_status(&mut self.cx, cursor);
     }
 
+    /// Returns the sorted ids of the movers that have connected, or whose state an operator has changed, since the
+    /// start of this coordinator.
+    pub fn seen_movers(&self) -> Vec<String> {
+        self.views.seen_movers().map(str::to_owned).collect()
+    }
+
     /// Returns all failed requests that can be retried, oldest first. Takes time in proportion to their
     /// number.
     pub fn dead_letters(&self) -> Vec<FailedRequest> {

@@ -2,6 +2,7 @@
 //!
 //! The feed does not affect scheduling and keeps no history: the shell drains it after each step.
 
+use std::collections::BTreeSet;
 use std::sync::Arc;
 
 use coordinatool_base::time::Wall;
@@ -13,6 +14,9 @@ use crate::context::Context;
 pub use crate::dispatch::movers::MoverChange;
 use crate::ids::Handle;
 use crate::outcome::Outcome;
+
+/// Bounds the memory for the ids of movers, which peers choose.
+const MAX_SEEN_MOVERS: usize = 65_536;
 
 /// A change in the state of a request.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
@@ -73,9 +77,15 @@ pub struct FeedEvent {
 pub(super) struct Feed {
     has_subscribers: bool,
     events: Vec<FeedEvent>,
+    /// The movers that any event was about, also without subscribers.
+    seen_movers: BTreeSet<Box<str>>,
 }
 
 impl Views {
+    pub(crate) fn seen_movers(&self) -> impl Iterator<Item = &str> {
+        self.feed.seen_movers.iter().map(|id| &**id)
+    }
+
     pub(crate) fn watch(&mut self, on: bool) {
         self.feed.has_subscribers = on;
         if !on {
@@ -127,6 +137,10 @@ impl Views {
 
     /// Adds a change of a mover to the feed.
     pub(crate) fn mover_changed(&mut self, cx: &Context, id: &str, change: MoverChange) {
+        if self.feed.seen_movers.len() < MAX_SEEN_MOVERS && !self.feed.seen_movers.contains(id) {
+            self.feed.seen_movers.insert(id.into());
+        }
+
         if self.feed.has_subscribers {
             let subject = Subject::Mover { id: id.into(), change };
             self.feed.events.push(FeedEvent { at: cx.now.wall, subject });

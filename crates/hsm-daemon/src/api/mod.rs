@@ -98,6 +98,7 @@ pub(crate) fn router(context: Context) -> Router {
         .route("/hsm/workload", get(workload::workload))
         .route("/hsm/files", get(workload::files))
         .route("/hsm/movers", get(queries::movers))
+        .route("/hsm/seen-movers", get(queries::seen_movers))
         .route("/hsm/dead-letters", get(queries::dead_letters))
         .route("/hsm/events", get(events::events))
         .route("/hsm/failover", get(failover::status))

@@ -87,6 +87,8 @@ const OPERATIONS: &[Operation] = &[
         &[("kind", "string"), ("fid", "string"), ("mover", "string"), ("failed", "boolean")],
     ),
     read("/api/v1/hsm/movers", "List all movers and other peers", &[]).returns::<Vec<Mover>>(),
+    read("/api/v1/hsm/seen-movers", "List the ids of all movers since the daemon's start", &[])
+        .returns::<Vec<String>>(),
     act("/api/v1/hsm/movers/{id}/drain", "Stop dispatching to a mover and let its running requests finish")
         .returns::<()>(),
     act("/api/v1/hsm/movers/{id}/undrain", "Resume dispatching to a drained mover").returns::<()>(),

@@ -144,6 +144,11 @@ pub(super) async fn movers(State(context): State<Context>) -> ApiResult {
     Ok(success(StatusCode::OK, movers))
 }
 
+/// `GET /api/v1/hsm/seen-movers`
+pub(super) async fn seen_movers(State(context): State<Context>) -> ApiResult {
+    Ok(success(StatusCode::OK, context.core.query(|coordinator, _| coordinator.seen_movers()).await?))
+}
+
 /// Query parameters that filter failed requests, as in [`Select`]. If `trying` is true, the result also
 /// includes the requests that are being retried.
 #[derive(Debug, Default, Deserialize)]
