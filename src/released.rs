@@ -242,7 +242,7 @@ pub mod ha {
         pub use coordinatool_ha_model::config::{
             Config, DEFAULT_PORT, Etcd, FailurePolicy, FenceAttempts, FenceDevice, FenceLevel, File, Group,
             Host, HostFiles, Installed, Loaded, Problem, Resource, Rules, Settings, Test, check_host,
-            check_installed, check_mode, check_unique, is_secret, load_with,
+            check_installed, check_mode, check_unique, difference, is_secret, load, load_with,
         };
         pub use coordinatool_alert::receiver::{Notify, NotifyWay, Parameter, Secret, Topic};
         pub mod difference {
@@ -265,7 +265,7 @@ pub mod ha {
         }
     }
     pub mod election {
-        pub use coordinatool_ha_core::election::{Leader, LocalCopy, Member, Output, Standby, resign};
+        pub use coordinatool_ha_core::election::{Leader, LocalCopy, Member, Output, Standby, resign, restore};
         pub mod etcd {
             pub use coordinatool_ha_core::election::etcd::{
                 Response as Answer, Change, Condition, Error, Request, Transaction, request_timeout as patience,
@@ -303,9 +303,14 @@ pub mod ha {
             };
         }
         pub mod draft {
-            pub use coordinatool_ha_model::file_system::draft::{Registered, scalar};
+            pub use coordinatool_ha_model::file_system::draft::{Registered, from_devices, from_mounted, scalar};
             pub use coordinatool_ha_api::file_system::Draft;
             pub use coordinatool_ha_api::file_system::device::why_not_free as why_not;
+            /// Appends a draft to the text of a configuration file. It is defined here because the released
+            /// function returns its error as text.
+            pub fn append(file: &str, draft: &str) -> Result<String, String> {
+                coordinatool_ha_model::file_system::draft::append(file, draft).map_err(|error| error.to_string())
+            }
             pub mod append {
             }
             pub mod from_devices {

@@ -1,6 +1,7 @@
 //! Every Rust name that a released version exported still compiles.
 //!
-//! `tests/data/rust-names.txt` lists the names: `use PATH` for an importable item, `fn PATH` for a method. Lines are
+//! `tests/data/rust-names.txt` lists the names: `use PATH` for an importable item, `fn PATH` for a method, or
+//! for a function that has the name of a module, because the module alone would satisfy `use`. Lines are
 //! added after a release and never removed. `build.rs` turns each line into a call of `reference!`. A compile error
 //! here means that a name was removed, renamed or made private: restore it, if only as a re-export.
 #![allow(deprecated)]
