@@ -91,12 +91,18 @@ fn a_deleted_file_system_id_is_restored_from_the_archive() {
     files.release();
 
     mover.stop();
-    let id = our_xattrs(bed.mount(0));
+    let id_xattrs = || {
+        let mut xattrs = our_xattrs(bed.mount(0));
+        xattrs.retain(|(name, _)| name.starts_with("trusted.coordinatool.id"));
+        xattrs
+    };
+    let id = id_xattrs();
+    assert!(!id.is_empty());
     replace_xattrs(bed.mount(0), &Vec::new());
     mover.start_again();
 
     assert_eq!(bed.lustre().read(&files.path(0)).finish_text().unwrap(), "foo.0\n");
-    assert_eq!(our_xattrs(bed.mount(0)), id);
+    assert_eq!(id_xattrs(), id);
 }
 
 #[test]

@@ -14,6 +14,7 @@ use crate::owner::{Ownership, RecordOwner};
 use crate::restore::RestoreSources;
 use crate::room::OldestEntries;
 use crate::selection::{self, judge_copies};
+use crate::sightings::{DestinationView, Occasion, Sighting};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
     Adopt, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata, NewCopy,
@@ -24,6 +25,8 @@ pub struct Archive {
     destinations: Vec<Box<dyn Destination>>,
     /// The ownership of each destination, in the order of the destinations.
     ownership: [Ownership; 2],
+    /// In the order of the destinations. Empty except in a mover.
+    views: Vec<DestinationView>,
     files: Arc<dyn FileSystem>,
     /// In the order of the destinations. When one is full, all running requests notice it, and the lock lets only
     /// one of them make room.
@@ -39,6 +42,8 @@ pub enum Depth {
     Length,
     /// Reads the data. A copy without a `version` has no checksum to compare it with.
     Checksum,
+    /// Like `Checksum`, but like `Length` for a copy that may be on tape or in cold storage.
+    ChecksumWithoutRecall,
 }
 
 /// The state of a file in one destination.
@@ -58,6 +63,7 @@ impl Archive {
         Self {
             destinations: [first].into_iter().chain(second).collect(),
             ownership: Default::default(),
+            views: Vec::new(),
             files,
             oldest_in_trash: Mutex::default(),
             old_destinations: OldDestinations::default(),
@@ -70,6 +76,13 @@ impl Archive {
     #[must_use]
     pub fn with_old_destinations(self, old_destinations: OldDestinations) -> Self {
         Self { old_destinations, ..self }
+    }
+
+    /// Makes [`Self::store`] fail while movers see different directories under a destination. `views` has the
+    /// order of the destinations.
+    #[must_use]
+    pub fn with_views(self, views: Vec<DestinationView>) -> Self {
+        Self { views, ..self }
     }
 
     pub fn old_destinations(&self) -> &OldDestinations {
@@ -117,13 +130,43 @@ impl Archive {
         results.into_iter().collect()
     }
 
-    /// Checks that a destination is available, and that it belongs to the file system.
+    /// Checks that a destination is available, and that it belongs to the file system. A [split](Self::split)
+    /// destination passes, because it still serves restores.
     pub fn probe_destination(&self, index: usize, adopt: Adopt) -> Result<()> {
         let destination = &*self.destinations[index];
+        let view = self.views.get(index);
+
+        // If this destination has got copies before, an empty directory is a mount point without its mount.
+        let adopt = match view {
+            Some(view) if adopt == Adopt::EvenIfEmpty && view.was_used(&*self.files)? => {
+                Adopt::IfItHoldsCopies
+            }
+            _ => adopt,
+        };
         destination.probe(adopt)?;
 
         let when = if adopt == Adopt::Never { RecordOwner::Never } else { RecordOwner::IfCopiesMatch };
-        self.ownership[index].verify(destination, &*self.files, when)
+        self.ownership[index].verify(destination, &*self.files, when)?;
+
+        match view {
+            Some(view) if when != RecordOwner::Never && !self.ownership[index].is_handed_over() => {
+                view.compare(destination, &*self.files, Occasion::Probe)
+            }
+            _ => Ok(()),
+        }
+    }
+
+    /// Returns an error if the latest probe or archive request has found that movers see different directories
+    /// under a destination.
+    pub fn split(&self, index: usize) -> Option<Error> {
+        self.views.get(index)?.split()
+    }
+
+    /// Declares that this host sees the right directory under a destination. Returns the records of the other
+    /// directories, which it has deleted. Only an administrator's command may call this.
+    pub fn forget_other_directories(&self, index: usize) -> Result<Vec<Sighting>> {
+        let Some(view) = self.views.get(index) else { return Ok(Vec::new()) };
+        view.forget_others(&*self.destinations[index], &*self.files)
     }
 
     /// Records this file system as the owner of a destination that has no owner. The copies in the
@@ -158,6 +201,12 @@ impl Archive {
             self.check_all_are_own()?;
         } else {
             self.check_writable()?;
+        }
+
+        // Compare again, because another mover may have started since the last probe.
+        for (view, destination) in self.views.iter().zip(&self.destinations) {
+            view.compare(&**destination, &*self.files, Occasion::NewCopy)?;
+            view.split().map_or(Ok(()), Err)?;
         }
 
         // The generation is a number that orders the copies of one file.
@@ -247,10 +296,18 @@ impl Archive {
         let candidates = judge_copies(copies, expected);
         self.findings(self.destinations.iter().zip(candidates).map(|(destination, candidate)| {
             let candidate = candidate?;
-            if depth == Depth::Checksum {
-                candidate.read(&**destination, None, control)?;
+            let copy = candidate.described_copy();
+            match depth {
+                Depth::Length => {}
+                Depth::Checksum => drop(candidate.read(&**destination, None, control)?),
+                Depth::ChecksumWithoutRecall if destination.may_need_recall(&copy)? => {}
+                Depth::ChecksumWithoutRecall => match candidate.read(&**destination, None, control) {
+                    // Some servers reveal a cold copy only by refusing the read, which starts no recall.
+                    Ok(_) | Err(Error::Cold(_)) => {}
+                    Err(error) => return Err(error),
+                },
             }
-            Ok(candidate.described_copy())
+            Ok(copy)
         }))
     }
 

@@ -7,8 +7,8 @@ use std::path::PathBuf;
 use std::time::{Duration, SystemTime};
 
 use crate::{
-    CatalogFiles, Checksum, Control, CopyInfo, Error, Fid, FileSystemId, Generation, Metadata, Result,
-    Version,
+    CatalogFiles, Checksum, Control, CopyInfo, DirectoryId, Error, Fid, FileSystemId, Generation, Metadata,
+    Readiness, Result, Version,
 };
 
 /// When to create the marker in a destination that has none.
@@ -91,6 +91,12 @@ pub trait Destination: Send + Sync {
     /// The path or URL of the record of the owner, for messages.
     fn owner_location(&self) -> String;
 
+    /// Returns whether [`Self::add_directory_id`] has returned `id` here, or in a destination that was copied here.
+    fn has_directory_id(&self, id: DirectoryId) -> Result<bool>;
+
+    /// Stores a further random id durably.
+    fn add_directory_id(&self) -> Result<DirectoryId>;
+
     /// Returns whether the owner has given the destination to a successor. The result is never cached.
     fn is_handed_over(&self) -> Result<bool>;
 
@@ -153,6 +159,11 @@ pub trait Destination: Send + Sync {
     /// Fails with [`crate::Error::Cold`] if [`Self::read`] would, but does not read the whole copy.
     fn check_readable(&self, _copy: &CopyInfo) -> Result<()> {
         Ok(())
+    }
+
+    /// Returns whether [`Self::read`] may have to fetch the copy from tape or cold storage.
+    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
+        Ok(copy.readiness != Readiness::Online)
     }
 
     /// Moves all copies of a file to the trash, except for displaced ones. Returns whether there was one.

@@ -3,6 +3,7 @@
 use std::fmt;
 use std::str::FromStr;
 
+use crate::reference::Xattrs;
 use crate::{Expected, Fid, Result, Version};
 
 /// Distinguishes a file system from others of the same name. All Lustre file systems use the same FIDs for
@@ -79,6 +80,11 @@ pub trait FileSystem: Send + Sync {
     /// Stores `id`, or a random one for `None`, unless the file system has an id by now. Returns what is stored
     /// afterwards.
     fn store_id(&self, id: Option<FileSystemId>) -> Result<StoredId>;
+
+    /// Returns the xattrs of the root directory, if the file system offers them.
+    fn root_xattrs(&self) -> Result<Option<Box<dyn Xattrs + '_>>> {
+        Ok(None)
+    }
 
     /// Returns `None` if the file has been deleted. An implementation must read the file's HSM flags before
     /// its reference xattr.

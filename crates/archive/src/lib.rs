@@ -31,6 +31,7 @@ pub mod reference;
 mod restore;
 mod room;
 mod selection;
+mod sightings;
 mod sys;
 #[cfg(test)]
 mod tests;
@@ -55,4 +56,5 @@ pub use old_destinations::OldDestinations;
 pub use origin::Origin;
 pub use rebind::{Rebind, RebindMode};
 pub use restore::{RestoreSources, Restored};
+pub use sightings::{DestinationView, DirectoryId, Sighting};
 pub use trash::Emptied;

@@ -1,10 +1,13 @@
 //! A Lustre file system in memory, for the tests and the simulators of destinations.
 
 use std::collections::BTreeMap;
+use std::ffi::OsString;
+use std::io;
 use std::sync::Arc;
 
 use parking_lot::Mutex;
 
+use crate::reference::Xattrs;
 use crate::{
     CopyState, Expected, Fid, FileSystem, FileSystemId, LivingFile, Residence, Result, StoredId, Version,
 };
@@ -12,6 +15,7 @@ use crate::{
 #[derive(Debug)]
 pub struct ModelFileSystem {
     id: Mutex<StoredId>,
+    root_xattrs: Mutex<BTreeMap<String, Vec<u8>>>,
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
     residences: Mutex<BTreeMap<Fid, Residence>>,
@@ -22,6 +26,7 @@ impl ModelFileSystem {
     pub fn new(id: FileSystemId) -> Arc<Self> {
         Arc::new(Self {
             id: Mutex::new(StoredId::Known(id)),
+            root_xattrs: Mutex::default(),
             files: Mutex::default(),
             requests: Mutex::default(),
             residences: Mutex::default(),
@@ -66,6 +71,10 @@ impl FileSystem for ModelFileSystem {
         Ok(*stored)
     }
 
+    fn root_xattrs(&self) -> Result<Option<Box<dyn Xattrs + '_>>> {
+        Ok(Some(Box::new(RootXattrs(&self.root_xattrs))))
+    }
+
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {
         Ok(self.files.lock().get(&fid).copied())
     }
@@ -88,6 +97,32 @@ impl FileSystem for ModelFileSystem {
             file.expected.reference = version;
             file.expected.stamp = None;
         }
+        Ok(())
+    }
+}
+
+struct RootXattrs<'a>(&'a Mutex<BTreeMap<String, Vec<u8>>>);
+
+impl Xattrs for RootXattrs<'_> {
+    fn names(&self) -> io::Result<Vec<OsString>> {
+        Ok(self.0.lock().keys().map(OsString::from).collect())
+    }
+
+    fn get(&self, name: &str) -> io::Result<Option<Vec<u8>>> {
+        Ok(self.0.lock().get(name).cloned())
+    }
+
+    fn create(&self, name: &str, value: &[u8]) -> io::Result<()> {
+        let mut xattrs = self.0.lock();
+        if xattrs.contains_key(name) {
+            return Err(io::ErrorKind::AlreadyExists.into());
+        }
+        xattrs.insert(name.to_owned(), value.to_vec());
+        Ok(())
+    }
+
+    fn remove(&self, name: &str) -> io::Result<()> {
+        self.0.lock().remove(name);
         Ok(())
     }
 }

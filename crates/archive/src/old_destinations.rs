@@ -226,6 +226,18 @@ impl Destination for ReadOnly {
         self.inner.owner_location()
     }
 
+    fn has_directory_id(&self, id: crate::DirectoryId) -> Result<bool> {
+        self.inner.has_directory_id(id)
+    }
+
+    fn add_directory_id(&self) -> Result<crate::DirectoryId> {
+        self.reject()
+    }
+
+    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
+        self.inner.may_need_recall(copy)
+    }
+
     fn is_handed_over(&self) -> Result<bool> {
         self.inner.is_handed_over()
     }

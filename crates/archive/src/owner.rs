@@ -43,6 +43,10 @@ impl Ownership {
         Self { is_verified: AtomicBool::new(true), ..Self::default() }
     }
 
+    pub(crate) fn is_handed_over(&self) -> bool {
+        self.is_handed_over.load(Ordering::Relaxed)
+    }
+
     /// Like [`Self::verify`], but skips the verification if the last one succeeded. Unless `when` is `Never`,
     /// this also fails if the destination is known to be handed over.
     pub(crate) fn require(

@@ -6,7 +6,7 @@ use std::sync::mpsc;
 use std::time::Duration;
 
 use coordinatool_archive::posix::{self, Posix};
-use coordinatool_archive::{Archive, Destination, OldDestinations};
+use coordinatool_archive::{Archive, Destination, DestinationView, OldDestinations};
 use coordinatool_lustre::mount::{Mount, MountError};
 use coordinatool_system::threads::spawn_detached;
 
@@ -74,6 +74,11 @@ impl ArchiveLocation {
 
     pub fn all(&self) -> impl Iterator<Item = &str> {
         [&*self.first].into_iter().chain(self.second.as_deref())
+    }
+
+    /// Returns the argument of [`Archive::with_views`] for the mover with this id.
+    pub fn views_of(&self, mover: &str) -> Vec<DestinationView> {
+        self.all().map(|location| DestinationView::new(mover, &self.ids, location)).collect()
     }
 }
 

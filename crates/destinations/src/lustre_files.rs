@@ -124,6 +124,11 @@ impl FileSystem for LustreFiles {
         if write_id(&self.root()?, id)? { self.id() } else { Ok(StoredId::Hidden) }
     }
 
+    fn root_xattrs(&self) -> Result<Option<Box<dyn Xattrs + '_>>> {
+        let root = File::from(self.mount.clone_root().or_cannot("open the root directory")?);
+        Ok(Some(Box::new(root)))
+    }
+
     /// Returns whether a file is archived, and the properties that its copy must have. Returns `None` if the
     /// FID is deleted or is not a regular file. A released file always counts as `CopyState::Current`.
     fn inspect(&self, fid: Fid) -> Result<Option<LivingFile>> {

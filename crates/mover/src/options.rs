@@ -77,7 +77,8 @@ pub struct Options {
     /// Log more (repeatable)
     #[arg(short, long, action = ArgAction::Count)]
     pub verbose: u8,
-    /// Mark the destinations as archives even if they are empty, and exit
+    /// Mark the destinations as archives even if they are empty, forget other directories that movers have seen
+    /// there, and exit
     #[arg(long, group = "mode")]
     adopt: bool,
     /// Give the destinations to a new file system, and exit. The file system at MOUNT can then only read them

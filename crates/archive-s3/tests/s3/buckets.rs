@@ -93,3 +93,28 @@ pub fn versions_are_deleted_only_on_request_and_unless_they_are_locked(site: &mu
     assert_eq!(records(site), version_and_delete_marker);
     assert_eq!(site.server.keys("fs/uploads/"), [""; 0]);
 }
+
+#[test]
+fn movers_that_reach_different_buckets_under_one_url_archive_nothing() {
+    let Some(site) = Site::start() else { return };
+    let files = ModelFileSystem::new(FileSystemId(1));
+    // Another key prefix stands for another server.
+    let start = |mover, prefix| {
+        let destination = coordinatool_archive_s3::open(&site.url(""), prefix).unwrap();
+        let view = coordinatool_archive::DestinationView::new(mover, &[1], "s3://archive/hsm");
+        let archive = Archive::new(Box::new(destination), None, files.clone()).with_views(vec![view]);
+        archive.probe(Adopt::EvenIfEmpty).unwrap();
+        archive
+    };
+    let (file, metadata) = source(b"data");
+    let archives = |archive: &Archive| archive.store(FID, &file, &metadata, &|| Ok(()), &control()).is_ok();
+
+    let (a, b) = (start("a", "fs"), start("b", "other"));
+    assert!(!archives(&a) && !archives(&b) && site.copies().is_empty());
+    assert!(archives(&start("b", "fs")) && archives(&a));
+
+    // The comparison costs a running mover no request.
+    site.proxy.take_requests();
+    assert!(archives(&a));
+    assert_eq!(site.count_requests("GET"), 0);
+}

@@ -2,7 +2,7 @@
 
 use std::os::unix::fs::FileExt;
 
-use coordinatool_archive::{ColdCopy, Error, Readiness};
+use coordinatool_archive::{ColdCopy, Depth, Error, Readiness};
 use harness::s3::{ColdClass, Fault};
 
 use super::*;
@@ -34,6 +34,12 @@ fn a_cold_object_is_restored_after_one_recall() {
         site.store(FID, &content(size)).unwrap();
         site.proxy.make_copies_cold(class);
         assert_eq!(readiness(&site), Readiness::Cold);
+
+        // The check before a release accepts the copy without a recall.
+        let findings =
+            site.archive.verify(FID, &Expected::default(), Depth::ChecksumWithoutRecall, &control());
+        assert!(findings[0].result.is_ok(), "{findings:?}");
+        assert_eq!(site.proxy.recalls().len(), 0);
 
         let mut copy = cold_copy(site.restore(FID));
         assert_eq!((copy.bytes, copy.is_recalling, site.proxy.recalls().len()), (size as u64, false, 0));

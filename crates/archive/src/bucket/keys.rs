@@ -10,6 +10,8 @@ use crate::{Checksum, Error, Fid, Generation, Result};
 pub const MARKER: &str = "coordinatool-archive";
 /// Holds the id of the Lustre file system.
 pub const OWNER: &str = "coordinatool-file-system-id";
+/// The key prefix of the empty objects whose key ends with a [`DirectoryId`](crate::DirectoryId).
+pub const DIRECTORY_ID: &str = "coordinatool-id-";
 /// Exists if the owner has given the archive to a successor.
 pub const HANDED_OVER: &str = "coordinatool-handed-over";
 /// The key prefix of trash entries. The key of the copy follows the prefix.

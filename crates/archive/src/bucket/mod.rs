@@ -6,7 +6,7 @@ pub mod keys;
 mod objects;
 mod trash;
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
@@ -15,11 +15,11 @@ use std::time::Duration;
 use parking_lot::Mutex;
 
 pub use self::keys::Key;
-use self::keys::{COPIES, HANDED_OVER, MARKER, OWNER};
+use self::keys::{COPIES, DIRECTORY_ID, HANDED_OVER, MARKER, OWNER};
 pub use self::objects::{ExpectedSize, Listed, Objects};
 use crate::{
-    Adopt, CatalogFiles, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
-    NewCopy, Purpose, Result, Trashed, Version,
+    Adopt, CatalogFiles, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId,
+    Generation, NewCopy, Purpose, Result, Trashed, Version,
 };
 
 /// The content of the marker object, with the number of the format. That format covers the keys, the metadata
@@ -43,6 +43,8 @@ pub struct Bucket<O> {
     /// The error of the latest lookup, if the server was unavailable.
     outage: Mutex<Option<Error>>,
     outage_lookup: Mutex<()>,
+    /// The ids that were found since the last periodic probe. This saves each archive request an S3 request.
+    directory_ids: Mutex<BTreeSet<DirectoryId>>,
 }
 
 impl<O: Objects> Bucket<O> {
@@ -53,6 +55,7 @@ impl<O: Objects> Bucket<O> {
             probed_at: Mutex::default(),
             outage: Mutex::default(),
             outage_lookup: Mutex::default(),
+            directory_ids: Mutex::default(),
         }
     }
 
@@ -175,6 +178,10 @@ impl<O: Objects> Destination for Bucket<O> {
     }
 
     fn probe(&self, adopt: Adopt) -> Result<()> {
+        if adopt != Adopt::Never {
+            self.directory_ids.lock().clear();
+        }
+
         let name = &self.name;
         match self.objects.get(MARKER)? {
             Some(content) if content.trim_ascii() == MARKER_CONTENT.as_bytes() => {}
@@ -209,6 +216,24 @@ impl<O: Objects> Destination for Bucket<O> {
 
     fn owner_location(&self) -> String {
         self.objects.location(OWNER)
+    }
+
+    fn has_directory_id(&self, id: DirectoryId) -> Result<bool> {
+        if self.directory_ids.lock().contains(&id) {
+            return Ok(true);
+        }
+
+        let exists = self.objects.get(&format!("{DIRECTORY_ID}{id}"))?.is_some();
+        if exists {
+            self.directory_ids.lock().insert(id);
+        }
+        Ok(exists)
+    }
+
+    fn add_directory_id(&self) -> Result<DirectoryId> {
+        let id = DirectoryId(u64::from(self.objects.random()) << 32 | u64::from(self.objects.random()));
+        self.objects.put(&format!("{DIRECTORY_ID}{id}"), b"\n")?;
+        Ok(id)
     }
 
     fn is_handed_over(&self) -> Result<bool> {

@@ -37,8 +37,8 @@ use self::tree::{LAYOUT, RECORD, if_exists, with_suffix};
 pub use self::volume::{NewFile, Stat, Volume};
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS};
 use crate::{
-    Adopt, Attributes, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation,
-    Metadata, NewCopy, Purpose, Result, Space, Trashed, Version,
+    Adopt, Attributes, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId,
+    Generation, Metadata, NewCopy, Purpose, Result, Space, Trashed, Version,
 };
 
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
@@ -48,6 +48,8 @@ pub const MARKER: &str = ".coordinatool";
 const WRITE_TEST_FILE: &str = "write-test";
 /// The file in the marker that holds the id of the Lustre file system.
 const OWNER_FILE: &str = "file-system-id";
+/// The start of the name of an empty file in [`MARKER`], which ends with a [`DirectoryId`].
+const DIRECTORY_ID_PREFIX: &str = "id-";
 /// An empty file in [`MARKER`]. See [`Destination::is_handed_over`].
 const HANDED_OVER_FILE: &str = "handed-over";
 /// The number of staging directories. It is part of the format, because all movers must stage a FID in the
@@ -240,6 +242,10 @@ impl<V: Volume> Posix<V> {
         self.root.join(MARKER).join(OWNER_FILE)
     }
 
+    fn directory_id_path(&self, id: DirectoryId) -> PathBuf {
+        self.root.join(MARKER).join(format!("{DIRECTORY_ID_PREFIX}{id}"))
+    }
+
     /// Writes a copy again under another FID, for a file system without hard links.
     ///
     /// The new copy keeps the generation and the layout, but not the file's extended attributes. Fails if the
@@ -386,6 +392,27 @@ impl<V: Volume> Destination for Posix<V> {
         self.owner_path().display().to_string()
     }
 
+    fn has_directory_id(&self, id: DirectoryId) -> Result<bool> {
+        let path = self.directory_id_path(id);
+
+        // An NFS client can remember that the name was missing, until it opens the directory.
+        let found = self.volume.stat(&path).or_else(|_| {
+            self.volume.open_directory(&self.root.join(MARKER))?;
+            self.volume.stat(&path)
+        });
+        Ok(if_exists(found).map_err(|cause| self.unavailable(cause))?.is_some())
+    }
+
+    fn add_directory_id(&self) -> Result<DirectoryId> {
+        let write = || {
+            let id = DirectoryId(self.volume.random()?);
+            let path = self.directory_id_path(id);
+            self.volume.sync_files(&[self.volume.append(&path)?])?;
+            self.sync_parents(&path).map(|()| id)
+        };
+        write().map_err(|error| Error::destination(format_args!("store an id in {}", self.name), error))
+    }
+
     fn is_handed_over(&self) -> Result<bool> {
         let path = self.root.join(MARKER).join(HANDED_OVER_FILE);
 
@@ -434,6 +461,18 @@ impl<V: Volume> Destination for Posix<V> {
             return Ok(self.displaced_copy(fid, reference)?.or(current));
         }
         Ok(current)
+    }
+
+    /// A file system that has moved a file to tape keeps its length, and at most a small part of its blocks. A
+    /// sparse or well compressed copy looks the same, and no call tells them apart on all file systems.
+    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
+        // On a local disk, missing blocks are holes, or damage that a read must find.
+        if self.volume.is_local() {
+            return Ok(false);
+        }
+        let stat =
+            self.volume.lstat(&self.path_of(copy)).map_err(self.failure("inspect the copy of", copy.fid))?;
+        Ok(stat.allocated_bytes < stat.attributes.size.div_ceil(2))
     }
 
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {

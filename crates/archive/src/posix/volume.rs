@@ -15,6 +15,9 @@ use crate::reference::Xattrs;
 use crate::transfer::ErrorMapper;
 use crate::{Attributes, Checksum, Control, CopyInfo, NewCopy, Result, Space};
 
+/// The unit of `st_blocks`.
+const STAT_BLOCK_BYTES: u64 = 512;
+
 /// The result of `stat`.
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Default)]
 pub struct Stat {
@@ -23,6 +26,7 @@ pub struct Stat {
     /// Seconds since 1970, and nanoseconds.
     pub ctime: (i64, i64),
     pub inode: u64,
+    pub allocated_bytes: u64,
     /// Zero if the file system has no birth times.
     pub birth_nanos: u128,
 }
@@ -45,6 +49,7 @@ impl From<fs::Metadata> for Stat {
             mtime_nanos: stat.mtime_nsec(),
             ctime: (stat.ctime(), stat.ctime_nsec()),
             inode: stat.ino(),
+            allocated_bytes: stat.blocks().saturating_mul(STAT_BLOCK_BYTES),
             birth_nanos: birth.unwrap_or_default().as_nanos(),
         }
     }

@@ -18,6 +18,8 @@ macro_rules! forward_common_methods {
             owner() -> Result<Option<FileSystemId>>;
             set_owner(owner: FileSystemId) -> Result<()>;
             owner_location() -> String;
+            has_directory_id(id: DirectoryId) -> Result<bool>;
+            add_directory_id() -> Result<DirectoryId>;
             is_handed_over() -> Result<bool>;
             mark_handed_over() -> Result<()>;
             stat(fid: Fid) -> Result<Option<CopyInfo>>;
@@ -45,6 +47,7 @@ mod rebinds;
 mod references;
 mod reset_xattrs;
 mod room;
+mod sightings;
 mod stray_records;
 mod trash;
 mod two_copies;

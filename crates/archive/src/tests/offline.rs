@@ -3,8 +3,10 @@
 use std::cell::Cell;
 use std::os::unix::fs::FileExt;
 
+use super::{FID, Site};
+use crate::sys::FileSystemKind;
 use crate::transfer::{DEFAULT_CHUNK_BYTES, Source};
-use crate::{Checksum, Control, Error};
+use crate::{Checksum, Control, Depth, Error};
 
 thread_local! {
     /// The offset from which `SEEK_DATA` finds no data.
@@ -44,5 +46,32 @@ fn data_that_the_archive_reports_as_a_hole_is_restored() {
             target.read_exact_at(&mut restored, 0).unwrap();
             assert!(restored == content, "offline from {offline_from}, recorded checksum {recorded:?}");
         }
+    }
+}
+
+#[test]
+fn the_check_before_a_release_reads_no_copy_that_may_be_on_tape() {
+    // The columns: the file system, the bytes of the copy that are on disk, and whether the copy is read.
+    let size = 1 << 20;
+    for (kind, on_disk, is_read) in [
+        (FileSystemKind::Nfs, 0, false),
+        (FileSystemKind::Other, 1 << 16, false),
+        (FileSystemKind::Nfs, size, true),
+        (FileSystemKind::LocalDisk, 0, true),
+    ] {
+        let site = Site::new(1);
+        let expected = site.archive_file(&vec![1; size]);
+
+        // Only a read can notice that the content is now wrong.
+        let copy = std::fs::File::options().write(true).open(site.copy(0)).unwrap();
+        let mtime = copy.metadata().unwrap().modified().unwrap();
+        copy.set_len(0).and_then(|()| copy.write_all_at(&vec![2; on_disk], 0)).unwrap();
+        copy.set_len(size as u64).and_then(|()| copy.set_modified(mtime)).unwrap();
+        site.roots[0].assume_kind(kind);
+
+        let passes =
+            |depth| site.archive.verify(FID, &expected, depth, &Control::default())[0].result.is_ok();
+        assert_eq!(passes(Depth::ChecksumWithoutRecall), !is_read, "{kind:?} {on_disk}");
+        assert!(!passes(Depth::Checksum));
     }
 }

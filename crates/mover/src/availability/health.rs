@@ -213,6 +213,13 @@ impl<Thread: Copy + Eq> Health<Thread> {
         self.has_error_since_probe = true;
     }
 
+    /// Records that movers see different directories. The right one may still be mounted here, so probe often, and
+    /// allow its adoption as after a start.
+    pub(crate) fn note_split(&mut self) {
+        self.has_error_since_probe = true;
+        self.was_available = false;
+    }
+
     /// If the destination is unavailable, returns the threads that are still in a call to it. Otherwise,
     /// returns no threads.
     pub(crate) fn endangered_threads(&self, now: Mono) -> Vec<Thread> {

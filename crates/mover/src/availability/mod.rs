@@ -71,6 +71,11 @@ impl ServedArchive {
         own.iter().map(|health| health.lock().problem(self.now()).is_none())
     }
 
+    /// Returns whether movers see different directories under one of the destinations.
+    pub(crate) fn is_split(&self) -> bool {
+        (0..self.archive.destinations().len()).any(|index| self.archive.split(index).is_some())
+    }
+
     /// Records that a restore has failed because of an old destination. Does nothing if a probe has already
     /// found a problem with an old destination.
     pub(crate) fn record_old_destination_error(&self, fid: Fid, message: String) {
@@ -106,18 +111,17 @@ impl ServedArchive {
         let names = self.archive.destinations().iter().map(|destination| destination.name());
         let old_names = self.archive.old_destinations().all().map(Destination::name);
         let mut problems = Vec::new();
-        for (name, health) in names.clone().chain(old_names).zip(&self.health) {
-            if let Some(problem) = health.lock().problem(now) {
-                problems.push(UnavailableDestination {
-                    location: name.to_owned(),
-                    reason: problem.message(name),
-                });
+        for (index, name) in names.clone().chain(old_names).enumerate() {
+            let problem = self.health[index].lock().problem(now).map(|problem| problem.message(name));
+            if let Some(reason) = problem.or_else(|| Some(self.archive.split(index)?.to_string())) {
+                problems.push(UnavailableDestination { location: name.to_owned(), reason });
             }
         }
 
         // Report delayed requests only if all destinations are available. An unavailable destination has its
         // own alert, which explains the delays.
         if self.availability().all(|is_available| is_available)
+            && !self.is_split()
             && let Some(reason) = self.delays.lock().alert(now)
         {
             problems.push(UnavailableDestination { location: names.collect::<Vec<_>>().join(", "), reason });
@@ -145,7 +149,11 @@ impl ServedArchive {
             tracing::debug!("{error}");
         }
 
-        self.health[index].lock().end_probe(self.now(), thread, result);
+        let mut health = self.health[index].lock();
+        health.end_probe(self.now(), thread, result);
+        if self.archive.split(index).is_some() {
+            health.note_split();
+        }
     }
 
     pub(crate) fn wait_until_available(&self, index: usize) {

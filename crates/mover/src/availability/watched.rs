@@ -9,8 +9,8 @@ use std::thread::{self, ThreadId};
 use std::time::Duration;
 
 use coordinatool_archive::{
-    Adopt, Checksum, Control, CopyInfo, Destination, Error, Fid, FileSystemId, Generation, NewCopy, Purpose,
-    Result, Space, Trashed, Version,
+    Adopt, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId, Generation,
+    NewCopy, Purpose, Result, Space, Trashed, Version,
 };
 use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
@@ -74,6 +74,18 @@ impl Destination for Watched {
 
     fn owner_location(&self) -> String {
         self.inner.owner_location()
+    }
+
+    fn has_directory_id(&self, id: DirectoryId) -> Result<bool> {
+        self.call(|inner| inner.has_directory_id(id))
+    }
+
+    fn add_directory_id(&self) -> Result<DirectoryId> {
+        self.call(|inner| inner.add_directory_id())
+    }
+
+    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
+        self.call(|inner| inner.may_need_recall(copy))
     }
 
     fn is_handed_over(&self) -> Result<bool> {

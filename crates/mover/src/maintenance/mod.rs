@@ -22,14 +22,26 @@ const LIST_PAGE_SIZE: usize = 10_000;
 pub(crate) fn adopt(options: &Options, locations: &Locations, mount: &Path) -> Result<(), Failure> {
     // Accept only one archive per command. With several, one of them could appear empty only because its file
     // system is not mounted, and would be marked by accident.
-    let archive =
-        locations.open(only_archive(locations)?, &crate::open_mount(mount)?).map_err(user_failure)?;
+    let location = only_archive(locations)?;
+    let archive = locations.open(location, &crate::open_mount(mount)?).map_err(user_failure)?;
+    let archive = archive.with_views(location.views_of(crate::PROGRAM));
     for (index, destination) in archive.destinations().iter().enumerate() {
         if options.dry_run {
             println!("would mark {} as an archive", destination.name());
         } else {
             archive.adopt_destination(index, Adopt::EvenIfEmpty).map_err(system_failure)?;
             println!("{} is marked as an archive", destination.name());
+
+            let others = archive.forget_other_directories(index).map_err(system_failure)?;
+            for other in others.iter().filter(|other| other.is_used) {
+                eprintln!(
+                    "{}: warning: the mover {} has used another directory or bucket as {}. Its copies cannot be \
+                     restored from here; `ctool copy verify` lists the files that lack a copy",
+                    crate::PROGRAM,
+                    other.mover,
+                    destination.name()
+                );
+            }
         }
     }
     Ok(())

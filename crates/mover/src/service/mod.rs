@@ -57,9 +57,11 @@ pub(crate) fn run(
     }
 
     let lease = Lease::default();
+    let mover_id = shim_config(config, mount.fsname(), Vec::new()).client_id;
     let mut archives = Vec::new();
     for location in &locations.archives {
         let archive = locations.open(location, &mount).map_err(user_failure)?;
+        let archive = archive.with_views(location.views_of(&mover_id));
         archives.push(ServedArchive::new(location.clone(), archive, lease.clock));
     }
 

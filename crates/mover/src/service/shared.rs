@@ -54,7 +54,8 @@ impl MoverProcess for Shared {
 
     fn available_destinations(&self, archive_id: u32) -> AvailableDestinations {
         let availability: Vec<bool> = self.served(archive_id).flat_map(ServedArchive::availability).collect();
-        if !availability.contains(&false) {
+        // A split destination serves only restores, like an archive that lacks one of its two destinations.
+        if !availability.contains(&false) && !self.served(archive_id).any(ServedArchive::is_split) {
             AvailableDestinations::All
         } else if availability.contains(&true) {
             AvailableDestinations::Some

@@ -138,7 +138,7 @@ impl Destinations {
     ///
     /// If the file's archive id is unspecified, one archive with good copies is enough. The checksums are
     /// verified only with `verifies_checksums`, and only if the file has not been restored since its last
-    /// change.
+    /// change. No copy is recalled for that.
     fn check_file(&self, file: &Details) -> Result<CopyCheck> {
         // An archive without a `destination` line belongs to another copytool, and cannot be checked. But if
         // coordinatool.conf has an invalid line, that may be the mistyped `destination`.
@@ -154,7 +154,11 @@ impl Destinations {
         let expected = self.expected_copy(file).map_err(|error| Error::Lustre(error.to_string()))?;
         // A restore since the last change has already verified the checksum.
         let is_verified = file.attributes.restored.is_some_and(|restored| restored >= file.attributes.mtime);
-        let depth = if self.verifies_checksums && !is_verified { Depth::Checksum } else { Depth::Length };
+        let depth = if self.verifies_checksums && !is_verified {
+            Depth::ChecksumWithoutRecall
+        } else {
+            Depth::Length
+        };
 
         let mut problems = Vec::new();
         for (_, archive) in self.archives_with_id(id) {
