@@ -9,7 +9,7 @@ use coordinatool_hsm_core::failover::records::{self, Lease, Member};
 use coordinatool_hsm_store::EmbeddedStore;
 use coordinatool_hsm_store::embedded::SEGMENT_BYTES;
 use coordinatool_lustre::guard::Claim;
-use harness::Value;
+use harness::{ReleasedSample, Value};
 
 use crate::samples::{listing, sample, text};
 
@@ -149,5 +149,39 @@ fn request_record_1() {
         for (field, value) in stored.as_object().unwrap() {
             assert_eq!(read.get(field), Some(value), "{field} of {stored}");
         }
+    }
+}
+
+#[test]
+fn the_journal_and_the_ha_state_of_each_release() {
+    for sample in ReleasedSample::all() {
+        let notes = listing(&mut EmbeddedStore::open(&sample.path("hsm")).unwrap());
+        assert!(notes.contains("note drain/mover1 = "), "{}: {notes}", sample.commit);
+
+        let found = log::recover(&fs::read(sample.path("ha/state")).unwrap()).unwrap();
+        assert_eq!((found.damage, found.state.candidates.len()), (None, 2), "{}", sample.commit);
+        assert_eq!(log::recover(&log::file(&found.state).unwrap()).unwrap().state, found.state);
+    }
+}
+
+#[test]
+fn the_site_files_of_each_release_keep_their_authority_and_their_hosts() {
+    let mut samples = ReleasedSample::all();
+    samples.retain(|sample| sample.path("site").exists());
+    assert!(!samples.is_empty());
+
+    for sample in samples {
+        let authority = fs::read(sample.path("site/ca/ca.crt")).unwrap();
+        let mut command = Command::new(env!("CARGO_BIN_EXE_ctool"));
+        command.args(["setup", "bundle", "--file"]).args([sample.path("site/site.yaml"), sample.path("new")]);
+        let output = command.output().unwrap();
+        assert!(output.status.success(), "{}", String::from_utf8_lossy(&output.stderr));
+
+        let hosts = |directory: &str| {
+            let order = fs::read_to_string(sample.path(directory).join("order")).unwrap();
+            order.lines().map(str::to_owned).collect::<std::collections::BTreeSet<_>>()
+        };
+        assert_eq!(hosts("new"), hosts("bundles"));
+        assert_eq!(fs::read(sample.path("site/ca/ca.crt")).unwrap(), authority);
     }
 }

@@ -8,6 +8,7 @@ mod cold;
 mod evidence;
 mod faults;
 mod objects;
+mod released;
 mod servers;
 mod sparse;
 

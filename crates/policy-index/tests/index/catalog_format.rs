@@ -12,7 +12,7 @@ use coordinatool_policy_core::file::{ArchiveId, Attributes, CopyReference, FileT
 use coordinatool_policy_core::layout::{Layout, Mirror, MirrorId};
 use coordinatool_policy_core::ports::CatalogStore;
 
-fn load(store: &MemoryStore, directory: &Path, prefix: &str) {
+pub(crate) fn load(store: &MemoryStore, directory: &Path, prefix: &str) {
     for entry in fs::read_dir(directory).unwrap() {
         let path = entry.unwrap().path();
         let name = format!("{prefix}{}", path.file_name().unwrap().to_str().unwrap());

@@ -8,6 +8,7 @@ mod encoding;
 mod formats;
 mod history;
 mod journal;
+mod released;
 mod reports;
 mod sqlite;
 mod support;
