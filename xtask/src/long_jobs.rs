@@ -30,6 +30,7 @@ pub const LONG_JOBS: &[LongJob] = &[
     },
     LongJob { name: "site", script: "tests/demo_site.sh --full" },
     LongJob { name: "upgrade", script: "tests/upgrade.sh" },
+    LongJob { name: "released", script: "tests/released/run.sh" },
     LongJob { name: "packages", script: "tests/packages.sh; tests/fresh_host.sh target/packages-dev" },
     LongJob { name: "rhel8", script: "tests/rhel8.sh" },
     LongJob { name: "release", script: "tests/release.sh" },
