@@ -20,6 +20,7 @@ fn a_protection_that_protects_nothing_is_an_error_and_an_alert() {
     for (path, cause) in [("alias/keep", "is a symbolic link"), ("real/kept", "does not exist")] {
         site.engine.reload(&policy(path));
         assert!(site.run("policy check", 64).contains(cause));
+        site.run(&format!("policy check {}", site.engine.policy_path().display()), 64);
     }
     bed.wait("an alert is raised", || site.engine.has_alert("empty_protection"));
     site.engine.reload(&policy("real/keep"));
@@ -30,6 +31,8 @@ fn a_protection_that_protects_nothing_is_an_error_and_an_alert() {
     assert!(site.run("policy check", 64).contains("remove_archive_on_last_unlink"));
     site.engine.write_policy("changelog_user: cl9");
     assert!(site.run("policy check", 64).contains("has no user cl9"));
+    let draft = format!("policy check {}", site.engine.policy_path().display());
+    assert!(site.run(&draft, 0).contains("has no user cl9"));
     site.engine.write_policy("mount: /absent");
     assert!(site.run("policy check", 64).contains("/absent"));
 }

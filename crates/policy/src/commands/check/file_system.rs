@@ -22,15 +22,18 @@ pub(super) fn check(config: &Config, is_draft: bool, findings: &mut Findings<'_>
         }
         Err(error) => return findings.error("mount", format!("mount: {error}")),
     };
-    if let Err(error) = check_mounted(config, &lustre, findings) {
+    if let Err(error) = check_mounted(config, &lustre, is_draft, findings) {
         findings.error("mount", format!("mount: {error}"));
     }
 }
 
-/// Reports the conditions in `exclude` and `unless` that can match no file, and checks the changelog user and
-/// the parameters of each MDT. For an MDT on another host, the parameters are reported as unchecked, and the
-/// changelog is tested by creating and deleting a few files.
-fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
+/// Reports the conditions in `exclude` and `unless` that can match no file, and checks the MDTs.
+fn check_mounted(
+    config: &Config,
+    lustre: &Lustre,
+    is_draft: bool,
+    findings: &mut Findings<'_>,
+) -> Result<()> {
     check_osts_to_empty(config, lustre, findings)?;
 
     // A mistyped path or pool in `exclude` or `unless` would silently protect no file.
@@ -41,6 +44,19 @@ fn check_mounted(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) 
 
     super::access_times::check(config, lustre, findings)?;
 
+    // A draft is valid even if the MDTs are not prepared for it yet. Scripts check a file before they do that.
+    let errors_of_file = findings.errors.len();
+    check_mdts(config, lustre, findings)?;
+    if is_draft {
+        let errors_of_mdts = findings.errors.split_off(errors_of_file);
+        findings.warnings.extend(errors_of_mdts);
+    }
+    Ok(())
+}
+
+/// Checks the changelog user and the parameters of each MDT. For an MDT on another host, the parameters are reported
+/// as unchecked, and the changelog is tested by creating and deleting a few files.
+fn check_mdts(config: &Config, lustre: &Lustre, findings: &mut Findings<'_>) -> Result<()> {
     let mut remote_mdts = Vec::new();
     for mdt in lustre.mdts()? {
         let name = lustre.mdt_name(mdt);
