@@ -29,7 +29,7 @@ PARSERS = {
             POLICY + "exclude: |\n  @",
         ],
     ),
-    "s3": (r"s3", ["@", "s3://bucket/prefix?@", "s3://bucket/prefix?endpoint=http://server&@"]),
+    "s3": (r"s3", ["@", "@?credentials=/keys", "@&credentials=/keys", "s3://bucket/prefix?credentials=/keys&@"]),
 }
 
 # For each parser: how a test's input assigns a value to a key. Every such key is tried with the values of all tests.
