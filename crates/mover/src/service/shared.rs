@@ -54,8 +54,10 @@ impl MoverProcess for Shared {
 
     fn available_destinations(&self, archive_id: u32) -> AvailableDestinations {
         let availability: Vec<bool> = self.served(archive_id).flat_map(ServedArchive::availability).collect();
-        // A split destination serves only restores, like an archive that lacks one of its two destinations.
-        if !availability.contains(&false) && !self.served(archive_id).any(ServedArchive::is_split) {
+        let are_all_available = !availability.contains(&false);
+        if are_all_available && self.served(archive_id).any(ServedArchive::is_split) {
+            AvailableDestinations::Split
+        } else if are_all_available {
             AvailableDestinations::All
         } else if availability.contains(&true) {
             AvailableDestinations::Some

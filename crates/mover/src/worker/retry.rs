@@ -19,6 +19,8 @@ const TEMPORARY_LUSTRE_ERRNOS: [i32; 4] = [libc::EIO, libc::ESHUTDOWN, libc::EST
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum AvailableDestinations {
     All,
+    /// All respond, but movers see different directories under one of them.
+    Split,
     Some,
     None,
 }
@@ -66,7 +68,9 @@ pub(super) fn next_step(
         (Action::Archive, AvailableDestinations::Some) if failing_for >= CONFIRMATION_PERIOD => {
             NextStep::Fail
         }
-        (Action::Archive, _) if failing_for >= RETRY_PERIOD => NextStep::Fail,
+        // A split stops all movers until an administrator acts. Its requests wait, because the coordinator would
+        // not resubmit a few failed ones.
+        (Action::Archive, AvailableDestinations::All) if failing_for >= RETRY_PERIOD => NextStep::Fail,
         // The fault may be local to this host, so another mover gets a chance.
         _ if failing_for >= RETRY_PERIOD => NextStep::ReturnToCoordinator,
         // The delay equals the time since the first failure, so it doubles with each retry.
@@ -121,6 +125,13 @@ mod tests {
             outcome(Action::Archive, unavailable, AvailableDestinations::None),
             (0, NextStep::ReturnToCoordinator)
         );
+    }
+
+    #[test]
+    fn a_split_destination_fails_no_archive_request() {
+        let (_, end) =
+            outcome(Action::Archive, &Error::Unavailable(String::new()), AvailableDestinations::Split);
+        assert_eq!(end, NextStep::ReturnToCoordinator);
     }
 
     #[test]
