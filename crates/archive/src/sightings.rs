@@ -208,7 +208,10 @@ impl DestinationView {
         // Delete the sightings that do not matter any more. A mover that still sees such a directory records it again.
         let (others, outdated): (Vec<_>, Vec<_>) =
             sightings.elsewhere.into_iter().partition(|other| self.is_split_by(other));
-        outdated.iter().try_for_each(|sighting| records.remove(sighting))?;
+        // Keep them until the new directory has its sighting. Otherwise the other movers would find no split meanwhile.
+        if !sightings.here.is_empty() {
+            outdated.iter().try_for_each(|sighting| records.remove(sighting))?;
+        }
 
         // A call that has raced with an unmount has found no id at all, which shows no split.
         if !others.is_empty() {

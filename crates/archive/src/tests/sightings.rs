@@ -88,6 +88,7 @@ fn movers_that_start_without_the_mount_archive_nothing_until_both_have_it() {
     // The requests that fail must not make the empty directories count as used.
     assert!(!a.archives(1) && !b.archives(2));
     a.mount("nfs");
+    assert!(!a.archives(1) && !b.archives(2));
     a.archive.adopt_destination(0, Adopt::EvenIfEmpty).unwrap();
     assert!(a.has_alert() && b.has_alert());
 
