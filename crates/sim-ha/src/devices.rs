@@ -145,16 +145,20 @@ impl World {
         if behaviour != Behaviour::Honest {
             self.report.moody_calls += 1;
         }
+
         let timeout = u64::try_from(device.timeout.as_nanos()).unwrap_or(u64::MAX);
         let mut time = self.rng.devices.between(30, 800) * MILLI;
         if behaviour == Behaviour::Slow || (self.rng.devices.one_in(20) && !self.jobs.has_one_fault()) {
             time = self.rng.devices.between(1, 8) * SECOND;
         }
+
+        // An impatient operator may go to the machine while the call runs.
         let has_operator = self.scenario.faults.operator > 0 && self.scenario.config.file_systems.is_empty();
         if action == DeviceAction::Off && has_operator && !self.faults_over && self.rng.operator.one_in(4) {
             time = time.max(2 * SECOND);
             self.after(100 * MILLI, Task::Device { host, step: DeviceStep::OffByHand { manager } });
         }
+
         // A BMC without power does not respond.
         let dead = outlet == 0 && !self.hosts[plug].bmc_has_power();
         let switches = matches!(action, DeviceAction::Off | DeviceAction::On);
@@ -195,6 +199,7 @@ impl World {
             Behaviour::StatusFails => switches.then_some(DeviceAnswer::Done),
         };
         let answer = if time >= timeout { silent() } else { answer };
+
         if let Some(after) = switch_after {
             let step = DeviceStep::Switch { device: outlet, on: action == DeviceAction::On };
             self.after(after, Task::Device { host: plug, step });
@@ -277,6 +282,9 @@ impl World {
             DeviceStep::Switch { device, on } => {
                 if let Some(device) = self.hosts[host].devices.get_mut(device) {
                     device.on = on;
+                }
+                if on && device > 0 {
+                    self.observe_outlet_on(host);
                 }
                 if !on && self.hosts[host].kernel != Kernel::Off {
                     self.report.powered_off += 1;

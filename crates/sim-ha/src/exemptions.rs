@@ -17,6 +17,9 @@ coordinatool_sim_common::exemptions! {
     /// looks like a wrong plug, and so it does after a restart of the manager. The fenced
     /// host then also counts toward `blast_radius`.
     FencingCoincidesWithLoss: Unchecked,
+    /// A group need not run, because the outlets of its fenced host are on again, and no BMC can show that the
+    /// host has stayed off. No evidence distinguishes it from a host that is booting.
+    HostMayBeBooting: Unchecked,
     /// A group need not run, because a disk has refused the start of a resource that may be on its lost host.
     /// The manager doubts all lost hosts of that resource.
     HostSharesRefusedDisk: Unchecked,

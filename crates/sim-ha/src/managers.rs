@@ -313,6 +313,9 @@ impl World {
     }
 
     fn take_effects(&mut self, number: usize, effects: Effects) {
+        // A command takes effect before the decisions that follow from it in the same step.
+        self.observe_step_for_evidence(number, &effects.effects);
+
         let manager = &mut self.managers[number];
         let now = manager.clock.now(self.now);
         let Some(process) = &mut manager.process else { return };

@@ -118,6 +118,7 @@ impl World {
         }
         self.faults_over_since = self.now;
         self.log_trace(format_args!("fault injection ends"));
+
         let paths: Vec<(usize, usize)> = self.blocked.iter().copied().collect();
         for (one, other) in paths {
             self.heal(one, other);
@@ -126,37 +127,46 @@ impl World {
             self.kill_manager(1);
         }
         for host in 0..self.hosts.len() {
-            let boot = self.hosts[host].boot;
-            self.unhang(host, boot);
-            for device in 0..self.hosts[host].devices.len() {
-                self.hosts[host].devices[device].behaviour = Behaviour::Honest;
-                self.hosts[host].devices[device].on = true;
-            }
-            self.scenario.wiring[host].wrong_plug = None;
-            self.hosts[host].suspended.clear();
-            self.hosts[host].failing_probes.clear();
-            if self.hosts[host].boot_time.take().is_some() {
-                self.after(SECOND, Task::Boot { host, boot });
-            }
-            self.power_changed(host);
-            self.hosts[host].disk_full = false;
-            if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {
-                self.on_host(host, 0, HostTask::ContinueAgent { incarnation });
-            }
-            let by_hand: Vec<String> = self.hosts[host]
-                .active
-                .iter()
-                .filter(|(_, (cause, _))| *cause == Cause::Manual)
-                .map(|(volume, _)| volume.clone())
-                .collect();
-            for volume in by_hand {
-                self.stop_volume(host, &volume);
-            }
+            self.repair_host(host);
         }
+
         if self.managers[self.leader].process.is_some() {
             self.on_manager(self.leader, 0, ManagerTask::Continue);
         } else {
             self.after(SECOND, Task::StartManager { manager: self.leader });
+        }
+    }
+
+    /// Repairs the fence devices, the storage and the agent of a host, and stops what was started by hand.
+    fn repair_host(&mut self, host: usize) {
+        let boot = self.hosts[host].boot;
+        self.unhang(host, boot);
+        for device in 0..self.hosts[host].devices.len() {
+            self.hosts[host].devices[device].behaviour = Behaviour::Honest;
+            self.hosts[host].devices[device].on = true;
+        }
+        self.scenario.wiring[host].wrong_plug = None;
+
+        self.hosts[host].suspended.clear();
+        self.hosts[host].failing_probes.clear();
+        if self.hosts[host].boot_time.take().is_some() {
+            self.after(SECOND, Task::Boot { host, boot });
+        }
+        self.power_changed(host);
+
+        self.hosts[host].disk_full = false;
+        if let Some(incarnation) = self.hosts[host].agent.as_ref().map(|agent| agent.incarnation) {
+            self.on_host(host, 0, HostTask::ContinueAgent { incarnation });
+        }
+
+        let by_hand: Vec<String> = self.hosts[host]
+            .active
+            .iter()
+            .filter(|(_, (cause, _))| *cause == Cause::Manual)
+            .map(|(volume, _)| volume.clone())
+            .collect();
+        for volume in by_hand {
+            self.stop_volume(host, &volume);
         }
     }
 

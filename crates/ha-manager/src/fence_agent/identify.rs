@@ -4,25 +4,13 @@ use std::ffi::OsString;
 use std::path::PathBuf;
 use std::time::Duration;
 
-use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::config::{FenceDevice, IPMI_AGENTS};
 use coordinatool_ha_model::fencing::{DeviceAnswer, guid_of_ipmitool};
 use coordinatool_system::fence_path::AgentPath;
 use coordinatool_system::process_tree::{self, Program};
 
 use super::input::DeviceParameters;
 use super::{MAX_OUTPUT_BYTES, failure};
-
-/// The fence agents that are variants of `fence_ipmilan`, each with the interface of ipmitool that it uses by
-/// default (fence-agents 4.12).
-pub(super) const IPMI_AGENTS: [(&str, &str); 7] = [
-    ("fence_ipmilan", "lan"),
-    ("fence_ipmilanplus", "lanplus"),
-    ("fence_idrac", "lan"),
-    ("fence_imm", "lan"),
-    ("fence_ilo3", "lanplus"),
-    ("fence_ilo4", "lanplus"),
-    ("fence_ilo5", "lanplus"),
-];
 
 const ADDRESS_PARAMETERS: &[&str] = &["ip", "ipaddr"];
 /// The options of ipmitool, each with the names of the fence device's parameter that gives its value.

@@ -15,11 +15,10 @@ use std::os::unix::process::CommandExt;
 use std::path::Path;
 use std::process::{Command, ExitCode};
 
-use coordinatool_ha_model::config::FenceDevice;
+use coordinatool_ha_model::config::{FenceDevice, IPMI_AGENTS};
 use coordinatool_system::fence_path::AgentPath;
 use rustix::fs::{MemfdFlags, memfd_create};
 
-use super::identify::IPMI_AGENTS;
 use super::input::DeviceParameters;
 
 /// The environment variable with the path of the real ipmitool.

@@ -36,4 +36,6 @@ pub use model::*;
 pub use notify::ExplicitTopics;
 pub use on_server::{HostFiles, Installed, check_host, check_installed, check_mode, check_unique};
 pub use secrets::{displayed_value, is_secret, may_be_secret};
-pub use shared_fencing::{SharedFenceDevice, shared_fence_devices, shared_fence_devices_by_host};
+pub use shared_fencing::{
+    IPMI_AGENTS, SharedFenceDevice, shared_fence_devices, shared_fence_devices_by_host,
+};

@@ -39,16 +39,18 @@ impl fmt::Display for SharedFenceDevice {
     }
 }
 
-/// The variants of `fence_ipmilan`.
-const IPMI_AGENTS: [&str; 7] = [
-    "fence_ipmilan",
-    "fence_ipmilanplus",
-    "fence_idrac",
-    "fence_imm",
-    "fence_ilo3",
-    "fence_ilo4",
-    "fence_ilo5",
+/// The fence agents that are variants of `fence_ipmilan`, each with the interface of ipmitool that it uses by
+/// default (fence-agents 4.12).
+pub const IPMI_AGENTS: [(&str, &str); 7] = [
+    ("fence_ipmilan", "lan"),
+    ("fence_ipmilanplus", "lanplus"),
+    ("fence_idrac", "lan"),
+    ("fence_imm", "lan"),
+    ("fence_ilo3", "lanplus"),
+    ("fence_ilo4", "lanplus"),
+    ("fence_ilo5", "lanplus"),
 ];
+
 /// The usual ports of ssh, telnet, HTTP, SNMP, HTTPS and IPMI. Any other port may lead to another device.
 const USUAL_PORTS: [&str; 6] = ["22", "23", "80", "161", "443", "623"];
 
@@ -142,7 +144,7 @@ fn switch_of(device: &FenceDevice) -> BTreeMap<&str, String> {
     }
 
     // A BMC has no plugs. Without an address, the plug is the address (`port_as_ip` in fencing.py).
-    if IPMI_AGENTS.contains(&device.agent.as_str())
+    if IPMI_AGENTS.iter().any(|(name, _)| *name == device.agent)
         && let Some(plug) = selecting.remove("plug")
     {
         selecting.entry("ip").or_insert(plug.to_ascii_lowercase());

@@ -52,6 +52,10 @@ struct PowerOff {
     reported_at: Option<u64>,
     /// The manager process that gave the order.
     incarnation: u64,
+    /// The latest manager process to which a device has reported the host as off, and the time of its first report.
+    latest_report: Option<(u64, u64)>,
+    /// An outlet of the host was switched on since.
+    is_outlet_restored: bool,
 }
 
 /// The true state of the site.
@@ -107,6 +111,10 @@ impl World {
         bmc.is_some_and(|bmc| self.connection_of(bmc).plug != host)
     }
 
+    fn has_own_bmc(&self, host: usize) -> bool {
+        !self.has_foreign_bmc(host) && !self.has_shared_bmc(host)
+    }
+
     /// Returns whether the BMC of a host is wrong in a way that no check can show.
     pub(super) fn has_hidden_device_fault(&self, host: usize) -> bool {
         let is_miswired = self.has_foreign_bmc(host) && !self.scenario.wiring[host].reports_uuid;
@@ -119,12 +127,11 @@ impl World {
         let machine = &self.hosts[host];
         let works =
             |device: usize| matches!(machine.devices[device].behaviour, Behaviour::Honest | Behaviour::Slow);
-        let has_own_bmc = !self.has_foreign_bmc(host) && !self.has_shared_bmc(host);
         let has_outlets = machine.devices.len() > 1 && (1..machine.devices.len()).all(works);
 
         !self.scenario.config.hosts[&machine.id].fencing.is_empty()
             && !self.has_hidden_device_fault(host)
-            && ((has_own_bmc && works(0) && machine.bmc_has_power()) || has_outlets)
+            && ((self.has_own_bmc(host) && works(0) && machine.bmc_has_power()) || has_outlets)
     }
 }
 
@@ -169,9 +176,8 @@ impl World {
     fn is_provably_off(&self, host: usize) -> bool {
         // Outlets do not show that a host was switched off behind them.
         let machine = &self.hosts[host];
-        let has_own_bmc = !self.has_foreign_bmc(host) && !self.has_shared_bmc(host);
-        let is_shown =
-            !machine.bmc_has_power() || (has_own_bmc && machine.devices[0].behaviour != Behaviour::Fails);
+        let is_shown = !machine.bmc_has_power()
+            || (self.has_own_bmc(host) && machine.devices[0].behaviour != Behaviour::Fails);
         machine.kernel == Kernel::Off && self.has_working_fence_level(host) && is_shown
     }
 
@@ -206,6 +212,11 @@ impl World {
             machine.failing_probes.keys().any(has_ended_here)
         });
 
+        let may_be_booting = |host: &usize| {
+            let has_power_again = outage.facts.power_offs.get(host).is_some_and(|it| it.is_outlet_restored);
+            has_power_again && !self.is_provably_off(*host)
+        };
+
         // A doubted host blocks its own groups, and counts toward `blast_radius` for all others.
         let is_blocked_by = |doubted: &BTreeSet<usize>| {
             let needs_fencing = absent.iter().any(|host| !self.is_provably_off(*host));
@@ -220,6 +231,7 @@ impl World {
         Exemption::ProbeFailsOnSpareHost.count_if(has_failing_probe)
             || Exemption::StopCannotBeVerified.count_if(has_unverifiable_stop)
             || Exemption::FencingCoincidesWithLoss.count_if(has_doubtful_fencing)
+            || Exemption::HostMayBeBooting.count_if(absent.iter().any(may_be_booting))
             || Exemption::HostSharesRefusedDisk.count_if(shares_a_refusal)
     }
 
@@ -248,7 +260,13 @@ impl World {
 impl World {
     pub(super) fn observe_power_off_order(&mut self, host: usize) {
         let incarnation = self.managers[self.leader].incarnation;
-        let order = PowerOff { ordered_at: self.now, reported_at: None, incarnation };
+        let order = PowerOff {
+            ordered_at: self.now,
+            reported_at: None,
+            incarnation,
+            latest_report: None,
+            is_outlet_restored: false,
+        };
         if let Some(outage) = &mut self.outage {
             outage.facts.power_offs.entry(host).or_insert(order);
         }
@@ -261,8 +279,17 @@ impl World {
     }
 
     pub(crate) fn observe_off_report(&mut self, host: usize) {
+        let incarnation = self.managers[self.leader].incarnation;
         if let Some(power_off) = self.outage.as_mut().and_then(|it| it.facts.power_offs.get_mut(&host)) {
             power_off.reported_at.get_or_insert(self.now);
+            power_off.latest_report.take_if(|(receiver, _)| *receiver != incarnation);
+            power_off.latest_report.get_or_insert((incarnation, self.now));
+        }
+    }
+
+    pub(crate) fn observe_outlet_on(&mut self, host: usize) {
+        if let Some(power_off) = self.outage.as_mut().and_then(|it| it.facts.power_offs.get_mut(&host)) {
+            power_off.is_outlet_restored = true;
         }
     }
 
@@ -286,8 +313,16 @@ impl World {
         let is_interrupted = power_off.incarnation != manager.incarnation && !has_stored_success;
         let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
         let has_uuid = self.scenario.wiring[host].reports_uuid && !has_used_outlets;
+
+        // A host that responds after the new process has seen the only device off was not hit. The stored call
+        // does not show which of several devices was switched.
+        let has_one_device = self.hosts[host].devices.len() == 1;
+        let cleared_at = match power_off.latest_report {
+            Some((receiver, at)) if receiver == manager.incarnation && has_one_device => at + beat,
+            _ => u64::MAX,
+        };
         let suspicious = match power_off.reported_at {
-            _ if is_interrupted => power_off.ordered_at - nanoseconds(settings.detection_time)..u64::MAX,
+            _ if is_interrupted => power_off.ordered_at - nanoseconds(settings.detection_time)..cleared_at,
             Some(reported_at) if !has_uuid => power_off.ordered_at - 3 * beat..reported_at + beat,
             _ => return false,
         };

@@ -72,12 +72,14 @@ impl World {
                 return;
             }
         }
+
         if self.scenario.lease().is_some() && manager != self.leader {
             // This is a late reply from a former leader. Its successor started with this decision already in
             // effect.
             Exemption::DecisionsAfterLateReply.count();
             self.checker.managers[self.leader].decided = Decisions::default();
         }
+
         let decided = &mut self.checker.managers[manager].decided;
         match command {
             Command::Manage { group } => {

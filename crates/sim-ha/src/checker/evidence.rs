@@ -271,7 +271,7 @@ impl World {
     }
 
     /// Observes the step that an engine has just taken: its connections, and the command that it has accepted.
-    pub(super) fn observe_step_for_evidence(&mut self, manager: usize, effects: &[Effect]) {
+    pub(crate) fn observe_step_for_evidence(&mut self, manager: usize, effects: &[Effect]) {
         for effect in effects {
             match effect {
                 Effect::Connect { link, host, .. } => {

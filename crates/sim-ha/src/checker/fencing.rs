@@ -200,15 +200,12 @@ impl World {
                 }
             }
             Record::Reset { host } => {
-                let number = self.number_of(host);
+                // Only an operator's reset clears the count of the host's fence attempts. It does not undo the
+                // false reports that the manager has seen.
                 let facts = &mut self.checker.managers[manager];
-                // Only an operator's reset clears the counts of the host's fence attempts and of its device's
-                // false reports.
-                if facts.step.requested_reset.as_ref() != Some(host) {
-                    return;
+                if facts.step.requested_reset.as_ref() == Some(host) {
+                    facts.automatic.remove(host);
                 }
-                facts.automatic.remove(host);
-                facts.false_offs.remove(&number);
             }
             Record::Job(JobRecord::Ended { command, job, failure: None }) => {
                 self.check_stop_job(manager, *command, *job);

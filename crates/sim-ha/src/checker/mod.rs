@@ -325,7 +325,6 @@ impl World {
 
     /// Checks the effects that an engine has just decided on, and records the decision time.
     pub(super) fn check_decided(&mut self, manager: usize, effects: &[Effect]) {
-        self.observe_step_for_evidence(manager, effects);
         self.check_rollback_respected(manager, effects);
         self.check_watchdogs(manager);
         self.check_steps(manager, effects);

@@ -60,6 +60,16 @@ impl View<'_> {
             ));
             records.extend(wrong.records(&host));
         }
+        for (device, why) in self.false_off_reports(&host) {
+            consequences.push(format!(
+                "{device} will be checked again, and stays unused until it reports {host} as on"
+            ));
+            records.push(Record::Distrusted {
+                host: host.clone(),
+                device: Some(device.clone()),
+                why: why.clone(),
+            });
+        }
 
         Ok(CommandPlan {
             consequences,
@@ -82,14 +92,6 @@ impl View<'_> {
         if !self.hosts.can_be_fenced(host) {
             return conflict(format!("'{host}' has no fence device."));
         }
-        if let Some(why) = self.objection_to_all_levels(host) {
-            return conflict(format!("'{host}' has no usable fence device: {why}."));
-        }
-
-        // A manager that only observes may still query the power state.
-        if action != PowerCommand::Status {
-            self.require_acting()?;
-        }
 
         let (event, verb, kind) = match action {
             PowerCommand::On => (EventKind::PowerOnRequested, "power on", PowerKind::On),
@@ -98,6 +100,17 @@ impl View<'_> {
             }
             PowerCommand::Status => (EventKind::PowerStatus, "query the power state of", PowerKind::Query),
         };
+        if self.fence_levels_for(host, kind).is_empty()
+            && let Some(why) = self.objection_to_all_levels(host)
+        {
+            return conflict(format!("'{host}' has no usable fence device: {why}."));
+        }
+
+        // A manager that only observes may still query the power state.
+        if action != PowerCommand::Status {
+            self.require_acting()?;
+        }
+
         Ok(CommandPlan {
             what: format!("{verb} {host}"),
             consequences: vec![format!("{verb} {host}")],

@@ -58,11 +58,36 @@ impl Engine {
             return;
         }
 
-        let action = if is_alive { DeviceAction::Status } else { DeviceAction::Monitor };
         for (slot, device) in self.devices_of(host) {
+            let needs_status = is_alive || self.awaits_on_report(host, slot);
+            let action = if needs_status { DeviceAction::Status } else { DeviceAction::Monitor };
             self.check_device(CallOrigin::Check(host.clone(), slot), device, action);
         }
         self.repeat_open_uuid_queries(host);
+    }
+
+    /// Queries the fence levels that an operator has reset, even if the regular checks are disabled.
+    pub(super) fn check_reset_devices(&mut self, host: &HostId) {
+        for (slot, device) in self.devices_of(host) {
+            if self.awaits_on_report(host, slot) {
+                self.check_device(CallOrigin::Check(host.clone(), slot), device, DeviceAction::Status);
+            }
+        }
+    }
+
+    fn awaits_on_report(&self, host: &HostId, slot: DeviceSlot) -> bool {
+        let view = self.view();
+        let level = view.configured_fence_levels(host).get(slot.level);
+        level.is_some_and(|level| view.level_awaits_on_report(host, level))
+    }
+
+    /// Uses a fence level again that has reported its host as on after a reset.
+    fn trust_reset_level(&mut self, now: Now, host: &HostId, level: usize) {
+        for (slot, device) in self.devices_of(host) {
+            if slot.level == level && self.fencing.stop_awaiting_on_report(host, &device.name) {
+                self.trust_device_again(now, host, &device.name, "now reports this host as on");
+            }
+        }
     }
 
     /// Handles a message from a host: distrusts each fence level whose devices had all reported the host as
@@ -136,8 +161,12 @@ impl Engine {
             self.record_host_event(now, EventKind::FenceDevice, host, text);
         }
 
-        if *answer == DeviceAnswer::Off {
-            self.fencing.switched_device_checked_off(host, &name, now.mono);
+        match answer {
+            DeviceAnswer::Off => self.fencing.switched_device_checked_off(host, &name, now.mono),
+            DeviceAnswer::On if self.awaits_on_report(host, slot) => {
+                self.trust_reset_level(now, host, slot.level)
+            }
+            _ => {}
         }
 
         // Only a connected host is known to be on, so only its power state tests the device.

@@ -33,10 +33,15 @@ impl Engine {
         self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.to_owned() });
         self.record_host_event(now, EventKind::FenceFailed, host, why);
         self.withdraw_device_reports(now, host, why);
+
+        // A check can show which device is wrong. That evidence outlasts a reset.
+        self.check_devices_soon(now, host);
     }
 
     /// Stops using the fence level of a device that has reported a running host as off.
     pub(super) fn distrust_lying_device(&mut self, now: Now, host: &HostId, name: &str) {
+        // A reset has not repaired this device, so a single good report must not be enough later.
+        self.fencing.stop_awaiting_on_report(host, name);
         if self.state.distrusted_devices.get(host).is_some_and(|devices| devices.contains_key(name)) {
             return;
         }
@@ -69,12 +74,9 @@ impl Engine {
         self.withdraw_device_reports(now, host, wrong.why);
     }
 
-    /// Uses a device again that had reported another machine's UUID, and has now reported that of its host.
-    pub(super) fn trust_corrected_device(&mut self, now: Now, host: &HostId, name: &str) {
-        if !wrong_machines(&self.state, host).any(|known| known.device == name) {
-            return;
-        }
-
+    /// Uses a distrusted device again, because it has passed the check that it had failed. `result` continues a
+    /// sentence about the device.
+    pub(super) fn trust_device_again(&mut self, now: Now, host: &HostId, name: &str, result: &str) {
         // Only a reset removes stored distrust, and it also removes fencings and confirmations. If the host has
         // any of these, leave the reset to the operator.
         let mut attempts = self.state.fence_attempts(host).iter();
@@ -94,8 +96,7 @@ impl Engine {
         for (device, why) in others {
             self.state.record(Record::Distrusted { host: host.clone(), device, why });
         }
-        let text = format!("fence device {name} now reports the UUID of this host");
-        self.record_host_event(now, EventKind::FenceDevice, host, text);
+        self.record_host_event(now, EventKind::FenceDevice, host, format!("fence device {name} {result}"));
         self.groups.mark_groups_of_host(host);
     }
 

@@ -6,7 +6,7 @@ use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer, same_machine};
 use coordinatool_ha_model::state::{WrongMachine, wrong_machines};
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{CallOrigin, DeviceSlot, MachineIdentity};
+use crate::engine::parts::fencing::{CallOrigin, DeviceSlot, Fencing, MachineIdentity};
 
 impl Engine {
     /// Queries each fence device of a host for the UUID of the machine that it controls.
@@ -16,23 +16,22 @@ impl Engine {
 
     /// Repeats the queries that have failed, or that have shown another machine.
     pub(super) fn repeat_open_uuid_queries(&mut self, host: &HostId) {
-        self.query_uuids_of(host, |_, identity| {
-            matches!(identity, MachineIdentity::Unknown | MachineIdentity::OtherMachine)
+        self.query_uuids_of(host, |fencing, name| {
+            matches!(
+                fencing.machine_identity(host, name),
+                MachineIdentity::Unknown | MachineIdentity::OtherMachine
+            )
         });
     }
 
-    /// Queries the devices that `is_wanted` selects by their name and their last result.
-    pub(super) fn query_uuids_of(
-        &mut self,
-        host: &HostId,
-        is_wanted: impl Fn(&str, MachineIdentity) -> bool,
-    ) {
+    /// Queries the devices that `is_wanted` selects by their name.
+    pub(super) fn query_uuids_of(&mut self, host: &HostId, is_wanted: impl Fn(&Fencing, &str) -> bool) {
         if self.expected_uuid(host).is_none() {
             return;
         }
 
         for (slot, device) in self.devices_of(host) {
-            if is_wanted(&device.name, self.fencing.machine_identity(host, &device.name)) {
+            if is_wanted(&self.fencing, &device.name) {
                 self.check_device(CallOrigin::Identify(host.clone(), slot), device, DeviceAction::Identify);
             }
         }
@@ -82,7 +81,9 @@ impl Engine {
                 );
             }
             (MachineIdentity::OwnMachine, _) => {
-                self.trust_corrected_device(now, host, &device);
+                if wrong_machines(&self.state, host).any(|known| known.device == device) {
+                    self.trust_device_again(now, host, &device, "now reports the UUID of this host");
+                }
                 if self.is_unique_uuid(host, &host_uuid) {
                     self.fencing.switched_device_identified(host, &device);
                 }

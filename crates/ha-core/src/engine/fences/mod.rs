@@ -65,14 +65,11 @@ impl Engine {
     /// fencing that is waiting for a retry. Panics if the host has any other run.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
         // A run that only queries the power state switches nothing, and needs no intent.
+        let change = || self.plan_power_change(host, request.kind, now.mono);
         let (procedure, intended_action) = match request.kind {
-            PowerKind::Fence { .. } => {
-                (self.plan_power_change(host, Goal::Off, now.mono), Some(FenceAction::Off))
-            }
-            PowerKind::On => (self.plan_power_change(host, Goal::On, now.mono), Some(FenceAction::On)),
-            PowerKind::Query | PowerKind::AwaitEarlierAttempt => {
-                (self.plan_power_change(host, Goal::Status, now.mono), None)
-            }
+            PowerKind::Fence { .. } => (change(), Some(FenceAction::Off)),
+            PowerKind::On => (change(), Some(FenceAction::On)),
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt => (change(), None),
             PowerKind::Unfence => {
                 (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
             }
@@ -127,8 +124,13 @@ impl Engine {
 
     /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
     /// calls can still be running.
-    fn plan_power_change(&self, host: &HostId, goal: Goal, from: Mono) -> AttemptProcedure {
-        let change = PowerChange::new(self.view().trusted_fence_levels(host), goal);
+    fn plan_power_change(&self, host: &HostId, kind: PowerKind, from: Mono) -> AttemptProcedure {
+        let goal = match kind {
+            PowerKind::Fence { .. } => Goal::Off,
+            PowerKind::On | PowerKind::Unfence => Goal::On,
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt => Goal::Status,
+        };
+        let change = PowerChange::new(self.view().fence_levels_for(host, kind), goal);
         let end = from + change.budget();
         AttemptProcedure::Change(change.ending_by(end))
     }
@@ -181,9 +183,10 @@ impl Engine {
 
     /// Advances a host's power run by one step.
     fn drive_power(&mut self, now: Now, host: &HostId, answer: Option<DeviceAnswer>) {
+        let Some(run) = self.fencing.runs().get(host) else { return };
         let view = self.view();
         let conditions = RunConditions {
-            levels: view.trusted_fence_levels(host),
+            levels: view.fence_levels_for(host, run.kind()),
             may_act: view.may_act(),
             is_in_maintenance: view.in_maintenance(host),
             needs_no_fencing: view.needs_no_fencing(host),
@@ -309,7 +312,7 @@ impl Engine {
         self.fence_failed(now, host, &run, &why);
 
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
-        let procedure = self.plan_power_change(host, Goal::Off, retry_at);
+        let procedure = self.plan_power_change(host, run.kind(), retry_at);
         let reason = format!("manager: {} (retry)", run.request().reason);
         let intent = Some(self.record_intent(now, host, FenceAction::Off, AttemptLimit::Exempt, reason));
         let attempt = PowerAttempt { procedure, intent };

@@ -59,6 +59,7 @@ impl Engine {
 
         // Check that the fence devices control this machine, and not another one.
         self.query_machine_uuids(id);
+        self.check_reset_devices(id);
     }
 
     /// Checks the deadlines that the fencing keeps on a host's timer, and assesses the host.
@@ -95,6 +96,9 @@ impl Engine {
         self.fencing.forget_unfencing_failure(host);
 
         // The operator may have repaired nothing.
+        let false_reports = self.view().false_off_reports(host);
+        self.fencing.devices_reset(host, false_reports.into_iter().map(|(name, _)| name.clone()).collect());
+        self.check_reset_devices(host);
         self.query_machine_uuids(host);
         self.check_devices_soon(now, host);
 

@@ -10,15 +10,15 @@ use std::time::Duration;
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
-use coordinatool_ha_model::fencing::Goal;
+use coordinatool_ha_model::fencing::{DeviceAction, Goal};
 use coordinatool_ha_model::state::record::FenceAttempt;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
-    AttemptProcedure, MAX_SWITCH_DELAY, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
-    RunActivity,
+    AttemptProcedure, CallOrigin, MAX_SWITCH_DELAY, PowerAttempt, PowerKind, PowerOutcome, PowerReason,
+    PowerRequest, RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -70,6 +70,12 @@ impl Engine {
         let levels = self.view().trusted_fence_levels(host);
         let devices = levels.iter().flat_map(|level| &level.devices).map(|device| device.name.clone());
         self.fencing.note_switch(host, devices, bystanders, now.mono);
+
+        // The query for a proof must wait until the calls have expired. Ask now as well, because a host that
+        // responds after the devices are off was not hit, whatever happens to it later.
+        for (slot, device) in self.devices_of(host) {
+            self.check_device(CallOrigin::Check(host.clone(), slot), device, DeviceAction::Status);
+        }
     }
 
     /// Returns false if the history shows that a host went silent before or long after the wall-clock times of

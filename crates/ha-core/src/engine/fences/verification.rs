@@ -32,7 +32,7 @@ impl Engine {
     /// Returns the hosts that must respond before a run's report that `host` is off counts. Returns none if the
     /// run has already waited for them.
     pub(super) fn bystanders_to_hear(&self, host: &HostId, run: &PowerRun) -> BTreeSet<HostId> {
-        match &self.fencing.of(host).unverified_switch {
+        match self.fencing.unverified_switch(host) {
             Some(switch) if !run.is_verifying() => {
                 switch.bystanders().iter().filter(|id| self.hosts.contains_key(*id)).cloned().collect()
             }
@@ -60,10 +60,9 @@ impl Engine {
         for bystander in &unheard {
             self.request_response(now, bystander);
         }
-        let switch = self.fencing.of(host).unverified_switch.as_ref();
-        let mut switched = self.devices_of(host);
-        switched.retain(|(_, device)| switch.is_some_and(|switch| switch.has_switched(&device.name)));
-        self.query_uuids_of(host, |name, _| switched.iter().any(|(_, device)| device.name == name));
+        self.query_uuids_of(host, |fencing, name| {
+            fencing.unverified_switch(host).is_some_and(|switch| switch.has_switched(name))
+        });
 
         self.fencing.verify(host.clone(), run, unheard, now.mono);
         self.await_bystanders(now, host);

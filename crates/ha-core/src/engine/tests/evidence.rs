@@ -100,6 +100,61 @@ fn a_corrected_bmc_is_trusted_after_its_next_check() {
     assert!(harness.status().alerts.is_empty(), "{:?}", harness.status().alerts);
 }
 
+/// Returns a pair in which a regular check has found that the device of h1 always reports "off".
+fn with_lying_device() -> Harness {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.run(6 * MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+    harness
+}
+
+/// The harness panics if pool1 is started on h0 while h1 is running.
+#[test]
+fn a_reset_does_not_trust_a_lying_device_until_it_reports_on() {
+    for is_manager_restarted in [false, true] {
+        let mut harness = with_lying_device();
+        harness.host("h1").silent = true;
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        if is_manager_restarted {
+            harness.restart(harness.stored.clone(), LostState::No);
+        }
+        harness.run(10 * MINUTE);
+        assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+
+        // The repaired device reports the hung host as on, and can then fence it.
+        harness.lying_devices.clear();
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.runs_on("h0", "h0");
+    }
+}
+
+#[test]
+fn a_device_that_has_lied_needs_a_reset_although_it_reports_on() {
+    let mut harness = with_lying_device();
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.run(MINUTE);
+
+    harness.lying_devices.clear();
+    harness.run(10 * MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+}
+
+#[test]
+fn a_reset_device_can_power_its_host_on() {
+    let mut harness = with_lying_device();
+    harness.crash("h1");
+    harness.run(MINUTE);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
+
+    harness.lying_devices.clear();
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    assert!(harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).is_err());
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    harness.until("the device is used again", |harness| harness.status().alerts.is_empty());
+}
+
 /// Returns a cluster in which h0 is cut off with pool0 and pool2, and the disk of pool0 has refused a start.
 /// `deceive` makes the manager take h0 for off.
 fn with_refused_disk(deceive: impl FnOnce(&mut Harness)) -> Harness {

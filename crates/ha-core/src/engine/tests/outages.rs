@@ -458,6 +458,22 @@ fn a_host_that_was_never_connected_is_no_evidence_against_an_interrupted_fencing
 }
 
 #[test]
+fn a_host_that_answers_a_new_manager_is_no_evidence_against_an_interrupted_fencing() {
+    let mut harness = four_at_home();
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+    harness.crash("h1");
+    harness.hold.clear();
+    harness.restart(harness.stored.clone(), LostState::No);
+
+    harness.run(Duration::from_secs(3));
+    harness.crash("h3");
+    harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
+    assert!(!has_distrust(&harness));
+}
+
+#[test]
 fn a_wrong_plug_is_found_even_if_the_manager_restarts() {
     let mut harness = with_switched_wrong_plug();
     harness.restart(harness.stored.clone(), LostState::No);

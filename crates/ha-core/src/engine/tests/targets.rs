@@ -100,3 +100,17 @@ fn a_reload_does_not_lift_the_hold_of_a_running_e2fsck() {
         harness.until("the target starts after e2fsck has exited", |harness| starts(harness).len() == 1);
     }
 }
+
+#[test]
+fn a_mounted_target_that_is_not_in_service_does_not_prevent_a_fencing() {
+    let keys = "device: /dev/mapper/m, hosts: [h0, h1]}, \
+                {name: OST0000, device: /dev/mapper/o, hosts: [h0, h1], serial: s1, format: true";
+    let mut harness = Harness::new(file_system(keys));
+    harness.host("h0").active.insert("fs-OST0000".into());
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.until("the MDT is running on its home host", |harness| harness.is_on(MDT, "h0"));
+    harness.run(MINUTE);
+
+    harness.host("h0").silent = true;
+    harness.until("the MDT has failed over", |harness| harness.is_on(MDT, "h1"));
+}

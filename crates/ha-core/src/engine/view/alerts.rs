@@ -277,7 +277,12 @@ impl View<'_> {
             // the host as a whole. The alert above already shows that reason, so do not repeat it.
             let is_shared = self.fencing.shared_devices(id).iter().any(|shared| shared.device == *device);
             if reason_for_all != Some(why) && !is_shared && WrongMachine::from_entry(device, why).is_none() {
-                let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, why);
+                let text = if self.fencing.awaits_on_report(id, device) {
+                    format!("{why}; it was reset, and is used again once it reports the host as on")
+                } else {
+                    why.clone()
+                };
+                let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, text);
                 alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
             }
         }

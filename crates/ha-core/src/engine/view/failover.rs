@@ -61,7 +61,8 @@ impl View<'_> {
     fn bad_probe(&self, group: &Group, host: &HostId, is_bad: fn(&StateOnHost) -> bool) -> Option<Obstacle> {
         group.members.iter().find_map(|member| {
             let observed = self.resources.state_of(member, host).filter(|observed| is_bad(observed))?;
-            let error = observed.comment.as_deref().unwrap_or("not installed").to_owned();
+            let fallback = if observed.is_failed() { "no reason given" } else { "not installed" };
+            let error = observed.comment.as_deref().unwrap_or(fallback).to_owned();
             Some(Obstacle::ProbeFailed { member: member.clone(), host: host.clone(), error })
         })
     }

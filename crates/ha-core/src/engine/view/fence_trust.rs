@@ -6,7 +6,7 @@
 //! |---|---|---|
 //! | Two hosts have the same device | The device's level | A reload corrects that |
 //! | The device reports another machine's UUID | The device's level | It reports the host's UUID |
-//! | The device reports a running host as off | The device's level | `ctool ha reset` |
+//! | The device reports a running host as off | The device's level | It reports the host as on after `ctool ha reset` |
 //! | A fencing has not silenced the host, or has silenced another | All devices of the host | `ctool ha reset` |
 //! | A disk of the absent host refuses a start | All proofs except a later `confirm-off` | The host connects, or the refusal ends |
 
@@ -15,13 +15,34 @@ use coordinatool_ha_model::config::FenceLevel;
 use coordinatool_ha_model::state::{WrongMachine, wrong_machines};
 
 use super::View;
-use crate::engine::parts::fencing::MachineIdentity;
+use crate::engine::parts::fencing::{MachineIdentity, PowerKind};
 
 impl<'a> View<'a> {
     /// Returns the configured fence levels of a host, except those that contain a distrusted or shared device.
     pub(crate) fn trusted_fence_levels(&self, host: &HostId) -> Vec<FenceLevel> {
         let levels = self.configured_fence_levels(host).iter();
         levels.filter(|level| self.objection_to_level(host, level).is_none()).cloned().collect()
+    }
+
+    /// Returns the fence levels for a power run. A power-on may also use a level that only has to report the host
+    /// as on, because it yields no proof, and because the level cannot pass that test while the host is off.
+    pub(crate) fn fence_levels_for(&self, host: &HostId, kind: PowerKind) -> Vec<FenceLevel> {
+        let levels = self.configured_fence_levels(host).iter();
+        let is_usable = |level: &&FenceLevel| {
+            self.objection_to_level(host, level).is_none()
+                || (kind == PowerKind::On && self.level_awaits_on_report(host, level))
+        };
+        levels.filter(is_usable).cloned().collect()
+    }
+
+    /// Returns true if the only evidence against a level is a false report, and an operator has reset it.
+    pub(crate) fn level_awaits_on_report(&self, host: &HostId, level: &FenceLevel) -> bool {
+        let is_shared = |name: &str| self.fencing.shared_devices(host).iter().any(|it| it.device == name);
+        let is_foreign = |name: &str| wrong_machines(self.state, host).any(|it| it.device == name);
+
+        let mut names = level.devices.iter().map(|device| device.name.as_str());
+        names.clone().any(|name| self.fencing.awaits_on_report(host, name))
+            && !names.any(|name| is_shared(name) || is_foreign(name))
     }
 
     pub(crate) fn configured_fence_levels(&self, host: &HostId) -> &'a [FenceLevel] {
@@ -64,7 +85,20 @@ impl<'a> View<'a> {
         self.fencing.refused_resources(host).find(|resource| self.disk_refusal(resource).is_some())
     }
 
-    /// Returns the evidence that `ctool ha reset` must keep: each configured device that has reported another
+    /// Returns each configured device that has reported the running host as off, with the stored reason.
+    /// `ctool ha reset` must keep this evidence, because the operator may have repaired nothing.
+    pub(crate) fn false_off_reports(&self, host: &HostId) -> Vec<(&'a String, &'a String)> {
+        let Some(stored) = self.state.distrusted_devices.get(host) else { return Vec::new() };
+        let is_foreign = |name: &str| wrong_machines(self.state, host).any(|wrong| wrong.device == name);
+
+        let devices = self.configured_fence_levels(host).iter().flat_map(|level| &level.devices);
+        devices
+            .filter(|device| !is_foreign(&device.name))
+            .filter_map(|device| stored.get_key_value(&device.name))
+            .collect()
+    }
+
+    /// Returns the other evidence that `ctool ha reset` must keep: each configured device that has reported another
     /// machine's UUID, unless its last check was successful or it no longer supports the check.
     pub(crate) fn unrefuted_wrong_machines(&self, host: &HostId) -> Vec<WrongMachine<'a>> {
         let is_unrefuted = |wrong: &WrongMachine<'_>| {

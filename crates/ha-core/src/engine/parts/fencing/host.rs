@@ -6,7 +6,6 @@ use coordinatool_base::time::{Mono, Now, Wall};
 use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
 use coordinatool_ha_model::fencing::Verdict;
 
-use super::switch::UnverifiedSwitch;
 use super::{Fencing, PowerOutcome};
 use crate::power_change::PowerChange;
 
@@ -21,7 +20,6 @@ pub(crate) struct HostFencing {
     pub power_query_retry_at: Option<Mono>,
     /// The host was running when a fencing switched its device off, and has not registered since.
     pub was_switched_while_running: bool,
-    pub unverified_switch: Option<UnverifiedSwitch>,
     /// The first device of the fence level that has last reported the host as off, unless the host has registered
     /// or a device was switched off since. A power-on does not erase it.
     pub reported_off_by: Option<String>,
@@ -62,7 +60,6 @@ static UNTOUCHED: HostFencing = HostFencing {
     power_queried_at: None,
     power_query_retry_at: None,
     was_switched_while_running: false,
-    unverified_switch: None,
     reported_off_by: None,
     awaited_silence: None,
     has_interrupted_fencing: false,
@@ -104,8 +101,8 @@ impl Fencing {
         let host = self.host_mut(id);
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.was_switched_while_running = false;
-        host.unverified_switch = None;
         host.reported_off_by = None;
+        self.unverified_switches.remove(id);
 
         // Probes now show which disks the host uses.
         self.doubts.forget_refusals_of(id);
@@ -113,6 +110,8 @@ impl Fencing {
 
     pub(crate) fn host_removed(&mut self, id: &HostId) {
         self.hosts.remove(id);
+        self.unverified_switches.remove(id);
+        self.doubts.forget_reset_of(id);
         self.doubts.forget_refusals_of(id);
     }
 }

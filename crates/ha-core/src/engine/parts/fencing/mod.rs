@@ -15,6 +15,7 @@ use coordinatool_base::time::Mono;
 use coordinatool_ha_model::fencing::DeviceAnswer;
 
 use self::host::HostFencing;
+use self::switch::UnverifiedSwitch;
 use self::trust::Doubts;
 use self::unfencing::UnfencingNeed;
 
@@ -65,6 +66,8 @@ pub(crate) struct Fencing {
     /// can distinguish on from off.
     reported_on: BTreeSet<HostId>,
     hosts: BTreeMap<HostId, HostFencing>,
+    /// Every message of an agent visits all of these, so they are kept apart from the entries of all hosts.
+    unverified_switches: BTreeMap<HostId, UnverifiedSwitch>,
     doubts: Doubts,
 }
 
@@ -157,7 +160,7 @@ impl Fencing {
         for silence in self.hosts.values_mut().filter_map(|host| host.awaited_silence.as_mut()) {
             silence.restart(now, heartbeat);
         }
-        for switch in self.hosts.values_mut().filter_map(|host| host.unverified_switch.as_mut()) {
+        for switch in self.unverified_switches.values_mut() {
             switch.manager_paused(now);
         }
         self.runs.values_mut().for_each(|run| run.manager_paused(now));

@@ -386,7 +386,7 @@ impl Fencing {
     pub(crate) fn switched_device_identified(&mut self, host: &HostId, device: &str) {
         if let Some(run) = self.runs.get_mut(host)
             && let AttemptProcedure::Verify { unheard, .. } = &mut run.attempt.procedure
-            && let Some(switch) = self.hosts.get_mut(host).and_then(|host| host.unverified_switch.as_mut())
+            && let Some(switch) = self.unverified_switches.get_mut(host)
             && switch.device_identified(device)
         {
             unheard.clear();
@@ -396,7 +396,7 @@ impl Fencing {
     /// Records that the host `heard` was running at the time `running_at` or later. Returns each fenced host
     /// that has no further bystander to wait for.
     pub(crate) fn bystander_heard(&mut self, heard: &HostId, running_at: Mono) -> Vec<HostId> {
-        for switch in self.hosts.values_mut().filter_map(|host| host.unverified_switch.as_mut()) {
+        for switch in self.unverified_switches.values_mut() {
             switch.bystander_heard(heard, running_at);
         }
 

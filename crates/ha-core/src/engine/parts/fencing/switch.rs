@@ -55,6 +55,10 @@ impl UnverifiedSwitch {
 }
 
 impl Fencing {
+    pub(crate) fn unverified_switch(&self, host: &HostId) -> Option<&UnverifiedSwitch> {
+        self.unverified_switches.get(host)
+    }
+
     /// Records that `devices` of a host are being switched off while `bystanders` are running.
     pub(crate) fn note_switch(
         &mut self,
@@ -63,7 +67,7 @@ impl Fencing {
         bystanders: BTreeSet<HostId>,
         now: Mono,
     ) {
-        let switch = self.host_mut(host).unverified_switch.get_or_insert_with(|| UnverifiedSwitch {
+        let switch = self.unverified_switches.entry(host.clone()).or_insert_with(|| UnverifiedSwitch {
             last_call_at: now,
             devices: BTreeMap::new(),
             bystanders: BTreeSet::new(),
@@ -75,7 +79,7 @@ impl Fencing {
 
     /// Records that a regular check has reported a device as off, if a fencing has switched that device.
     pub(crate) fn switched_device_checked_off(&mut self, host: &HostId, device: &str, now: Mono) {
-        let switch = self.host_mut(host).unverified_switch.as_mut();
+        let switch = self.unverified_switches.get_mut(host);
         if let Some(checked_at) = switch.and_then(|switch| switch.devices.get_mut(device)) {
             checked_at.get_or_insert(now);
         }
@@ -83,6 +87,6 @@ impl Fencing {
 
     /// Forgets the `off` calls for a host, because they have hit no bystander, or the evidence is stored.
     pub(crate) fn switch_judged(&mut self, host: &HostId) {
-        self.host_mut(host).unverified_switch = None;
+        self.unverified_switches.remove(host);
     }
 }

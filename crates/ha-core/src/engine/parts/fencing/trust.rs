@@ -14,11 +14,18 @@ pub(super) struct Doubts {
     /// For each host, the resources whose disks have refused a start since the host was last connected. The
     /// host may be the user of these disks.
     refused_resources: BTreeMap<HostId, BTreeSet<ResourceId>>,
+    /// For each host, the devices that have reported it as off while it was running, and that an operator has
+    /// reset since. Each is used again once its level reports the host as on.
+    reset_devices: BTreeMap<HostId, BTreeSet<String>>,
 }
 
 impl Doubts {
     pub(super) fn forget_refusals_of(&mut self, host: &HostId) {
         self.refused_resources.remove(host);
+    }
+
+    pub(super) fn forget_reset_of(&mut self, host: &HostId) {
+        self.reset_devices.remove(host);
     }
 }
 
@@ -30,6 +37,20 @@ impl Fencing {
     /// The refusals may have been cleared since.
     pub(crate) fn refused_resources(&self, host: &HostId) -> impl Iterator<Item = &ResourceId> + use<'_> {
         self.doubts.refused_resources.get(host).into_iter().flatten()
+    }
+
+    /// Returns true if a distrusted device was reset, and only has to report its host as on.
+    pub(crate) fn awaits_on_report(&self, host: &HostId, device: &str) -> bool {
+        self.doubts.reset_devices.get(host).is_some_and(|devices| devices.contains(device))
+    }
+
+    pub(crate) fn devices_reset(&mut self, host: &HostId, devices: BTreeSet<String>) {
+        self.doubts.reset_devices.insert(host.clone(), devices);
+    }
+
+    /// Ends the wait for a device's report. Returns false if there was no such wait.
+    pub(crate) fn stop_awaiting_on_report(&mut self, host: &HostId, device: &str) -> bool {
+        self.doubts.reset_devices.get_mut(host).is_some_and(|devices| devices.remove(device))
     }
 
     /// Finds the shared devices of a new configuration. Returns the hosts that have a newly shared device.
