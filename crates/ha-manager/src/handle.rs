@@ -10,10 +10,10 @@ use coordinatool_ha_api::events::{DetailedEvent, Event};
 use coordinatool_ha_api::ids::{CommandId, HostId};
 use coordinatool_ha_api::status::{CommandStatus, Status};
 use coordinatool_ha_core::election::Member;
-use coordinatool_ha_core::engine::Engine;
+use coordinatool_ha_core::engine::{AgentQuery, Engine};
 use coordinatool_ha_model::command::{Command, Denied, DeniedKind, DeniedOperation};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::jobs::task::{ListingQuery, Query};
+use coordinatool_ha_model::jobs::task::Query;
 use serde::de::DeserializeOwned;
 use tokio::sync::{mpsc, oneshot, watch};
 
@@ -84,19 +84,6 @@ pub(super) enum LoopRequest {
     Read(Box<dyn FnOnce(&Engine) + Send>),
     Query(HostId, AgentQuery, oneshot::Sender<Result<String, Denied>>),
     Command(OperatorCommand, oneshot::Sender<Result<Accepted, CommandDenied>>),
-}
-
-/// A read-only request to an agent.
-#[derive(Debug, Clone)]
-pub(crate) enum AgentQuery {
-    General(Box<Query>),
-    Listing(ListingQuery),
-}
-
-impl From<Query> for AgentQuery {
-    fn from(query: Query) -> Self {
-        Self::General(Box::new(query))
-    }
 }
 
 /// A command from an operator, with the details that the history records.

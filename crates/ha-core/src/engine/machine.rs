@@ -2,13 +2,14 @@
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent, EventDetail, EventKind};
-use coordinatool_ha_api::ids::{Epoch, HostId, ReplyToken};
+use coordinatool_ha_api::ids::{Epoch, HostId};
 use coordinatool_ha_model::command::Denial;
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::jobs::task::ListingQuery;
+use coordinatool_ha_model::file_system::zfs::attribute::Zpools;
 use coordinatool_ha_model::state::{EventDetails, Record, State};
 
 use super::event::{Effect, Effects, Event, Start};
+use super::input::{AgentQuery, EngineInput};
 use super::parts::answers::Answers;
 use super::parts::commands::Commands;
 use super::parts::eligibility::Eligibility;
@@ -30,17 +31,12 @@ use super::view::View;
 /// again, so a few rounds for each event suffice.
 const MAX_RECONCILE_ROUNDS: usize = 8;
 
-/// The kind of an input to the engine. Timers run only on a tick.
-#[derive(Debug, Clone, Copy, PartialEq, Eq)]
-enum Input {
-    Tick,
-    Other,
-}
-
 /// Decides which resources to start, stop and move, and which hosts to fence.
 #[derive(Debug)]
 pub struct Engine {
     pub(super) config: Config,
+    /// The pools of `config`.
+    pub(super) zpools: Zpools,
     pub(super) state: Stored,
     pub(super) leadership: Leadership,
     pub(super) hosts: Hosts,
@@ -57,8 +53,8 @@ pub struct Engine {
     pub(super) answers: Answers,
     pub(super) timers: Timers,
     pub(super) event_details: EventDetails,
-    /// Why the last operator command was rejected, if it was.
-    pub(super) last_denial: Option<Denial>,
+    /// Only for the released [`Self::last_denial`].
+    pub(crate) last_denial: Option<Denial>,
     /// The effects of the current event.
     effects: Vec<Effect>,
 }
@@ -104,6 +100,7 @@ impl Engine {
     pub(super) fn idle(now: Now, start: Start, resources: Resources) -> Self {
         Self {
             leadership: Leadership::new(now, &start),
+            zpools: Zpools::of(&start.config),
             config: start.config,
             state: Stored::new(start.state),
             hosts: Hosts::default(),
@@ -143,45 +140,18 @@ impl Engine {
         }
     }
 
-    /// Processes one event and appends the resulting records and effects. The caller must deliver all
-    /// received messages before [`Event::Tick`].
-    pub fn handle(&mut self, now: Now, event: Event, effects: &mut Effects) {
-        let input = if event == Event::Tick { Input::Tick } else { Input::Other };
-        self.process_input(now, input, effects, |engine| engine.dispatch(now, event));
-    }
-
-    /// Like [`Self::handle`] with an [`Event::Query`], but for a `ListingQuery`. The event is part of the
-    /// released API, and cannot carry this type of query.
-    pub fn handle_listing_query(
-        &mut self,
-        now: Now,
-        token: ReplyToken,
-        host: &HostId,
-        query: &ListingQuery,
-        effects: &mut Effects,
-    ) {
-        self.process_input(now, Input::Other, effects, |engine| {
-            engine.forward_query(token, host, |name| query.operation(name));
-        });
-    }
-
-    /// Runs `handler` for one input. Before and after it, does the work that every input needs, such as
-    /// detecting that the process was stalled.
-    fn process_input(
-        &mut self,
-        now: Now,
-        input: Input,
-        effects: &mut Effects,
-        handler: impl FnOnce(&mut Self),
-    ) {
+    /// Handles one input. Before and after that, does the work that every input needs, such as detecting that the
+    /// process was stalled.
+    pub(super) fn process(&mut self, now: Now, input: EngineInput, effects: &mut Effects) -> Option<Denial> {
         self.notice_clock_step(now);
         let was_paused = self.notice_pause(now);
 
-        handler(self);
+        let is_tick = matches!(input, EngineInput::Event(Event::Tick));
+        let denial = self.dispatch(now, input);
 
         // Run timers only on a tick or after a pause, so that a backlog of messages is not mistaken for
         // missed heartbeats.
-        if input == Input::Tick || was_paused {
+        if is_tick || was_paused {
             while let Some(timer) = self.timers.pop_due(now.mono) {
                 self.timer_fired(now, timer);
             }
@@ -189,24 +159,34 @@ impl Engine {
 
         self.finish_event(now);
         self.drain_effects(effects);
+        denial
     }
 
-    fn dispatch(&mut self, now: Now, event: Event) {
+    fn dispatch(&mut self, now: Now, input: EngineInput) -> Option<Denial> {
+        let event = match input {
+            EngineInput::Event(event) => event,
+            EngineInput::Query { token, host, query } => {
+                self.forward_query(token, &host, &query);
+                return None;
+            }
+        };
+
         match event {
             Event::Connected { link } => self.connected(now, link),
             Event::ConnectFailed { link, error } => self.connect_failed(now, link, &error),
             Event::Disconnected { link, error } => self.disconnected(now, link, &error),
             Event::Received { link, message } => self.received(now, link, message),
             Event::Fenced { call, answer } => self.device_answered(now, call, answer),
-            Event::Request(request) => self.requested(now, request),
+            Event::Request(request) => return self.requested(now, request),
             Event::Query { token, host, query } => {
-                self.forward_query(token, &host, |name| query.operation(name))
+                self.forward_query(token, &host, &AgentQuery::General(query))
             }
             Event::HsmAnswered { file_system, request, answer } => {
                 self.hsm_answered(now, &file_system, request, answer);
             }
             Event::Tick => {}
         }
+        None
     }
 
     /// Returns the time by which the caller must deliver the next [`Event::Tick`].
@@ -232,12 +212,6 @@ impl Engine {
     /// Returns an event of [`Self::state`] together with its structured details, if it has any.
     pub fn detailed_event(&self, event: &HistoryEvent) -> DetailedEvent {
         DetailedEvent { stored: event.clone(), detail: self.event_details.of(event).cloned() }
-    }
-
-    /// Returns why the last [`Event::Request`] was rejected, or `None` if it was accepted. Its
-    /// [`Effect::Reply`] has the same information as one text.
-    pub fn last_denial(&self) -> Option<&Denial> {
-        self.last_denial.as_ref()
     }
 
     /// Returns the active configuration.

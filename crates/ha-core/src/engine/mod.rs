@@ -34,6 +34,7 @@ mod goals;
 mod groups;
 mod hosts;
 mod hsm;
+mod input;
 mod interrupted_moves;
 mod jobs;
 mod links;
@@ -63,4 +64,5 @@ mod tests;
 
 pub use commit_gate::{CommitGate, Released};
 pub use event::{ConnectError, Effect, Effects, Event, LATE, LostState, Start};
+pub use input::{AgentQuery, EngineInput};
 pub use machine::Engine;

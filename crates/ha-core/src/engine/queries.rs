@@ -7,18 +7,14 @@ use coordinatool_ha_api::ids::{HostId, OperationId, ReplyToken, ResourceId};
 use coordinatool_ha_model::protocol::{Finished, Operation, Refusal};
 
 use super::event::Effect;
+use super::input::AgentQuery;
 use super::machine::Engine;
 use super::parts::operations::QueryError;
 use super::parts::operations::QueryOrigin;
 
 impl Engine {
-    /// Sends a client's query to a host. `operation` gets the name under which the agent runs the query.
-    pub(super) fn forward_query(
-        &mut self,
-        token: ReplyToken,
-        host: &HostId,
-        operation: impl FnOnce(ResourceId) -> Operation,
-    ) {
+    /// Sends a client's query to a host.
+    pub(super) fn forward_query(&mut self, token: ReplyToken, host: &HostId, query: &AgentQuery) {
         if let Some(obstacle) = self.view().task_obstacle(host) {
             let message = obstacle.to_string();
             let kind =
@@ -27,7 +23,11 @@ impl Engine {
         }
 
         let name = format!("query {}-{}", self.state.epoch, self.operations.next_number());
-        self.send_query(host, operation(name.into()), QueryOrigin::Operator(token));
+        let operation = match query {
+            AgentQuery::General(query) => query.operation(ResourceId::from(name)),
+            AgentQuery::Listing(query) => query.operation(ResourceId::from(name)),
+        };
+        self.send_query(host, operation, QueryOrigin::Operator(token));
     }
 
     pub(super) fn send_query(&mut self, host: &HostId, query: Operation, origin: QueryOrigin) {

@@ -3,6 +3,7 @@
 use coordinatool_base::time::Now;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::file_system::zfs::attribute::Zpools;
 use coordinatool_ha_model::protocol::Hello;
 
 use super::machine::Engine;
@@ -26,6 +27,7 @@ impl Engine {
         }
 
         self.leadership.configure(&config.settings);
+        self.zpools = Zpools::of(&config);
         let old_config = std::mem::replace(&mut self.config, config);
         self.record_configuration();
         self.groups.configure(&self.config, now);

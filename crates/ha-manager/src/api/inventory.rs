@@ -17,6 +17,7 @@ use coordinatool_base::error::Result;
 use coordinatool_ha_api::file_system::device::{HostSurvey, Surveys};
 use coordinatool_ha_api::file_system::status::{FileSystemStatus, Listing, TargetState};
 use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_core::engine::AgentQuery;
 use coordinatool_ha_core::engine::Engine;
 use coordinatool_ha_model::config::Config;
 use coordinatool_ha_model::file_system::FileSystem;
@@ -35,7 +36,7 @@ use super::ApiResult;
 use super::Context;
 use super::sent_files::FilesFromStandby;
 use crate::configuration::{blocking, invalid};
-use crate::handle::{AgentQuery, Manager};
+use crate::handle::Manager;
 use crate::reload;
 
 /// The time that a listing waits for each host. It is short, because administrators request listings when a

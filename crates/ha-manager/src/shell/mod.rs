@@ -18,7 +18,7 @@ use coordinatool_ha_api::command::Accepted;
 use coordinatool_ha_api::events::Event as HistoryEvent;
 use coordinatool_ha_api::ids::{CallId, LinkId, ReplyToken};
 use coordinatool_ha_core::election::etcd;
-use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, Event, Released, Start};
+use coordinatool_ha_core::engine::{CommitGate, Effects, Engine, EngineInput, Event, Released, Start};
 use coordinatool_ha_model::command::{Denied, DeniedOperation};
 use coordinatool_ha_model::state;
 use coordinatool_ha_model::state::{EventDetails, Record};
@@ -215,7 +215,7 @@ impl Shell {
     fn handle(&mut self, event: Event) {
         self.track(&event);
         let mut effects = Effects::default();
-        self.engine.handle(self.clock.now(), event, &mut effects);
+        EngineInput::Event(event).deliver_to(&mut self.engine, self.clock.now(), &mut effects);
         self.commit_effects(effects);
     }
 

@@ -11,13 +11,13 @@ use coordinatool_ha_api::events::{DetailedEvent, Event as HistoryEvent};
 use coordinatool_ha_api::ids::{HostId, ReplyToken};
 use coordinatool_ha_api::status::AlertKind;
 use coordinatool_ha_api::suggestion::SuggestedCommand;
-use coordinatool_ha_core::engine::{Effects, Event};
+use coordinatool_ha_core::engine::{AgentQuery, Effects, EngineInput, Event};
 use coordinatool_ha_model::command::{Denied, DeniedKind, Request};
 use coordinatool_tls::pki::Endpoint;
 use tokio::sync::oneshot;
 
 use super::{PendingReply, Shell, Store};
-use crate::handle::{AgentQuery, CommandDenied, EventFilter, LoopRequest, OperatorCommand, Snapshot};
+use crate::handle::{CommandDenied, EventFilter, LoopRequest, OperatorCommand, Snapshot};
 use crate::text::one_line;
 
 /// The length to which an operator's reason is truncated.
@@ -57,14 +57,13 @@ impl Shell {
         let token = self.next_token();
         self.query_replies.insert(token, reply);
 
-        match query {
-            AgentQuery::General(query) => self.handle(Event::Query { token, host, query }),
-            AgentQuery::Listing(query) => {
-                let mut effects = Effects::default();
-                self.engine.handle_listing_query(self.clock.now(), token, &host, &query, &mut effects);
-                self.commit_effects(effects);
-            }
-        }
+        let mut effects = Effects::default();
+        EngineInput::Query { token, host, query }.deliver_to(
+            &mut self.engine,
+            self.clock.now(),
+            &mut effects,
+        );
+        self.commit_effects(effects);
     }
 
     /// Passes an operator's command to the engine. `reply` is sent once the decision is durable, not when the
@@ -87,12 +86,11 @@ impl Shell {
         let reason = reason.map(|reason| one_line(&reason, MAX_REASON_CHARS));
         let request = Request { token, command, by, reason, dry_run };
         let mut effects = Effects::default();
-        self.engine.handle(self.clock.now(), Event::Request(request), &mut effects);
+        let input = EngineInput::Event(Event::Request(request));
+        let denial = input.deliver_to(&mut self.engine, self.clock.now(), &mut effects);
 
-        // If the engine has refused the command, the reply names the refused operation. Read that operation
-        // now, because the engine keeps it only until the next request. Register the reply before the effects
-        // run, because an effect may send the reply.
-        let denied_operation = self.engine.last_denial().and_then(|denial| denial.operation.clone());
+        // Register the reply before the effects run, because an effect may send the reply.
+        let denied_operation = denial.and_then(|denial| denial.operation);
         self.command_replies.insert(token, PendingReply { sender: reply, denied_operation });
         self.commit_effects(effects);
     }

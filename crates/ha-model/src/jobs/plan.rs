@@ -16,6 +16,7 @@ use crate::command::{Denied, DeniedKind};
 use crate::config::{Config, Group};
 use crate::file_system::format::Format;
 use crate::file_system::names::parse_target;
+use crate::file_system::zfs::attribute::Zpools;
 use crate::file_system::zfs::creation::PoolChange;
 use crate::file_system::zfs::pool::NewPool;
 use crate::file_system::{FileSystem, Target, format};
@@ -57,7 +58,7 @@ impl Planned {
 /// # Errors
 /// Fails if the command names an unknown object or is not possible in the current state.
 pub fn plan(order: &JobOrder, config: &Config, state: &State) -> Result<Planned, Denied> {
-    let planner = Planner { config, state };
+    let planner = Planner { config, zpools: Zpools::of(config), state };
     let mut planned = match order {
         JobOrder::Create(name) => planner.create_targets(EventKind::FsCreate, planner.system(name)?)?,
         JobOrder::Extend(name) => planner.extend(planner.system(name)?)?,
@@ -87,7 +88,7 @@ pub fn is_new(target: &Target, state: &State) -> bool {
 
 /// Returns the names of the `zpools` that still need a job to put them into service: those that hold only new
 /// targets. The manager does not import such a pool, because another host may be using it.
-pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
+pub fn new_pools<'a>(config: &'a Config, zpools: &Zpools, state: &State) -> BTreeSet<&'a str> {
     let names = config.zpool_names();
     let mut new: BTreeSet<&str> =
         names.filter(|name| !state.in_service.contains_key(&pool_key(name))).collect();
@@ -99,7 +100,7 @@ pub fn new_pools<'a>(config: &'a Config, state: &State) -> BTreeSet<&'a str> {
 
         // A target that is not new usually shows that its pool exists. The exception is a target without
         // `format` in a pool with `vdevs`, because the administrator may have forgotten `format`.
-        if target.format.is_some() || config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty()) {
+        if target.format.is_some() || zpools.get(name).is_some_and(|pool| pool.vdevs.is_empty()) {
             new.remove(name);
         }
     }
@@ -249,6 +250,7 @@ fn remove_ost(system: &FileSystem, ost: &Target, how: Retirement) -> Planned {
 
 struct Planner<'a> {
     config: &'a Config,
+    zpools: Zpools,
     state: &'a State,
 }
 
@@ -352,12 +354,12 @@ impl<'a> Planner<'a> {
 
     /// Adds a job for each new pool that holds one of the `targets`.
     fn add_jobs_for_new_pools(&self, planned: &mut Planned, system: &FileSystem, targets: &[&Target]) {
-        let new = new_pools(self.config, self.state);
+        let new = new_pools(self.config, &self.zpools, self.state);
         let names: BTreeSet<&str> =
             targets.iter().filter_map(|target| self.config.zpool_name_of(target)).collect();
 
         let mut jobs = Vec::new();
-        for pool in names.into_iter().filter_map(|name| self.config.zpool(name)) {
+        for pool in names.into_iter().filter_map(|name| self.zpools.get(name)) {
             let name = &pool.name;
             if !new.contains(name.as_str()) {
                 planned.notes.push(format!("pool {name} is in service, and its disks stay as they are"));
@@ -365,7 +367,7 @@ impl<'a> Planner<'a> {
             }
 
             jobs.push(Job::new(pool_key(name), 0, JobGoal::InService(system.name.clone())));
-            planned.notes.push(match (NewPool::of(&pool), pool.hosts.first()) {
+            planned.notes.push(match (NewPool::of(pool), pool.hosts.first()) {
                 (Some(wanted), Some(home)) => {
                     format!("on {home}, if all disks are blank: {}", PoolChange::CreatePool(wanted))
                 }
@@ -597,7 +599,7 @@ impl<'a> Planner<'a> {
             self.config.groups.values().filter(|group| group.clone_of.is_none() && !group.rules.is_stopped());
         let groups =
             groups.map(move |group| (&**group, targets.remove(&Some(&group.id)).unwrap_or_default()));
-        let new_pools = new_pools(self.config, self.state);
+        let new_pools = new_pools(self.config, &self.zpools, self.state);
         groups.filter_map(move |(group, mut targets)| {
             // Ignore new ZFS targets: the group of a pool that is in service can run without them.
             targets.retain(|target| target.zpool().is_none() || !is_new(target, self.state));
@@ -627,7 +629,7 @@ impl<'a> Planner<'a> {
 
         // The manager neither imports nor exports such a pool. Without an export, only the same host can import
         // it again without force.
-        let pool_notes = new_pools(self.config, self.state).into_iter().map(|pool| {
+        let pool_notes = new_pools(self.config, &self.zpools, self.state).into_iter().map(|pool| {
             format!(
                 "{pool} is not in service and is not exported; if it is imported, run `zpool export {pool}`"
             )

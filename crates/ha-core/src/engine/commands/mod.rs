@@ -70,10 +70,11 @@ enum FollowUp {
 }
 
 impl Engine {
-    pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) {
+    /// Handles an operator's command. Returns the denial if it is rejected.
+    pub(in crate::engine) fn requested(&mut self, now: Now, request: Request) -> Option<Denial> {
         let Request { token, command, by, reason, dry_run } = request;
         let plan = self.view().plan(now, command).map(|plan| self.view().with_drains(plan));
-        self.last_denial = plan.as_ref().err().cloned();
+        let denial = plan.as_ref().err().cloned();
 
         let answer = match plan {
             Err(denial) => Err(Denied::from(&denial)),
@@ -85,6 +86,7 @@ impl Engine {
             }
         };
         self.effect(Effect::Reply { token, answer });
+        denial
     }
 
     /// Records a command and its changes, and begins to track it. Also runs the plan's follow-up, which may

@@ -106,9 +106,9 @@ impl Engine {
 
         // A job does not create a pool without `vdevs`, but expects it to be imported already. A machine
         // outside the cluster may be using such a pool, so also query which machine owns the pool.
-        let mut existing_pools = plan::new_pools(&self.config, &self.state);
+        let mut existing_pools = plan::new_pools(&self.config, &self.zpools, &self.state);
         existing_pools.retain(|name| {
-            self.config.zpool(name).is_some_and(|pool| pool.vdevs.is_empty() && pool.hosts.contains(host))
+            self.zpools.get(name).is_some_and(|pool| pool.vdevs.is_empty() && pool.hosts.contains(host))
         });
         let query = if existing_pools.is_empty() {
             PoolQuery::PoolImports

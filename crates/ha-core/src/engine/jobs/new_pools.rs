@@ -40,7 +40,7 @@ impl Engine {
     /// Takes the next step for a new pool: creates it if it has `vdevs`, checks its multi-mount protection,
     /// and records it as in service. Returns `Ok` only in a later call, once the pool's resource is running.
     pub(super) fn put_pool_into_service(&mut self, context: &JobContext, name: &str) -> Result<(), JobHalt> {
-        let Some(pool) = self.config.zpool(name) else {
+        let Some(pool) = self.zpools.get(name).cloned() else {
             return Err(JobHalt::Fails(JobFailure::PoolNotConfigured { pool: name.to_owned() }));
         };
         if !self.groups.is_not_in_service(&name.into()) {
@@ -291,7 +291,8 @@ impl Engine {
 
     /// Returns the resources of the pools and datasets that are not in service.
     pub(super) fn new_zfs_resources(&self) -> impl Iterator<Item = ResourceId> {
-        let pools = plan::new_pools(&self.config, &self.state).into_iter().map(ResourceId::from);
+        let pools =
+            plan::new_pools(&self.config, &self.zpools, &self.state).into_iter().map(ResourceId::from);
         let datasets = self.targets().filter(|target| target.zpool().is_some());
         let new = datasets.filter(|target| plan::is_new(target, &self.state));
         pools.chain(new.map(|target| target.resource.clone()))

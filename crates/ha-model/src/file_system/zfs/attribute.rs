@@ -2,7 +2,10 @@
 //!
 //! The fields of [`Config`] and of its parts are fixed by the stable Rust API, so no field can be added. A
 //! pool is therefore a meta attribute of the resource that imports it. As in Pacemaker, a meta attribute is
-//! for the manager: agents do not get it, and a change does not restart the resource.
+//! for the manager: agents do not get it, and a change does not restart the resource. The engine and
+//! the planner of jobs convert these attributes once, to [`Zpools`].
+
+use std::collections::BTreeMap;
 
 use super::pool::Zpool;
 use crate::config::{Config, Resource};
@@ -10,6 +13,20 @@ use crate::protocol::ResourceSpec;
 
 /// The name of the meta attribute. Its value is a [`Zpool`] in JSON.
 pub const ZPOOL_ATTRIBUTE: &str = "CRM_meta_zpool";
+
+/// The entries of `zpools` in a configuration, by name.
+#[derive(Debug, Clone)]
+pub struct Zpools(BTreeMap<String, Zpool>);
+
+impl Zpools {
+    pub fn of(config: &Config) -> Self {
+        Self(config.zpools().map(|pool| (pool.name.clone(), pool)).collect())
+    }
+
+    pub fn get(&self, name: &str) -> Option<&Zpool> {
+        self.0.get(name)
+    }
+}
 
 impl Zpool {
     /// Marks `importer` as the resource of this pool.
