@@ -97,6 +97,8 @@ event_kinds! {
     MustFence = "must_fence",
     /// An attempt to power the host off has begun.
     Fencing = "fencing",
+    /// The first device of a fencing is being switched off, more than a heartbeat interval after the attempt began.
+    FenceSwitch = "fence_switch",
     /// The host was powered off.
     Fence = "fence",
     /// The host was not powered off, or its fence devices are no longer trusted.

@@ -215,7 +215,7 @@ impl Engine {
                 if let Some(sent) =
                     self.operations.pending().get(&finished.order).filter(|sent| sent.host == *id)
                 {
-                    self.bystander_responded(now, id, sent.at);
+                    self.request_answered(now, id, sent.at);
                 }
                 self.result_received(now, id, link, finished);
             }

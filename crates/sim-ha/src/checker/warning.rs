@@ -82,8 +82,8 @@ impl WarningFacts {
 }
 
 impl World {
-    /// Checks that each group that could not fail over now has an alert about one of its hosts. A fault that
-    /// no check can show needs none.
+    /// Checks that each group that could not fail over now has an alert about one of its hosts, or one about a
+    /// failover that has already begun. A fault that no check can show needs none.
     pub(crate) fn check_broken_failovers_have_alerts(&mut self) {
         let manager = &self.managers[self.leader];
         let Some(process) = &manager.process else { return };
@@ -92,7 +92,12 @@ impl World {
         let mut silent = None;
         for group in self.scenario.config.groups.values().filter(|group| self.cannot_fail_over(group)) {
             Check::BrokenFailoverHasAlert.reached();
-            if !alerts.iter().any(|alert| group.hosts().any(|host| host.as_str() == alert.object)) {
+            let mut about_group = alerts.iter().filter(|alert| alert.object == group.id.as_str());
+            let is_reported_down =
+                about_group.any(|alert| matches!(alert.kind, AlertKind::GroupDown | AlertKind::GroupWaiting));
+            let has_host_alert =
+                alerts.iter().any(|alert| group.hosts().any(|host| host.as_str() == alert.object));
+            if !has_host_alert && !is_reported_down {
                 silent = Some(group.id.clone());
             }
         }

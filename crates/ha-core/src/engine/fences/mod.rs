@@ -207,8 +207,7 @@ impl Engine {
         };
 
         if action == DeviceAction::Off {
-            self.fencing.note_off_call(host, self.is_running(now, host));
-            self.fencing.note_switch(host, [device.name.clone()], self.bystanders(now, host), now.mono);
+            self.note_off_call(now, host, &device.name);
         }
 
         // Store the time until which this call can switch the host's power. The next manager must not trust

@@ -1,7 +1,7 @@
 //! The events of the rest of the engine that concern the fencing. Each function here is the only entry point for
 //! its event.
 
-use coordinatool_base::time::Now;
+use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{BootId, HostId};
 use coordinatool_ha_model::config::Config;
 
@@ -48,6 +48,19 @@ impl Engine {
 
         // The message may have been on its way for some time.
         self.bystander_responded(now, host, now.mono - self.config.settings.heartbeat_interval / 4);
+    }
+
+    /// Handles the answer to a request that was sent at `sent_at`. It proves that the host was running then.
+    pub(in crate::engine) fn request_answered(&mut self, now: Now, host: &HostId, sent_at: Mono) {
+        // A device that was just switched may report "off" shortly before the host loses its power.
+        let fencing = self.fencing.of(host);
+        if !fencing.was_switched_while_running
+            && fencing.awaited_silence.is_some_and(|silence| sent_at >= silence.received_at)
+        {
+            self.reject_off_report(now, host);
+        }
+
+        self.bystander_responded(now, host, sent_at);
     }
 
     /// Handles a host that has registered this manager's epoch.

@@ -48,6 +48,7 @@ impl Engine {
             let until =
                 self.fencing.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
             self.timers.set_if_earlier(Timer::Host(host.clone()), until);
+            self.request_response(now, host);
             return OffReport::AwaitsSilence;
         }
 
@@ -110,10 +111,14 @@ impl Engine {
     pub(super) fn refute_awaited_silence(&mut self, now: Now, host: &HostId) {
         let silence = self.fencing.of(host).awaited_silence;
         if silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
-            let why = "a fence device reported the host as off, but its agent sent a message afterwards";
-            self.abandon_silence(now, host, why);
-            self.distrust_fence_devices(now, host, why);
+            self.reject_off_report(now, host);
         }
+    }
+
+    pub(super) fn reject_off_report(&mut self, now: Now, host: &HostId) {
+        let why = "a fence device reported the host as off, but its agent sent a message afterwards";
+        self.abandon_silence(now, host, why);
+        self.distrust_fence_devices(now, host, why);
     }
 
     /// Stops waiting for a host to go silent, because the report that it is off no longer counts.

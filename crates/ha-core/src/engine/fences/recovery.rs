@@ -64,7 +64,14 @@ impl Engine {
             unsuccessful.filter(|it| it.is(FenceAction::Off) && deadline(it) > it.at).collect();
         let (Some(first), Some(last)) = (calls.last(), calls.first()) else { return };
 
-        let calls = first.at..=deadline(last);
+        let mut events = self.state.events.iter();
+        let late_call = events.find(|event| {
+            event.kind() == EventKind::FenceSwitch
+                && event.object == host.as_str()
+                && (first.at..=deadline(first)).contains(&event.at)
+        });
+        let calls = late_call.map_or(first.at, |event| event.at)..=deadline(last);
+
         let others = self.state.seen.iter().filter(|other| *other != host);
         let bystanders = others.filter(|other| self.may_have_been_hit(other, &calls)).cloned().collect();
         let levels = self.view().trusted_fence_levels(host);

@@ -3,8 +3,10 @@
 //! bystanders do not matter if each switched device reports the UUID of the fenced host.
 
 use std::collections::BTreeSet;
+use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Verdict;
 
@@ -23,8 +25,24 @@ enum SilenceCause {
 }
 
 impl Engine {
+    /// Records that a device of a host is being switched off, so that the other hosts must respond afterwards.
+    pub(super) fn note_off_call(&mut self, now: Now, host: &HostId, device: &str) {
+        // The next manager process derives the bystanders from the time of the first call. That is normally the
+        // time of the intent.
+        let intent = self.state.fence_attempts(host).last();
+        let waited = intent.map_or(0, |intent| now.wall.0.saturating_sub(intent.at));
+        let is_late = Duration::from_nanos(u64::try_from(waited).unwrap_or(0))
+            > self.config.settings.heartbeat_interval;
+        if is_late && self.fencing.unverified_switch(host).is_none() {
+            self.record_host_event(now, EventKind::FenceSwitch, host, format!("switching {device} off"));
+        }
+
+        self.fencing.note_off_call(host, self.is_running(now, host));
+        self.fencing.note_switch(host, [device.to_owned()], self.bystanders(now, host), now.mono);
+    }
+
     /// Returns the running hosts except `host`.
-    pub(super) fn bystanders(&self, now: Now, host: &HostId) -> BTreeSet<HostId> {
+    fn bystanders(&self, now: Now, host: &HostId) -> BTreeSet<HostId> {
         let up = self.hosts.iter().filter(|(other, entry)| *other != host && entry.is_up());
         up.map(|(other, _)| other.clone()).filter(|other| self.is_running(now, other)).collect()
     }
@@ -42,7 +60,7 @@ impl Engine {
 
     /// Returns false if neither the agent nor the kernel of a host is responding. Its silence is then no result of
     /// switching a device now.
-    pub(super) fn is_running(&self, now: Now, host: &HostId) -> bool {
+    fn is_running(&self, now: Now, host: &HostId) -> bool {
         let recently = now.mono - self.config.settings.heartbeat_interval * 2;
         self.hosts.get(host).is_some_and(|host| {
             host.refused_since.is_some() || host.last_message_at.is_some_and(|at| at >= recently)
@@ -69,7 +87,7 @@ impl Engine {
     }
 
     /// Monitors one resource on a host ahead of time, because the answer comes sooner than the next heartbeat.
-    fn request_response(&mut self, now: Now, host: &HostId) {
+    pub(super) fn request_response(&mut self, now: Now, host: &HostId) {
         let groups = self.groups.of_host(host).filter_map(|group| self.config.groups.get(group));
         let idle = groups
             .filter_map(|group| self.resources.definition_of(&group.root))
@@ -139,7 +157,7 @@ impl Engine {
 
     /// Records that a host was running at the time `running_at` or later, so that no earlier fencing of another
     /// host has powered it off by mistake.
-    pub(in crate::engine) fn bystander_responded(&mut self, now: Now, bystander: &HostId, running_at: Mono) {
+    pub(super) fn bystander_responded(&mut self, now: Now, bystander: &HostId, running_at: Mono) {
         for host in self.fencing.bystander_heard(bystander, running_at) {
             self.await_bystanders(now, &host);
         }

@@ -474,6 +474,36 @@ fn a_host_that_answers_a_new_manager_is_no_evidence_against_an_interrupted_fenci
 }
 
 #[test]
+fn a_host_that_died_before_a_late_switch_is_no_evidence_against_an_interrupted_fencing() {
+    let mut harness = four_at_home();
+    harness.hold.extend([DeviceAction::Status, DeviceAction::Off]);
+    harness.host("h1").silent = true;
+    harness.until("h1 is being fenced", |harness| harness.host_status("h1").state == HostState::Fencing);
+    harness.held.retain(|(call, ..)| !harness.engine.is_device_check(*call));
+    harness.crash("h3");
+    harness.run(Duration::from_secs(12));
+
+    harness.answer(DeviceAnswer::On);
+    assert_eq!(count(&harness.calls, "off h1"), 1);
+    harness.crash("h1");
+    harness.hold.clear();
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
+}
+
+#[test]
+fn a_host_that_was_not_switched_refutes_an_off_report_at_once() {
+    let mut harness = Harness::at_home(pair());
+    harness.lying_devices.insert("h1".into());
+    harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+
+    // The harness panics if pool1 is started on h0.
+    harness.host("h1").silent = true;
+    harness.run(MINUTE);
+    assert!(has_distrust(&harness));
+}
+
+#[test]
 fn a_wrong_plug_is_found_even_if_the_manager_restarts() {
     let mut harness = with_switched_wrong_plug();
     harness.restart(harness.stored.clone(), LostState::No);
