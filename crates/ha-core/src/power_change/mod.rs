@@ -196,9 +196,18 @@ impl PowerChange {
         self.recheck.is_some_and(|recheck| self.level == recheck.powered_level)
     }
 
+    pub(crate) fn current_level(&self) -> Option<&FenceLevel> {
+        self.levels.get(self.level)
+    }
+
+    /// Returns true once this attempt has called `off` or `on`.
+    pub(crate) fn has_acted(&self) -> bool {
+        self.acted
+    }
+
     /// Returns the name of the first device of the current level, which identifies that level.
     pub(crate) fn leading_device(&self) -> Option<&str> {
-        Some(&self.levels.get(self.level)?.devices.first()?.name)
+        Some(&self.current_level()?.devices.first()?.name)
     }
 
     /// Returns true if this is a power query that has got no answer from the level of `device`, and has gone on

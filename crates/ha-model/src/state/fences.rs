@@ -14,6 +14,8 @@ pub enum FenceAction {
     Unfence,
     /// No device is called: an operator confirms that the host is off.
     Confirm,
+    /// No device is called: the preceding fencing has ended the boot whose id is the result of this attempt.
+    EndBoot,
 }
 
 impl FenceAction {
@@ -24,12 +26,15 @@ impl FenceAction {
             Self::On => "on",
             Self::Unfence => "unfence",
             Self::Confirm => "confirm",
+            Self::EndBoot => "end_boot",
         }
     }
 
     /// Parses a stored name. Returns `None` for an action that only a newer release has.
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Off, Self::On, Self::Unfence, Self::Confirm].into_iter().find(|action| action.as_str() == name)
+        [Self::Off, Self::On, Self::Unfence, Self::Confirm, Self::EndBoot]
+            .into_iter()
+            .find(|action| action.as_str() == name)
     }
 }
 

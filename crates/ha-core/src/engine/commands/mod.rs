@@ -147,7 +147,11 @@ impl Engine {
             FollowUp::Power(host, kind) => {
                 // `FenceReason::Operator` also describes an operator's power-on or power query.
                 let reason = PowerReason::Fence(FenceReason::Operator { comment });
-                self.begin_power(now, &host, PowerRequest { kind, by, reason, command: Some(id) });
+                self.begin_power(
+                    now,
+                    &host,
+                    PowerRequest { kind, by, reason, command: Some(id), needed_by: None },
+                );
             }
             FollowUp::ConfirmOff(host) => self.confirm_off(now, &host, &by),
             FollowUp::ResetHost(host) => self.reset_fencing(now, &host, &by),

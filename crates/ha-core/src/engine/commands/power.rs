@@ -60,7 +60,8 @@ impl View<'_> {
             ));
             records.extend(wrong.records(&host));
         }
-        for (device, why) in self.false_off_reports(&host) {
+        let false_reports = self.false_off_reports(&host);
+        for &(device, why) in &false_reports {
             consequences.push(format!(
                 "{device} will be checked again, and stays unused until it reports {host} as on"
             ));
@@ -69,6 +70,11 @@ impl View<'_> {
                 device: Some(device.clone()),
                 why: why.clone(),
             });
+        }
+        if let Some(why) = self.false_report_against_all(&host)
+            && false_reports.iter().any(|(_, own)| *own == why)
+        {
+            records.push(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
         }
 
         Ok(CommandPlan {
@@ -92,17 +98,7 @@ impl View<'_> {
         if !self.hosts.can_be_fenced(host) {
             return conflict(format!("'{host}' has no fence device."));
         }
-
-        let (event, verb, kind) = match action {
-            PowerCommand::On => (EventKind::PowerOnRequested, "power on", PowerKind::On),
-            PowerCommand::Off => {
-                (EventKind::PowerOffRequested, "power off", PowerKind::Fence { automatic: false })
-            }
-            PowerCommand::Status => (EventKind::PowerStatus, "query the power state of", PowerKind::Query),
-        };
-        if self.fence_levels_for(host, kind).is_empty()
-            && let Some(why) = self.objection_to_all_levels(host)
-        {
+        if let Some(why) = self.objection_to_all_levels(host) {
             return conflict(format!("'{host}' has no usable fence device: {why}."));
         }
 
@@ -111,6 +107,13 @@ impl View<'_> {
             self.require_acting()?;
         }
 
+        let (event, verb, kind) = match action {
+            PowerCommand::On => (EventKind::PowerOnRequested, "power on", PowerKind::On),
+            PowerCommand::Off => {
+                (EventKind::PowerOffRequested, "power off", PowerKind::Fence { automatic: false })
+            }
+            PowerCommand::Status => (EventKind::PowerStatus, "query the power state of", PowerKind::Query),
+        };
         Ok(CommandPlan {
             what: format!("{verb} {host}"),
             consequences: vec![format!("{verb} {host}")],

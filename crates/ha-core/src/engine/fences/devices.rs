@@ -84,7 +84,7 @@ impl Engine {
     /// Uses a fence level again that has reported its host as on after a reset.
     fn trust_reset_level(&mut self, now: Now, host: &HostId, level: usize) {
         for (slot, device) in self.devices_of(host) {
-            if slot.level == level && self.fencing.stop_awaiting_on_report(host, &device.name) {
+            if slot.level == level && self.fencing.awaits_on_report(host, &device.name) {
                 self.trust_device_again(now, host, &device.name, "now reports this host as on");
             }
         }
@@ -106,6 +106,10 @@ impl Engine {
                 (0..configured.devices.len()).all(|device| refuted.contains(&DeviceSlot { level, device }));
             if is_wrong && let Some(first) = configured.devices.first() {
                 self.distrust_lying_device(now, host, &first.name);
+                continue;
+            }
+            for slot in refuted.iter().filter(|slot| slot.level == level) {
+                self.fencing.note_off_device(host, *slot);
             }
         }
     }
@@ -163,8 +167,11 @@ impl Engine {
 
         match answer {
             DeviceAnswer::Off => self.fencing.switched_device_checked_off(host, &name, now.mono),
-            DeviceAnswer::On if self.awaits_on_report(host, slot) => {
-                self.trust_reset_level(now, host, slot.level)
+            DeviceAnswer::On => {
+                self.fencing.note_on_device(host, slot);
+                if self.awaits_on_report(host, slot) {
+                    self.trust_reset_level(now, host, slot.level);
+                }
             }
             _ => {}
         }

@@ -84,7 +84,11 @@ impl Engine {
             return;
         }
 
-        let mut others = Vec::from_iter(self.state.distrusted.get(host).map(|why| (None, why.clone())));
+        // The host has a usable level again, which ends a distrust that only said that it had none.
+        let mut others = Vec::new();
+        if self.view().false_report_against_all(host).is_none() {
+            others.extend(self.state.distrusted.get(host).map(|why| (None, why.clone())));
+        }
         for (key, why) in self.state.distrusted_devices.get(host).into_iter().flatten() {
             let device = WrongMachine::from_entry(key, why).map_or(key.as_str(), |wrong| wrong.device);
             if device != name {
@@ -92,6 +96,7 @@ impl Engine {
             }
         }
 
+        self.fencing.stop_awaiting_on_report(host, name);
         self.state.record(Record::Reset { host: host.clone() });
         for (device, why) in others {
             self.state.record(Record::Distrusted { host: host.clone(), device, why });

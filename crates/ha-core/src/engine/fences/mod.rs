@@ -65,11 +65,11 @@ impl Engine {
     /// fencing that is waiting for a retry. Panics if the host has any other run.
     pub(in crate::engine) fn begin_power(&mut self, now: Now, host: &HostId, request: PowerRequest) {
         // A run that only queries the power state switches nothing, and needs no intent.
-        let change = || self.plan_power_change(host, request.kind, now.mono);
+        let change = |goal| self.plan_power_change(host, goal, now.mono);
         let (procedure, intended_action) = match request.kind {
-            PowerKind::Fence { .. } => (change(), Some(FenceAction::Off)),
-            PowerKind::On => (change(), Some(FenceAction::On)),
-            PowerKind::Query | PowerKind::AwaitEarlierAttempt => (change(), None),
+            PowerKind::Fence { .. } => (change(Goal::Off), Some(FenceAction::Off)),
+            PowerKind::On => (change(Goal::On), Some(FenceAction::On)),
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt => (change(Goal::Status), None),
             PowerKind::Unfence => {
                 (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
             }
@@ -124,13 +124,8 @@ impl Engine {
 
     /// Creates a power change that begins at `from`. It has a fixed deadline, after which none of its fence
     /// calls can still be running.
-    fn plan_power_change(&self, host: &HostId, kind: PowerKind, from: Mono) -> AttemptProcedure {
-        let goal = match kind {
-            PowerKind::Fence { .. } => Goal::Off,
-            PowerKind::On | PowerKind::Unfence => Goal::On,
-            PowerKind::Query | PowerKind::AwaitEarlierAttempt => Goal::Status,
-        };
-        let change = PowerChange::new(self.view().fence_levels_for(host, kind), goal);
+    fn plan_power_change(&self, host: &HostId, goal: Goal, from: Mono) -> AttemptProcedure {
+        let change = PowerChange::new(self.view().trusted_fence_levels(host), goal);
         let end = from + change.budget();
         AttemptProcedure::Change(change.ending_by(end))
     }
@@ -186,7 +181,8 @@ impl Engine {
         let Some(run) = self.fencing.runs().get(host) else { return };
         let view = self.view();
         let conditions = RunConditions {
-            levels: view.fence_levels_for(host, run.kind()),
+            levels: view.trusted_fence_levels(host),
+            is_fencing_unwanted: view.is_fencing_unwanted(now, host, run),
             may_act: view.may_act(),
             is_in_maintenance: view.in_maintenance(host),
             needs_no_fencing: view.needs_no_fencing(host),
@@ -256,13 +252,12 @@ impl Engine {
                     command_to_complete = None;
                 }
             }
-            (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(host, &run) => {
+            (PowerKind::Fence { .. }, Verdict::Failed(why)) if self.should_retry_fencing(now, host, &run) => {
                 return self.schedule_fence_retry(now, host, run, why);
             }
             (PowerKind::Fence { automatic }, Verdict::Failed(why)) => {
                 // An attempt that was called off before it switched anything must not use up `fence_attempts`.
-                let is_called_off = self.view().in_maintenance(host) || self.view().needs_no_fencing(host);
-                if automatic && is_called_off && !run.has_switched() {
+                if automatic && self.is_called_off(now, host, &run) && !run.has_switched() {
                     self.fencing.allow_repeated_fencing(host);
                 }
                 self.fence_failed(now, host, &run, &why)
@@ -295,14 +290,18 @@ impl Engine {
     }
 
     /// Returns true if a failed fencing was automatic, has retries left, and is still allowed and needed.
-    fn should_retry_fencing(&self, host: &HostId, run: &PowerRun) -> bool {
+    fn should_retry_fencing(&self, now: Now, host: &HostId, run: &PowerRun) -> bool {
         let view = self.view();
         run.kind() == (PowerKind::Fence { automatic: true })
             && run.retries() < RETRY_DELAYS.len()
             && view.may_act()
             && !view.is_distrusted(host)
-            && !view.in_maintenance(host)
-            && !view.needs_no_fencing(host)
+            && !self.is_called_off(now, host, run)
+    }
+
+    fn is_called_off(&self, now: Now, host: &HostId, run: &PowerRun) -> bool {
+        let view = self.view();
+        view.in_maintenance(host) || view.needs_no_fencing(host) || view.is_fencing_unwanted(now, host, run)
     }
 
     /// Schedules a retry of a failed automatic fencing.
@@ -311,7 +310,7 @@ impl Engine {
         self.fence_failed(now, host, &run, &why);
 
         // A retry is part of the same automatic attempt, so it does not count against `fence_attempts`.
-        let procedure = self.plan_power_change(host, run.kind(), retry_at);
+        let procedure = self.plan_power_change(host, Goal::Off, retry_at);
         let reason = format!("manager: {} (retry)", run.request().reason);
         let intent = Some(self.record_intent(now, host, FenceAction::Off, AttemptLimit::Exempt, reason));
         let attempt = PowerAttempt { procedure, intent };
@@ -348,6 +347,7 @@ impl Engine {
         self.end_attempt(now, host, run, Ok(result));
         self.record_host_event(now, EventKind::Fence, host, format!("{result} ({})", request.reason));
         self.add_reason_to_last_event(&request.reason);
+        self.store_ended_boot(now, host);
 
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());

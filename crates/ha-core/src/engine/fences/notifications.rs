@@ -5,6 +5,7 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{BootId, HostId};
 use coordinatool_ha_model::config::Config;
 
+use super::off_proofs::SignOfLife;
 use crate::engine::machine::Engine;
 use crate::engine::parts::hosts::OffEvidence;
 
@@ -21,8 +22,11 @@ impl Engine {
     /// Handles a refused connection. It shows that the host is on, and that it is silent because its agent has
     /// exited.
     pub(in crate::engine) fn connection_refused(&mut self, now: Now, id: &HostId) {
-        let Some(host) = self.hosts.get(id) else { return };
-        self.bystander_responded(now, id, host.connect_began);
+        let Some(running_at) = self.hosts.get(id).map(|host| host.connect_began) else { return };
+        if self.fencing.of(id).awaited_silence.is_some_and(|silence| running_at > silence.tolerate_until) {
+            self.reject_off_report(now, id, SignOfLife::RefusedConnection);
+        }
+        self.bystander_responded(now, id, running_at);
     }
 
     /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was
@@ -37,6 +41,13 @@ impl Engine {
                 self.distrust_fence_devices(now, id, &text);
             }
             self.groups.mark_groups_of_host(id);
+        }
+        if self.is_ended_boot(id, boot) && !self.state.distrusted.contains_key(id) {
+            self.distrust_fence_devices(
+                now,
+                id,
+                "the host was fenced, but it reconnected without having rebooted",
+            );
         }
         self.clear_confirmation(id);
     }
@@ -57,7 +68,7 @@ impl Engine {
         if !fencing.was_switched_while_running
             && fencing.awaited_silence.is_some_and(|silence| sent_at >= silence.received_at)
         {
-            self.reject_off_report(now, host);
+            self.reject_off_report(now, host, SignOfLife::Message);
         }
 
         self.bystander_responded(now, host, sent_at);
@@ -107,6 +118,8 @@ impl Engine {
     pub(in crate::engine) fn reset_fencing(&mut self, now: Now, host: &HostId, by: &str) {
         self.hosts.lift_any_required_fencing(host);
         self.fencing.forget_unfencing_failure(host);
+
+        self.judge_switch_at_reset(now, host);
 
         // The operator may have repaired nothing.
         let false_reports = self.view().false_off_reports(host);

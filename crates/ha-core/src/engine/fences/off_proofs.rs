@@ -4,7 +4,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::EventKind;
-use coordinatool_ha_api::ids::{CommandId, HostId};
+use coordinatool_ha_api::ids::{BootId, CommandId, HostId};
 use coordinatool_ha_api::status::HostState;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
@@ -22,9 +22,16 @@ const POWER_QUERY_RETRY_DELAY: Duration = Duration::from_secs(5);
 pub(super) enum OffReport {
     /// The host's devices are distrusted, or the host was removed.
     Ignored,
-    /// The host is still connected, and must stop sending messages first.
+    /// The host or its kernel is still responding, and must go silent first.
     AwaitsSilence,
     Accepted,
+}
+
+/// What shows that a host is running.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(super) enum SignOfLife {
+    Message,
+    RefusedConnection,
 }
 
 impl Engine {
@@ -42,13 +49,18 @@ impl Engine {
             return OffReport::Ignored;
         }
 
-        // The host is still connected, so wait. If it sends another message, the fence devices were wrong to
-        // report it as off.
-        if entry.has_connection() {
+        // The host is still connected, or its kernel has refused the last connection, so wait. If the host
+        // responds again, the fence devices were wrong to report it as off.
+        let is_connected = entry.has_connection();
+        if is_connected || entry.refused_since.is_some() {
             let until =
                 self.fencing.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
             self.timers.set_if_earlier(Timer::Host(host.clone()), until);
-            self.request_response(now, host);
+            if is_connected {
+                self.request_response(now, host);
+            } else {
+                self.connect_soon(now, host);
+            }
             return OffReport::AwaitsSilence;
         }
 
@@ -111,12 +123,19 @@ impl Engine {
     pub(super) fn refute_awaited_silence(&mut self, now: Now, host: &HostId) {
         let silence = self.fencing.of(host).awaited_silence;
         if silence.is_some_and(|silence| now.mono > silence.tolerate_until) {
-            self.reject_off_report(now, host);
+            self.reject_off_report(now, host, SignOfLife::Message);
         }
     }
 
-    pub(super) fn reject_off_report(&mut self, now: Now, host: &HostId) {
-        let why = "a fence device reported the host as off, but its agent sent a message afterwards";
+    pub(super) fn reject_off_report(&mut self, now: Now, host: &HostId, sign: SignOfLife) {
+        let why = match sign {
+            SignOfLife::Message => {
+                "a fence device reported the host as off, but its agent sent a message afterwards"
+            }
+            SignOfLife::RefusedConnection => {
+                "a fence device reported the host as off, but its address keeps refusing connections"
+            }
+        };
         self.abandon_silence(now, host, why);
         self.distrust_fence_devices(now, host, why);
     }
@@ -203,6 +222,26 @@ impl Engine {
             result,
             at: now.wall.0,
         });
+    }
+
+    /// Stores the boot of a fenced host, so that the next manager process notices if the host returns in it.
+    pub(super) fn store_ended_boot(&mut self, now: Now, host: &HostId) {
+        let Some(agent) = self.hosts.get(host).and_then(|entry| entry.agent.as_ref()) else { return };
+        let result = agent.boot.to_string();
+        let id = self.record_intent(now, host, FenceAction::EndBoot, AttemptLimit::Exempt, String::new());
+        self.state.record(Record::FenceResult {
+            id,
+            host: host.clone(),
+            success: true,
+            result,
+            at: now.wall.0,
+        });
+    }
+
+    pub(super) fn is_ended_boot(&self, host: &HostId, boot: &BootId) -> bool {
+        let attempts =
+            self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(FenceAction::EndBoot));
+        attempts.filter_map(|attempt| attempt.result.as_ref()).any(|(_, ended)| ended == boot.as_str())
     }
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.

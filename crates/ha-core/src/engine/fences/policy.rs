@@ -50,7 +50,8 @@ impl Engine {
         match self.view().may_fence(now, id, group) {
             Ok(reason) => {
                 let kind = PowerKind::Fence { automatic: true };
-                self.begin_power(now, id, PowerRequest::by_manager(kind, PowerReason::Fence(reason)));
+                let request = PowerRequest::by_manager(kind, PowerReason::Fence(reason));
+                self.begin_power(now, id, PowerRequest { needed_by: Some(group.id.clone()), ..request });
                 FenceWait::PoweringOff
             }
             Err(delay) => self.postpone_fencing(now, id, group, delay),

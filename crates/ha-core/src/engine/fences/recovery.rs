@@ -3,7 +3,7 @@
 //! An attempt is *open* while no result is stored for it. An *off-proof* is the evidence that a host is off:
 //! a report of its fence devices, an operator's confirmation, or the expiry of its watchdog.
 
-use std::collections::BTreeMap;
+use std::collections::{BTreeMap, BTreeSet};
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -17,8 +17,8 @@ use coordinatool_ha_model::state::{FenceAction, Record};
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
-    AttemptProcedure, CallOrigin, MAX_SWITCH_DELAY, PowerAttempt, PowerKind, PowerOutcome, PowerReason,
-    PowerRequest, RunActivity,
+    AttemptProcedure, CallOrigin, MAX_SWITCH_DELAY, OffCall, PowerAttempt, PowerKind, PowerOutcome,
+    PowerReason, PowerRequest, RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -73,10 +73,11 @@ impl Engine {
         let calls = late_call.map_or(first.at, |event| event.at)..=deadline(last);
 
         let others = self.state.seen.iter().filter(|other| *other != host);
-        let bystanders = others.filter(|other| self.may_have_been_hit(other, &calls)).cloned().collect();
-        let levels = self.view().trusted_fence_levels(host);
-        let devices = levels.iter().flat_map(|level| &level.devices).map(|device| device.name.clone());
-        self.fencing.note_switch(host, devices, bystanders, now.mono);
+        let bystanders: BTreeSet<_> =
+            others.filter(|other| self.may_have_been_hit(other, &calls)).cloned().collect();
+        for device in self.view().trusted_fence_levels(host).iter().flat_map(|level| &level.devices) {
+            self.fencing.note_switch(host, &device.name, OffCall::Assumed, bystanders.clone(), now.mono);
+        }
 
         // The query for a proof must wait until the calls have expired. Ask now as well, because a host that
         // responds after the devices are off was not hit, whatever happens to it later.

@@ -11,7 +11,7 @@ use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Verdict;
 
 use crate::engine::machine::Engine;
-use crate::engine::parts::fencing::{AttemptProcedure, PowerRun};
+use crate::engine::parts::fencing::{AttemptProcedure, OffCall, PowerRun};
 use crate::engine::timers::Timer;
 
 /// What explains the silence of a bystander.
@@ -38,7 +38,7 @@ impl Engine {
         }
 
         self.fencing.note_off_call(host, self.is_running(now, host));
-        self.fencing.note_switch(host, [device.to_owned()], self.bystanders(now, host), now.mono);
+        self.fencing.note_switch(host, device, OffCall::Made, self.bystanders(now, host), now.mono);
     }
 
     /// Returns the running hosts except `host`.
@@ -52,7 +52,7 @@ impl Engine {
     pub(super) fn bystanders_to_hear(&self, host: &HostId, run: &PowerRun) -> BTreeSet<HostId> {
         match self.fencing.unverified_switch(host) {
             Some(switch) if !run.is_verifying() => {
-                switch.bystanders().iter().filter(|id| self.hosts.contains_key(*id)).cloned().collect()
+                switch.bystanders().into_iter().filter(|id| self.hosts.contains_key(*id)).cloned().collect()
             }
             _ => BTreeSet::new(),
         }
@@ -116,10 +116,7 @@ impl Engine {
         let is_overdue = now.mono >= *since + settings.detection_time && !self.fencing.awaits_uuid(host);
         match open.iter().find(|(_, cause)| *cause == SilenceCause::Unknown) {
             Some((silent, _)) if is_overdue => {
-                let why = format!(
-                    "{silent} stopped responding when {host} was fenced; check that the fence device of {host} \
-                     controls the right plug"
-                );
+                let why = describe_hit(host, silent);
                 self.fencing.switch_judged(host);
                 self.distrust_fence_devices(now, host, &why);
                 // The distrust has ended the run, unless it was already stored with this reason.
@@ -128,6 +125,23 @@ impl Engine {
                 }
             }
             _ => self.timers.set(Timer::Power(host.clone()), now.mono + settings.heartbeat_interval / 4),
+        }
+    }
+
+    /// Distrusts the devices of a host if a bystander of their unverified calls is lost. A reset deletes the stored
+    /// calls, so the next manager process could not find this out.
+    pub(super) fn judge_switch_at_reset(&mut self, now: Now, host: &HostId) {
+        let Some(switch) = self.fencing.unverified_switch(host) else { return };
+        let silent = switch.bystanders().into_iter().find(|bystander| {
+            self.hosts.contains_key(*bystander)
+                && !self.is_running(now, bystander)
+                && self.cause_of_silence(bystander) == SilenceCause::Unknown
+        });
+
+        if let Some(silent) = silent {
+            let why = describe_hit(host, silent);
+            self.fencing.switch_judged(host);
+            self.distrust_fence_devices(now, host, &why);
         }
     }
 
@@ -162,4 +176,11 @@ impl Engine {
             self.await_bystanders(now, &host);
         }
     }
+}
+
+fn describe_hit(host: &HostId, silent: &HostId) -> String {
+    format!(
+        "{silent} stopped responding when {host} was fenced; check that the fence device of {host} controls the \
+         right plug"
+    )
 }

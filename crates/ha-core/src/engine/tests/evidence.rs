@@ -7,7 +7,8 @@ use coordinatool_alert::receiver::Parameter;
 use coordinatool_ha_api::reasons::FenceWait;
 use coordinatool_ha_api::status::{AlertKind, HostState};
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::{Config, FenceLevel};
+use coordinatool_ha_model::config::{Config, FenceDevice, FenceLevel};
+use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
 use super::configs::four;
 use super::harness::{Harness, add_group, pair};
@@ -141,18 +142,96 @@ fn a_device_that_has_lied_needs_a_reset_although_it_reports_on() {
 }
 
 #[test]
-fn a_reset_device_can_power_its_host_on() {
+fn a_reset_device_is_used_again_when_its_confirmed_host_returns() {
     let mut harness = with_lying_device();
     harness.crash("h1");
     harness.run(MINUTE);
     harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
     harness.runs_on("h0", "h0");
 
+    // A power-on would make any unused outlet report "on".
     harness.lying_devices.clear();
     harness.submit(Command::Reset { host: "h1".into() }).unwrap();
-    assert!(harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).is_err());
-    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).unwrap();
+    assert!(harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).is_err());
+
+    // The device reports "on" long before the agent responds.
+    harness.boot("h1");
+    harness.host("h1").silent = true;
+    harness.run(6 * MINUTE);
+    harness.host("h1").silent = false;
     harness.until("the device is used again", |harness| harness.status().alerts.is_empty());
+}
+
+/// The harness panics if pool1 is started on h0 while h1 is running.
+#[test]
+fn a_device_that_replaces_a_lying_one_must_report_on() {
+    let mut harness = with_lying_device();
+    harness.host("h1").silent = true;
+    for name in ["second", "third"] {
+        let mut config = pair();
+        let host = Arc::make_mut(config.hosts.get_mut("h1").unwrap());
+        Arc::make_mut(&mut host.fencing[0].devices[0]).name = name.to_owned();
+        harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
+        harness.run(MINUTE);
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.run(MINUTE);
+    }
+
+    harness.lying_devices.clear();
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.runs_on("h0", "h0");
+}
+
+/// The harness panics if pool1 is started on h0.
+#[test]
+fn a_kernel_that_keeps_refusing_connections_refutes_an_off_report() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").refuses = true;
+    harness.cut("h1");
+    harness.lying_devices.insert("h1".into());
+
+    harness.run(2 * MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+}
+
+#[test]
+fn a_new_manager_notices_that_a_fenced_host_has_not_rebooted() {
+    for has_rebooted in [false, true] {
+        let mut harness = Harness::at_home(pair());
+        harness.host("h1").silent = true;
+        harness.runs_on("h0", "h0");
+        harness.restart(harness.stored.clone(), LostState::No);
+
+        let boot = harness.host("h1").boot;
+        harness.boot("h1");
+        if !has_rebooted {
+            harness.host("h1").boot = boot;
+        }
+        harness.run(MINUTE);
+        assert_eq!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"), !has_rebooted);
+    }
+}
+
+#[test]
+fn one_outlet_that_is_off_has_an_alert() {
+    let mut config = pair();
+    let level = &mut Arc::make_mut(config.hosts.get_mut("h1").unwrap()).fencing[0];
+    level.devices.push(Arc::new(FenceDevice { name: "second".to_owned(), ..(*level.devices[0]).clone() }));
+    let mut harness = Harness::new(config);
+    harness.hold.insert(DeviceAction::Status);
+    harness.runs_on("h0", "h1");
+    harness.run(Duration::from_secs(15));
+
+    harness.hold.clear();
+    harness.held.retain(|(_, host, _)| host.as_str() == "h1");
+    harness.answer(DeviceAnswer::On);
+    harness.answer(DeviceAnswer::Off);
+    harness.run(Duration::from_secs(5));
+    assert!(harness.has_alert(AlertKind::FenceDeviceFailing, "h1"));
+    assert!(!harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+
+    harness.run(6 * MINUTE);
+    assert!(!harness.has_alert(AlertKind::FenceDeviceFailing, "h1"));
 }
 
 /// Returns a cluster in which h0 is cut off with pool0 and pool2, and the disk of pool0 has refused a start.

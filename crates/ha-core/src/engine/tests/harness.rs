@@ -414,6 +414,7 @@ impl Harness {
                     (None, DeviceAction::Off) => {
                         if !self.lying_devices.contains(&id) {
                             host.alive = false;
+                            host.refuses = false;
                             host.active.clear();
                         }
                         DeviceAnswer::Done

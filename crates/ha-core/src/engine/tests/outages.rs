@@ -7,7 +7,7 @@ use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
-use coordinatool_ha_model::config::Resource;
+use coordinatool_ha_model::config::{FenceDevice, FenceLevel, Resource};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 use coordinatool_ha_model::protocol::FromAgent;
 
@@ -459,18 +459,76 @@ fn a_host_that_was_never_connected_is_no_evidence_against_an_interrupted_fencing
 
 #[test]
 fn a_host_that_answers_a_new_manager_is_no_evidence_against_an_interrupted_fencing() {
-    let mut harness = four_at_home();
-    harness.hold.insert(DeviceAction::Off);
-    harness.host("h1").silent = true;
-    harness.until("the device was called", |harness| !harness.held.is_empty());
-    harness.crash("h1");
-    harness.hold.clear();
-    harness.restart(harness.stored.clone(), LostState::No);
+    for has_outlet in [false, true] {
+        let mut config = four();
+        let levels = &mut Arc::make_mut(config.hosts.get_mut("h1").unwrap()).fencing;
+        if has_outlet {
+            let outlet = FenceDevice { name: "outlet".to_owned(), ..(*levels[0].devices[0]).clone() };
+            levels.push(FenceLevel { devices: vec![Arc::new(outlet)] });
+        }
+        let mut harness = Harness::at_home(config);
+        harness.run(MINUTE);
+        harness.hold.insert(DeviceAction::Off);
+        harness.host("h1").silent = true;
+        harness.until("the device was called", |harness| !harness.held.is_empty());
+        harness.crash("h1");
 
-    harness.run(Duration::from_secs(3));
-    harness.crash("h3");
-    harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
-    assert!(!has_distrust(&harness));
+        harness.held.clear();
+        harness.hold = [DeviceAction::Status].into();
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.hold.clear();
+        harness.answer(DeviceAnswer::Off);
+        if has_outlet {
+            harness.answer(DeviceAnswer::On);
+        }
+
+        harness.run(Duration::from_secs(3));
+        harness.crash("h3");
+        harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
+        assert!(!has_distrust(&harness));
+    }
+}
+
+#[test]
+fn a_wrong_plug_is_found_even_after_a_reset_and_a_restart() {
+    let mut harness = with_switched_wrong_plug();
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.answer(DeviceAnswer::TimedOut);
+    harness.run(Duration::from_secs(10));
+    harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.device_answers.clear();
+
+    harness.run(10 * MINUTE);
+    assert!(has_distrust(&harness) && !harness.is_on("pool1", "h2"));
+}
+
+#[test]
+fn a_retry_spares_a_host_whose_groups_cannot_be_moved() {
+    let changes: [fn(&mut Harness); 3] = [
+        |harness| drop(harness.submit(Command::Unmanage { group: "pool1".into() }).unwrap()),
+        |harness| {
+            drop(
+                harness
+                    .submit(Command::Maintenance { target: Some("pool1".to_owned()), time: 60 * MINUTE })
+                    .unwrap(),
+            )
+        },
+        |harness| harness.crash("h0"),
+    ];
+    for change in changes {
+        let mut harness = Harness::at_home(pair());
+        harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+        harness.host("h1").silent = true;
+        harness.until("the first retry has failed", |harness| count(&harness.calls, "off h1") > 1);
+        harness.run(Duration::from_secs(1));
+
+        change(&mut harness);
+        harness.run(Duration::from_secs(10));
+        harness.device_answers.clear();
+        harness.run(5 * MINUTE);
+        assert!(harness.host("h1").alive, "{:?}", harness.calls);
+    }
 }
 
 #[test]

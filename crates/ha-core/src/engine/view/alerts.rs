@@ -266,10 +266,23 @@ impl View<'_> {
             );
         }
 
+        let false_reports = self.false_off_reports(id);
+        let with_state_of_reset = |why: &String| {
+            if false_reports
+                .iter()
+                .any(|(device, own)| *own == why && self.fencing.awaits_on_report(id, device))
+            {
+                format!("{why}; after the reset, the manager is waiting for a report that the host is on")
+            } else {
+                why.clone()
+            }
+        };
+
         let reason_for_all = self.state.distrusted.get(id);
         if let Some(why) = reason_for_all {
             alerts.push(
-                host_alert(AlertKind::FenceDeviceDistrusted, id, host, why).with_suggestion(remedy.clone()),
+                host_alert(AlertKind::FenceDeviceDistrusted, id, host, with_state_of_reset(why))
+                    .with_suggestion(remedy.clone()),
             );
         }
         for (device, why) in self.state.distrusted_devices.get(id).into_iter().flatten() {
@@ -277,23 +290,36 @@ impl View<'_> {
             // the host as a whole. The alert above already shows that reason, so do not repeat it.
             let is_shared = self.fencing.shared_devices(id).iter().any(|shared| shared.device == *device);
             if reason_for_all != Some(why) && !is_shared && WrongMachine::from_entry(device, why).is_none() {
-                let text = if self.fencing.awaits_on_report(id, device) {
-                    format!("{why}; it was reset, and is used again once it reports the host as on")
-                } else {
-                    why.clone()
-                };
-                let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, text);
+                let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, with_state_of_reset(why));
                 alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
             }
         }
 
-        for (slot, problem) in self.fencing.check(id).into_iter().flat_map(|check| &check.problems) {
-            let alert = host_alert(AlertKind::FenceDeviceFailing, id, host, problem)
-                .with_detail(&format!("{}.{}", slot.level, slot.device))
-                .with_suggestion(SuggestedCommand::PowerStatus { host: id.clone() });
-            alerts.push(alert);
-        }
+        alerts.extend(self.failing_device_alerts(id, host));
         alerts
+    }
+
+    fn failing_device_alerts(&self, id: &HostId, host: &HostEntry) -> Vec<DetailedAlert> {
+        let Some(check) = self.fencing.check(id) else { return Vec::new() };
+
+        let mut problems = check.problems.clone();
+        for slot in &check.off_devices {
+            let level = self.configured_fence_levels(id).get(slot.level);
+            let Some(device) = level.and_then(|level| level.devices.get(slot.device)) else { continue };
+            problems.entry(*slot).or_insert_with(|| {
+                format!(
+                    "fence device {} is off although the host is running; switch it on, or correct its plug",
+                    device.name
+                )
+            });
+        }
+
+        let alerts = problems.into_iter().map(|(slot, problem)| {
+            host_alert(AlertKind::FenceDeviceFailing, id, host, problem)
+                .with_detail(&format!("{}.{}", slot.level, slot.device))
+                .with_suggestion(SuggestedCommand::PowerStatus { host: id.clone() })
+        });
+        alerts.collect()
     }
 
     /// Returns alerts for safety features that a host lacks.

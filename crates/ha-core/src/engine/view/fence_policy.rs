@@ -16,6 +16,7 @@ use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::View;
 
+use crate::engine::parts::fencing::PowerRun;
 use crate::engine::parts::hosts::{HostEntry, LinkStage, OffEvidence};
 
 /// The maximum number of hosts that are fenced concurrently.
@@ -186,6 +187,18 @@ impl View<'_> {
 
         let obstacles = others.iter().filter_map(|other| self.can_run_on(now, group, other).err());
         Err(FenceBlocker::NoFailoverHost { obstacles: obstacles.take(MAX_LISTED).collect() })
+    }
+
+    /// Returns true if an automatic fencing that is in progress would not be begun now, because of the groups.
+    pub(crate) fn is_fencing_unwanted(&self, now: Now, id: &HostId, run: &PowerRun) -> bool {
+        let (Some(host), Some(needed_by)) = (self.hosts.get(id), &run.request().needed_by) else {
+            return false;
+        };
+        let mut groups =
+            self.groups.of_host(id).chain([needed_by]).filter_map(|group| self.config.groups.get(group));
+
+        self.unmanaged_group_on(id).is_some()
+            || !groups.any(|group| self.check_failover_host(now, id, host, group).is_ok())
     }
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.

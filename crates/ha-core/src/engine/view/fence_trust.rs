@@ -15,7 +15,7 @@ use coordinatool_ha_model::config::FenceLevel;
 use coordinatool_ha_model::state::{WrongMachine, wrong_machines};
 
 use super::View;
-use crate::engine::parts::fencing::{MachineIdentity, PowerKind};
+use crate::engine::parts::fencing::MachineIdentity;
 
 impl<'a> View<'a> {
     /// Returns the configured fence levels of a host, except those that contain a distrusted or shared device.
@@ -24,25 +24,13 @@ impl<'a> View<'a> {
         levels.filter(|level| self.objection_to_level(host, level).is_none()).cloned().collect()
     }
 
-    /// Returns the fence levels for a power run. A power-on may also use a level that only has to report the host
-    /// as on, because it yields no proof, and because the level cannot pass that test while the host is off.
-    pub(crate) fn fence_levels_for(&self, host: &HostId, kind: PowerKind) -> Vec<FenceLevel> {
-        let levels = self.configured_fence_levels(host).iter();
-        let is_usable = |level: &&FenceLevel| {
-            self.objection_to_level(host, level).is_none()
-                || (kind == PowerKind::On && self.level_awaits_on_report(host, level))
-        };
-        levels.filter(is_usable).cloned().collect()
-    }
-
     /// Returns true if the only evidence against a level is a false report, and an operator has reset it.
     pub(crate) fn level_awaits_on_report(&self, host: &HostId, level: &FenceLevel) -> bool {
         let is_shared = |name: &str| self.fencing.shared_devices(host).iter().any(|it| it.device == name);
-        let is_foreign = |name: &str| wrong_machines(self.state, host).any(|it| it.device == name);
 
         let mut names = level.devices.iter().map(|device| device.name.as_str());
         names.clone().any(|name| self.fencing.awaits_on_report(host, name))
-            && !names.any(|name| is_shared(name) || is_foreign(name))
+            && !names.any(|name| is_shared(name) || self.controls_wrong_machine(host, name))
     }
 
     pub(crate) fn configured_fence_levels(&self, host: &HostId) -> &'a [FenceLevel] {
@@ -87,15 +75,33 @@ impl<'a> View<'a> {
 
     /// Returns each configured device that has reported the running host as off, with the stored reason.
     /// `ctool ha reset` must keep this evidence, because the operator may have repaired nothing.
+    ///
+    /// If no usable level was left, the devices that a reload has put in their place inherit the evidence. Their
+    /// names differ, but nothing has shown that they are right.
     pub(crate) fn false_off_reports(&self, host: &HostId) -> Vec<(&'a String, &'a String)> {
-        let Some(stored) = self.state.distrusted_devices.get(host) else { return Vec::new() };
-        let is_foreign = |name: &str| wrong_machines(self.state, host).any(|wrong| wrong.device == name);
+        let stored = self.state.distrusted_devices.get(host);
+        let inherited = self.false_report_against_all(host);
 
-        let devices = self.configured_fence_levels(host).iter().flat_map(|level| &level.devices);
-        devices
-            .filter(|device| !is_foreign(&device.name))
-            .filter_map(|device| stored.get_key_value(&device.name))
-            .collect()
+        let mut reports = Vec::new();
+        for level in self.configured_fence_levels(host) {
+            let names = level.devices.iter().map(|device| &device.name);
+            let mut names = names.filter(|name| !self.controls_wrong_machine(host, name));
+            let own = names.clone().find_map(|name| stored?.get_key_value(name));
+            reports.extend(own.or_else(|| names.next().zip(inherited)));
+        }
+        reports
+    }
+
+    /// Returns the stored distrust of all devices of a host, if its cause is that the last usable level has
+    /// reported the running host as off.
+    pub(crate) fn false_report_against_all(&self, host: &HostId) -> Option<&'a String> {
+        let why = self.state.distrusted.get(host)?;
+        let is_false_report = self.state.distrusted_devices.get(host)?.values().any(|own| own == why);
+        if is_false_report { Some(why) } else { None }
+    }
+
+    fn controls_wrong_machine(&self, host: &HostId, device: &str) -> bool {
+        wrong_machines(self.state, host).any(|wrong| wrong.device == device)
     }
 
     /// Returns the other evidence that `ctool ha reset` must keep: each configured device that has reported another

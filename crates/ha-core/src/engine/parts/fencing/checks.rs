@@ -22,6 +22,8 @@ pub(crate) struct DeviceCheck {
     pub problems: BTreeMap<DeviceSlot, String>,
     /// When each device reported the host as off although it was connected.
     pub off_reports: BTreeMap<DeviceSlot, Mono>,
+    /// The devices that are off although the host is running. The other devices of their levels may supply it.
+    pub off_devices: BTreeSet<DeviceSlot>,
     /// The result of the last query for each device's UUID, by the device's name.
     identities: BTreeMap<String, MachineIdentity>,
 }
@@ -84,6 +86,14 @@ impl Fencing {
             }
             _ => BTreeSet::new(),
         }
+    }
+
+    pub(crate) fn note_off_device(&mut self, host: &HostId, slot: DeviceSlot) {
+        self.checks.entry(host.clone()).or_default().off_devices.insert(slot);
+    }
+
+    pub(crate) fn note_on_device(&mut self, host: &HostId, slot: DeviceSlot) {
+        self.checks.entry(host.clone()).or_default().off_devices.remove(&slot);
     }
 
     /// Discards the reports of fence devices that a connected host is off. The connection to the host has now

@@ -25,7 +25,7 @@ pub(crate) use run::{
     AttemptProcedure, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun, PowerStep,
     RunActivity, RunConditions,
 };
-pub(crate) use switch::MAX_SWITCH_DELAY;
+pub(crate) use switch::{MAX_SWITCH_DELAY, OffCall};
 pub(crate) use unfencing::Unfencing;
 
 /// The receiver of a fence agent's answer.

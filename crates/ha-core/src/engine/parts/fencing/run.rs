@@ -7,7 +7,7 @@ use std::time::Duration;
 
 use coordinatool_base::time::Mono;
 use coordinatool_ha_api::events::Event;
-use coordinatool_ha_api::ids::{CallId, CommandId, FenceId, HostId};
+use coordinatool_ha_api::ids::{CallId, CommandId, FenceId, GroupId, HostId};
 use coordinatool_ha_api::reasons::FenceReason;
 use coordinatool_ha_api::status::PowerStatus;
 use coordinatool_ha_model::config::{FenceDevice, FenceLevel};
@@ -98,11 +98,13 @@ pub(crate) struct PowerRequest {
     pub reason: PowerReason,
     /// The command that ends with this run.
     pub command: Option<CommandId>,
+    /// The group for which the manager has begun an automatic fencing.
+    pub needed_by: Option<GroupId>,
 }
 
 impl PowerRequest {
     pub(crate) fn by_manager(kind: PowerKind, reason: PowerReason) -> Self {
-        Self { kind, by: Event::BY_MANAGER.to_owned(), reason, command: None }
+        Self { kind, by: Event::BY_MANAGER.to_owned(), reason, command: None, needed_by: None }
     }
 }
 
@@ -240,6 +242,8 @@ pub(crate) struct RunConditions {
     pub is_in_maintenance: bool,
     /// Whether the host is connected, and has no resource that requires a fencing.
     pub needs_no_fencing: bool,
+    /// Whether a power-off would take an unmanaged group down, or would let no group run elsewhere.
+    pub is_fencing_unwanted: bool,
 }
 
 impl Fencing {
@@ -313,6 +317,8 @@ impl Fencing {
 
         let is_automatic = run.request.kind == (PowerKind::Fence { automatic: true });
         let is_needless = conditions.needs_no_fencing && !run.has_switched;
+        // Once an attempt has cut one power supply, it is better completed.
+        let is_unwanted = conditions.is_fencing_unwanted && !change.has_acted();
         Some(match change.step(now, answer) {
             Step::Call { action: DeviceAction::Off, .. } if is_automatic && conditions.is_in_maintenance => {
                 PowerStep::failure("a maintenance of the host began during the attempt")
@@ -320,13 +326,22 @@ impl Fencing {
             Step::Call { action: DeviceAction::Off, .. } if is_automatic && is_needless => {
                 PowerStep::failure("the host reconnected before it was switched off")
             }
+            Step::Call { action: DeviceAction::Off, .. } if is_automatic && is_unwanted => {
+                PowerStep::failure(
+                    "a group on the host is no longer managed, or no other host can run its groups",
+                )
+            }
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
             }
             // Wait at least 1 ms, because a timer that is already due would fire again in the same tick.
             Step::Wait(until) => PowerStep::WaitUntil(until.max(now + Duration::from_millis(1))),
             Step::Over(verdict) => {
-                PowerStep::Over(self.hosts.entry(host.clone()).or_default().weigh(change, verdict))
+                let verdict = self.hosts.entry(host.clone()).or_default().weigh(change, verdict);
+                if let (Verdict::Off { .. }, Some(level)) = (&verdict, change.current_level().cloned()) {
+                    self.level_reported_off(host, &level);
+                }
+                PowerStep::Over(verdict)
             }
         })
     }

@@ -48,9 +48,10 @@ impl Fencing {
         self.doubts.reset_devices.insert(host.clone(), devices);
     }
 
-    /// Ends the wait for a device's report. Returns false if there was no such wait.
-    pub(crate) fn stop_awaiting_on_report(&mut self, host: &HostId, device: &str) -> bool {
-        self.doubts.reset_devices.get_mut(host).is_some_and(|devices| devices.remove(device))
+    pub(crate) fn stop_awaiting_on_report(&mut self, host: &HostId, device: &str) {
+        if let Some(devices) = self.doubts.reset_devices.get_mut(host) {
+            devices.remove(device);
+        }
     }
 
     /// Finds the shared devices of a new configuration. Returns the hosts that have a newly shared device.
