@@ -90,8 +90,9 @@ impl Engine {
     pub(super) fn request_response(&mut self, now: Now, host: &HostId) {
         let groups = self.groups.of_host(host).filter_map(|group| self.config.groups.get(group));
         let idle = groups
-            .filter_map(|group| self.resources.definition_of(&group.root))
-            .find(|(_, root)| root.candidates.get(host).is_some_and(|state| !state.has_operation()))
+            .flat_map(|group| &group.members)
+            .filter_map(|member| self.resources.definition_of(member))
+            .find(|(_, member)| member.candidates.get(host).is_some_and(|state| !state.has_operation()))
             .map(|(definition, _)| definition);
 
         if let Some(definition) = idle {
