@@ -75,8 +75,19 @@ impl World {
                 self.log_trace(format_args!("manager {number}: {why}"));
                 self.kill_manager(number);
                 self.send_etcd_request(number, request);
+                self.follow_restored_leader();
                 self.after(SECOND, Task::StartManager { manager: number });
             }
+        }
+    }
+
+    /// A restore of etcd can give the lead back to a manager that is still running, without an election.
+    fn follow_restored_leader(&mut self) {
+        let mut managers = self.managers.iter();
+        if let Some(leader) =
+            managers.position(|manager| manager.process.is_some() && self.leads(manager.run))
+        {
+            self.leader = leader;
         }
     }
 

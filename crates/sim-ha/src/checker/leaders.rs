@@ -71,7 +71,7 @@ fn includes(last_batches: &[Position], position: Position) -> bool {
 
 impl World {
     /// Returns whether etcd names this process as the leader.
-    fn leads(&self, run: ManagerRun) -> bool {
+    pub(crate) fn leads(&self, run: ManagerRun) -> bool {
         #[derive(Deserialize)]
         struct Leader {
             run: ManagerRun,

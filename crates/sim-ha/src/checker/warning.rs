@@ -14,7 +14,7 @@ use coordinatool_ha_model::config::Group;
 use coordinatool_ha_model::notices::ClusterWatch;
 
 use crate::Check;
-use crate::clock::SECOND;
+use crate::clock::{SECOND, nanoseconds};
 use crate::world::World;
 
 /// The time within which somebody must be notified of a group that is down.
@@ -82,8 +82,8 @@ impl WarningFacts {
 }
 
 impl World {
-    /// Checks that each group that could not fail over now has an alert about one of its hosts, or one about a
-    /// failover that has already begun. A fault that no check can show needs none.
+    /// Checks that each group that could not fail over now has an alert about one of its hosts. A fault that
+    /// no check can show needs none.
     pub(crate) fn check_broken_failovers_have_alerts(&mut self) {
         let manager = &self.managers[self.leader];
         let Some(process) = &manager.process else { return };
@@ -92,12 +92,7 @@ impl World {
         let mut silent = None;
         for group in self.scenario.config.groups.values().filter(|group| self.cannot_fail_over(group)) {
             Check::BrokenFailoverHasAlert.reached();
-            let mut about_group = alerts.iter().filter(|alert| alert.object == group.id.as_str());
-            let is_reported_down =
-                about_group.any(|alert| matches!(alert.kind, AlertKind::GroupDown | AlertKind::GroupWaiting));
-            let has_host_alert =
-                alerts.iter().any(|alert| group.hosts().any(|host| host.as_str() == alert.object));
-            if !has_host_alert && !is_reported_down {
+            if !alerts.iter().any(|alert| group.hosts().any(|host| host.as_str() == alert.object)) {
                 silent = Some(group.id.clone());
             }
         }
@@ -113,6 +108,16 @@ impl World {
         let Some(server) = self.server_of(group) else { return false };
         let mut others = self.hosts_of(group);
         others.retain(|host| *host != server);
+
+        // A host that a wrong plug has just powered off cannot have been missed yet.
+        let settings = &self.scenario.config.settings;
+        let time_to_detect = nanoseconds(settings.detection_time + settings.heartbeat_interval);
+        let has_just_lost_power = |host: &usize| {
+            !self.hosts[*host].is_on() && self.now < self.hosts[*host].last_fault_at + time_to_detect
+        };
+        if others.iter().any(has_just_lost_power) {
+            return false;
+        }
 
         let cannot_be_fenced = !self.has_working_fence_level(server) && !self.has_hidden_device_fault(server);
         cannot_be_fenced

@@ -47,9 +47,13 @@ impl Engine {
     /// Only then can it detect a wrong name or plug, or a device that reports every host as off
     /// (`fence_virtd` does this for unknown names).
     pub(in crate::engine) fn check_devices(&mut self, now: Now, host: &HostId) {
+        // A power command can cause a single check although the regular ones are disabled.
         let interval = self.config.settings.fence_monitor_interval;
-        let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
-        self.timers.set(Timer::Devices(host.clone()), next);
+        if !interval.is_zero() {
+            let next = next_in_cycle(now.mono, interval, spread(host.as_str(), interval));
+            self.timers.set(Timer::Devices(host.clone()), next);
+        }
+
         let is_alive = self.hosts.is_up(host);
         if self.fencing.runs().contains_key(host) {
             if is_alive {

@@ -490,6 +490,25 @@ fn a_host_that_answers_a_new_manager_is_no_evidence_against_an_interrupted_fenci
 }
 
 #[test]
+fn a_power_command_does_not_enable_the_device_checks() {
+    let mut harness = with_switched_wrong_plug();
+    harness.config.settings.fence_monitor_interval = Duration::ZERO;
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(MINUTE);
+    harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
+    harness.run(10 * MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceFailing, "h1"));
+
+    harness.device_answers.clear();
+    harness.hold.insert(DeviceAction::Monitor);
+    harness.held.clear();
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Status }).unwrap();
+    harness.run(Duration::from_millis(1001));
+    assert!(harness.held.len() <= 1, "{} checks", harness.held.len());
+}
+
+#[test]
 fn a_wrong_plug_is_found_even_after_a_reset_and_a_restart() {
     let mut harness = with_switched_wrong_plug();
     harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
