@@ -72,6 +72,10 @@ fn join(mut newer: State, older: State) -> State {
     }
     newer.last_command = newer.last_command.max(older.last_command);
 
+    let has_diverged = match older.lineage.last() {
+        Some(last) => !newer.lineage.contains(last),
+        None => !older.candidates.is_empty(),
+    };
     for (identity, hosts) in older.candidates {
         let known = newer.candidates.entry(identity).or_default();
         for (host, candidate) in hosts {
@@ -79,10 +83,12 @@ fn join(mut newer: State, older: State) -> State {
         }
     }
 
-    // A scope lists the hosts that may see the same device under one storage name. If the two states have
+    // A scope lists the hosts that may see the same device under one storage name. If two histories have led to
     // different scopes for a name, drop the scopes of that name. The name then counts as one device on all
     // hosts, which is the safe assumption.
-    newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
+    if has_diverged {
+        newer.storage_scopes.retain(|storage, scopes| older.storage_scopes.get(storage) == Some(scopes));
+    }
 
     newer.lineage.join(&older.lineage);
     newer.epoch = newer.epoch.max(older.epoch);
@@ -92,6 +98,7 @@ fn join(mut newer: State, older: State) -> State {
 #[cfg(test)]
 mod tests {
     use coordinatool_ha_api::ids::{Epoch, ManagerId, ManagerRun};
+    use coordinatool_ha_model::storage::StorageName;
 
     use super::*;
 
@@ -128,6 +135,17 @@ mod tests {
         let common = after(&State::default(), 1, 10, &[]);
         let state = restored(&after(&common, 2, 30, &[]), after(&common, 1, 11, &[stop("ost0")]));
         assert!(state.stopped.contains("ost0"));
+    }
+
+    #[test]
+    fn storage_scopes_survive_a_rollback_unless_the_histories_have_diverged() {
+        let storage: StorageName = serde_json::from_str(r#""device /dev/sdb""#).unwrap();
+        let scopes = [("oss1".into(), ["oss1".into()].into())].into();
+        let common = after(&State::default(), 1, 10, &[]);
+        let copy = after(&common, 1, 12, &[Record::StorageScopes { storage, scopes }]);
+
+        assert_eq!(restored(&common, copy.clone()).storage_scopes.len(), 1);
+        assert!(restored(&after(&common, 2, 11, &[]), copy).storage_scopes.is_empty());
     }
 
     #[test]
