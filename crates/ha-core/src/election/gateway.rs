@@ -148,6 +148,12 @@ pub fn quota_used(metrics: &str) -> Option<f64> {
     Some(size / quota)
 }
 
+/// Returns true if an etcd member reports that it knows no leader, given its `/metrics` output
+/// (`Documentation/metrics.md`). Such a member is cut off from the others, or etcd has lost its majority.
+pub fn lacks_leader(metrics: &str) -> bool {
+    metric(metrics, "etcd_server_has_leader") == Some(0.0)
+}
+
 fn metric(metrics: &str, name: &str) -> Option<f64> {
     metrics.lines().find_map(|line| line.strip_prefix(name)?.strip_prefix(' ')?.trim().parse().ok())
 }
@@ -155,6 +161,14 @@ fn metric(metrics: &str, name: &str) -> Option<f64> {
 #[cfg(test)]
 mod tests {
     use super::*;
+
+    #[test]
+    fn a_member_lacks_a_leader_only_if_it_reports_that() {
+        let help = "# TYPE etcd_server_has_leader gauge\n";
+        assert!(lacks_leader(&format!("{help}etcd_server_has_leader 0\n")));
+        assert!(!lacks_leader(&format!("{help}etcd_server_has_leader 1\n")));
+        assert!(!lacks_leader(help));
+    }
 
     /// The bodies are responses of etcd 3.4.23, with shortened headers.
     #[test]

@@ -38,6 +38,8 @@ pub(crate) enum EtcdWarning {
     Quota { member: String, percent: f64 },
     #[error("etcd at {member} does not respond: {cause}")]
     Unreachable { member: String, cause: String },
+    #[error("etcd at {member} has no leader; check that it reaches the other members, and read its log")]
+    NoLeader { member: String },
 }
 
 impl EtcdWarning {
@@ -48,6 +50,7 @@ impl EtcdWarning {
             Self::Certificate { .. } => "certificate".to_owned(),
             Self::Quota { member, .. } => format!("quota/{member}"),
             Self::Unreachable { member, .. } => format!("unreachable/{member}"),
+            Self::NoLeader { member } => format!("no-leader/{member}"),
         }
     }
 }
@@ -167,7 +170,7 @@ impl Client {
         }
     }
 
-    /// Returns warnings about unreachable members, members that are filling their quota, and expiring
+    /// Returns warnings about members that are unreachable or cut off, members that are filling their quota, and expiring
     /// certificates.
     pub(crate) async fn warnings(&mut self) -> Vec<EtcdWarning> {
         let certificates = self.tls.iter().flat_map(Endpoint::warnings);
@@ -177,12 +180,19 @@ impl Client {
             let metrics =
                 self.exchange(hyper::Request::get("/metrics"), Bytes::new(), self.request_timeout).await;
             let member = self.next_member();
-            match metrics.map(|text| gateway::quota_used(&String::from_utf8_lossy(&text))) {
-                Ok(Some(used)) if used >= QUOTA_WARNING_FRACTION => {
-                    warnings.push(EtcdWarning::Quota { member, percent: used * 100.0 })
+            let metrics = match metrics {
+                Ok(metrics) => String::from_utf8_lossy(&metrics).into_owned(),
+                Err(error) => {
+                    warnings.push(EtcdWarning::Unreachable { member, cause: error.to_string() });
+                    continue;
                 }
-                Ok(_) => {}
-                Err(error) => warnings.push(EtcdWarning::Unreachable { member, cause: error.to_string() }),
+            };
+
+            if gateway::lacks_leader(&metrics) {
+                warnings.push(EtcdWarning::NoLeader { member: member.clone() });
+            }
+            if let Some(used) = gateway::quota_used(&metrics).filter(|used| *used >= QUOTA_WARNING_FRACTION) {
+                warnings.push(EtcdWarning::Quota { member, percent: used * 100.0 });
             }
         }
         warnings
