@@ -312,7 +312,9 @@ impl World {
         });
         let is_interrupted = power_off.incarnation != manager.incarnation && !has_stored_success;
         let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
-        let has_uuid = self.scenario.wiring[host].reports_uuid && !has_used_outlets;
+        let was_told_uuid = power_off.incarnation != manager.incarnation
+            || self.checker.managers[self.leader].evidence.has_uuid_of(host);
+        let has_uuid = self.scenario.wiring[host].reports_uuid && was_told_uuid && !has_used_outlets;
 
         // A host that responds after the new process has seen the only device off was not hit. The stored call
         // does not show which of several devices was switched.

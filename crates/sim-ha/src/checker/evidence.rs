@@ -92,6 +92,10 @@ impl Evidence {
         self.off_reports.iter().any(|(reported, _)| *reported == host)
     }
 
+    pub(super) fn has_uuid_of(&self, host: usize) -> bool {
+        self.identified_hosts.contains(&host)
+    }
+
     pub(super) fn is_in_maintenance(&self, host: usize, now: u64) -> bool {
         self.findings.keys().any(|finding| {
             matches!(finding, Finding::Maintenance { host: own, until } if *own == host && now < *until)
