@@ -165,6 +165,8 @@ fn without_compatibility_passage(file: &Path, text: &str) -> String {
     let (start, end) = match file.to_str().unwrap() {
         "docs/reference/cli.md" => ("## Older command names", "\n## "),
         "docs/reference/man/ctool.1" => ("Only \\fBstatus\\fR differs", "\n"),
+        // A rule for sudo must name the file that setup runs.
+        "docs/start/site.md" => ("NOPASSWD:", "\n"),
         _ => return text.to_owned(),
     };
     let Some((before, rest)) = text.split_once(start) else { return text.to_owned() };

@@ -21,6 +21,7 @@ use crate::{Checksum, Destination, Error, FileSystem, Result, StoredId};
 const XATTR_PREFIX: &str = "trusted.coordinatool.destination";
 const FORMAT: &str = "1";
 const ALL_ARCHIVE_IDS: &str = "all";
+const UNKNOWN_MOVER: &str = "(unknown)";
 const USED_SUFFIX: &str = ".used";
 
 /// A random number that is stored in a directory or bucket, and that every copy of the directory has too.
@@ -55,21 +56,23 @@ impl Sighting {
         format!("{FORMAT} {ids} {}", self.mover)
     }
 
-    /// `name` is the part of the xattr's name that follows the prefix.
+    /// `name` is the part of the xattr's name that follows the prefix. Returns `None` if it has no id.
     fn parse(name: &str, value: &[u8]) -> Option<Self> {
-        let id = name.strip_suffix(USED_SUFFIX).unwrap_or(name);
+        let id = DirectoryId(u64::from_str_radix(name.strip_suffix(USED_SUFFIX).unwrap_or(name), 16).ok()?);
+
+        // A value that is damaged or of a later format must not hide a split, so it counts for all archive ids.
+        let (archive_ids, mover) = Self::parse_value(value).unwrap_or((Vec::new(), UNKNOWN_MOVER));
+        Some(Self { id, archive_ids, mover: mover.to_owned(), is_used: name.ends_with(USED_SUFFIX) })
+    }
+
+    fn parse_value(value: &[u8]) -> Option<(Vec<u32>, &str)> {
         let (ids, mover) =
             str::from_utf8(value).ok()?.strip_prefix(FORMAT)?.strip_prefix(' ')?.split_once(' ')?;
         let archive_ids = match ids {
             ALL_ARCHIVE_IDS => Vec::new(),
             ids => ids.split(',').map(|id| id.parse().ok()).collect::<Option<_>>()?,
         };
-        Some(Self {
-            id: DirectoryId(u64::from_str_radix(id, 16).ok()?),
-            archive_ids,
-            mover: mover.to_owned(),
-            is_used: name.ends_with(USED_SUFFIX),
-        })
+        Some((archive_ids, mover))
     }
 
     fn covers(&self, archive_id: u32) -> bool {
@@ -125,7 +128,6 @@ struct Records<'a> {
 }
 
 impl Records<'_> {
-    /// Skips the records that cannot be parsed, such as those of a later format.
     fn read(&self) -> Result<Vec<Sighting>> {
         let failed = lustre_error("read");
         let mut sightings = Vec::new();

@@ -206,3 +206,29 @@ pub(crate) fn digest(text: &str) -> String {
     let digest = ring::digest::digest(&ring::digest::SHA256, text.as_bytes());
     digest.as_ref().iter().map(|byte| format!("{byte:02x}")).collect()
 }
+
+#[cfg(test)]
+mod tests {
+    use std::process::Command;
+
+    use serde_json::Value;
+
+    use super::*;
+
+    #[test]
+    fn released_bundles_open_whole() {
+        let sample =
+            concat!(env!("CARGO_MANIFEST_DIR"), "/../../tests/data/formats/written-by-b02f3c53.tar.gz");
+        for host in ["hsm1", "mds1", "mgmt1", "mover1"] {
+            let member = format!("./bundles/{host}.bundle");
+            let json = Command::new("tar").args(["-xzOf", sample, &member]).output().unwrap().stdout;
+            let bundle = Bundle::parse(&json).unwrap();
+            assert_eq!(bundle.host, host);
+
+            let stored: Value = serde_json::from_slice(&json).unwrap();
+            let opened = serde_json::to_value(&bundle).unwrap();
+            assert_eq!(opened["files"], stored["files"], "{host}");
+            assert_eq!(Some(bundle.units.len()), stored["units"].as_array().map(Vec::len), "{host}");
+        }
+    }
+}

@@ -80,6 +80,29 @@ impl Mover<'_> {
 }
 
 #[test]
+fn a_sighting_with_an_unknown_value_still_shows_a_split() {
+    let hosts = Hosts::new();
+    assert!(hosts.start("a", "nfs").archives(1));
+
+    let root = crate::FileSystem::root_xattrs(&*hosts.files).unwrap().unwrap();
+    for name in root.names().unwrap() {
+        let name = name.to_str().unwrap();
+        root.remove(name).unwrap();
+        root.create(name, b"2 later format").unwrap();
+    }
+
+    assert!(hosts.start("b", "nfs").archives(2));
+    hosts.copy_directory("nfs", "disk");
+    for entry in fs::read_dir(hosts.path("disk/.coordinatool")).unwrap().map(|entry| entry.unwrap()) {
+        if entry.file_name().to_string_lossy().starts_with("id-") {
+            fs::remove_file(entry.path()).unwrap();
+        }
+    }
+    assert_eq!(root.names().unwrap().len(), 1, "the second mover has recognized the sighting");
+    assert!(hosts.start("c", "disk").has_alert());
+}
+
+#[test]
 fn movers_that_start_without_the_mount_archive_nothing_until_both_have_it() {
     let hosts = Hosts::new();
     let (a, b) = (hosts.start("a", "disk-a"), hosts.start("b", "disk-b"));

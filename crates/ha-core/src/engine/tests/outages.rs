@@ -496,6 +496,7 @@ fn a_power_command_does_not_enable_the_device_checks() {
     harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
     harness.restart(harness.stored.clone(), LostState::No);
     harness.run(MINUTE);
+    harness.crash("h1");
     harness.submit(Command::ConfirmOff { host: "h1".into() }).unwrap();
     harness.run(10 * MINUTE);
     assert!(harness.has_alert(AlertKind::FenceDeviceFailing, "h1"));
