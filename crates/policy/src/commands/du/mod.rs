@@ -6,6 +6,8 @@ mod render;
 mod sheet;
 mod summation;
 
+use std::io::IsTerminal;
+
 use coordinatool_cli_common::console::{print, print_error};
 use coordinatool_cli_common::du::Grouping;
 use coordinatool_cli_common::policy::DuOptions;
@@ -53,8 +55,9 @@ pub(super) fn run_on(site: &Site, options: &DuOptions) -> Result<Exit> {
     }
     print(&report.render(json, columns()));
 
-    // JSON has a field for the time. A further line would break the programs that read CSV or the table.
-    if !json {
+    // JSON has a field for the time. A further line would break the programs that read CSV or the table,
+    // and those that take standard error for a warning. Numbers from a survey have a warning with their age.
+    if !json && std::io::stderr().is_terminal() {
         print_error(&format!("counted at {}", time(report.time())));
     }
     Ok(Exit::success_if(is_complete))
