@@ -261,9 +261,6 @@ impl World {
         let is_detectable = is_false_off && has_wrong_name && self.observe_false_off(manager, host);
         let truth = AnswerTruth { host, device: outlet, can_deceive: is_false_off && !is_detectable };
         self.observe_answer(manager, call, truth);
-        if answer == DeviceAnswer::Off && !is_false_off {
-            self.observe_off_report(host);
-        }
 
         let event = Event::Fenced { call, answer };
         let what = ManagerTask::Input(ManagerInput::Event(event));

@@ -32,7 +32,8 @@ impl Engine {
             return self.close_and_reconnect(now, id, "the agent did not complete the handshake in time");
         }
         // The host has only one timer, so setting it must not drop the end of the wait for its silence.
-        let silence_deadline = self.fencing.of(id).awaited_silence.map(|silence| silence.until);
+        let silence_deadline =
+            self.fencing.of(id).awaited_silence.map(|silence| silence.next_check(now.mono));
         if let Some(wake) = earlier(earlier(recheck_at, handshake_deadline), silence_deadline) {
             self.timers.set(Timer::Host(id.clone()), wake.max(now.mono + Duration::from_millis(1)));
         }

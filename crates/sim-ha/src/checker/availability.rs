@@ -48,7 +48,7 @@ enum Duty {
 #[derive(Debug, Clone, Copy)]
 struct PowerOff {
     ordered_at: u64,
-    /// When a device has first reported the host as off since.
+    /// When a whole fence level has first reported the host as off since.
     reported_at: Option<u64>,
     /// The manager process that gave the order.
     incarnation: u64,
@@ -278,7 +278,7 @@ impl World {
         }
     }
 
-    pub(crate) fn observe_off_report(&mut self, host: usize) {
+    pub(super) fn observe_off_report(&mut self, host: usize) {
         let incarnation = self.managers[self.leader].incarnation;
         if let Some(power_off) = self.outage.as_mut().and_then(|it| it.facts.power_offs.get_mut(&host)) {
             power_off.reported_at.get_or_insert(self.now);

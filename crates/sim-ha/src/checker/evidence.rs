@@ -210,6 +210,9 @@ impl World {
                 if can_deceive && is_level_off && !is_exposed && !evidence.was_seen_on_a_disk(host) {
                     self.deceive(manager, host, DeceptionSource::FenceDevice);
                 }
+                if is_level_off && !self.hosts[host].is_on() {
+                    self.observe_off_report(host);
+                }
             }
             _ => {}
         }

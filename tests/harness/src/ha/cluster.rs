@@ -63,11 +63,7 @@ impl Cluster {
             directory,
         };
         cluster.write_configuration();
-        let hosts = cluster.host_names().into_iter().zip(PORT..).map(|(host, port)| {
-            let address = cluster.address.parse().expect("the cluster's address is valid");
-            (host, SocketAddr::new(address, port))
-        });
-        cluster.port_blocker = Some(PortBlocker::start(cluster.directory(), hosts.collect()));
+        cluster.block_ports_of_off_hosts();
         cluster
     }
 
@@ -99,8 +95,23 @@ impl Cluster {
     /// Changes the shape and rewrites the configuration. The manager reads it only after `order("reload",
     /// ...)`.
     pub fn reshape(&mut self, change: impl FnOnce(&mut Shape)) {
+        let hosts = self.host_names();
         change(&mut self.shape);
         self.write_configuration();
+        if self.host_names() != hosts {
+            self.block_ports_of_off_hosts();
+        }
+    }
+
+    fn block_ports_of_off_hosts(&mut self) {
+        // The old blocker must release its ports first.
+        self.port_blocker = None;
+
+        let hosts = self.host_names().into_iter().zip(PORT..).map(|(host, port)| {
+            let address = self.address.parse().expect("the cluster's address is valid");
+            (host, SocketAddr::new(address, port))
+        });
+        self.port_blocker = Some(PortBlocker::start(self.directory(), hosts.collect()));
     }
 
     pub fn shape(&self) -> &Shape {

@@ -173,6 +173,16 @@ impl Engine {
 
     /// Takes the next step of a host's power run, unless the run is waiting for a device.
     pub(in crate::engine) fn continue_power_run(&mut self, now: Now, host: &HostId) {
+        // A retry waits until the fencing is wanted again. To end it would use up `fence_attempts`.
+        if let Some(run) = self.fencing.runs().get(host)
+            && run.is_retry_due(now.mono)
+            && self.view().is_fencing_unwanted(now, host, run)
+        {
+            let at = now.mono + self.config.settings.heartbeat_interval;
+            self.fencing.postpone_retry(host, self.plan_power_change(host, Goal::Off, at), at);
+            return self.timers.set(Timer::Power(host.clone()), at);
+        }
+
         self.drive_power(now, host, None);
     }
 
@@ -301,7 +311,9 @@ impl Engine {
 
     fn is_called_off(&self, now: Now, host: &HostId, run: &PowerRun) -> bool {
         let view = self.view();
-        view.in_maintenance(host) || view.needs_no_fencing(host) || view.is_fencing_unwanted(now, host, run)
+        view.in_maintenance(host)
+            || view.needs_no_fencing(host)
+            || (!run.has_switched() && view.is_fencing_unwanted(now, host, run))
     }
 
     /// Schedules a retry of a failed automatic fencing.

@@ -10,10 +10,18 @@ use crate::engine::machine::Engine;
 use crate::engine::parts::hosts::OffEvidence;
 
 impl Engine {
-    /// Handles a response from a host's address. This revokes an off-proof if the connection attempt began
-    /// after the proof was obtained.
+    /// Handles a response from a host's address. This refutes a report or a proof that the host is off, if
+    /// the connection attempt began after it.
     pub(in crate::engine) fn kernel_answered(&mut self, now: Now, id: &HostId) {
         let Some(host) = self.hosts.get(id) else { return };
+        if self
+            .fencing
+            .of(id)
+            .awaited_silence
+            .is_some_and(|silence| host.connect_began > silence.tolerate_until)
+        {
+            return self.reject_off_report(now, id, SignOfLife::KernelResponse);
+        }
         if host.off_proof.as_ref().is_some_and(|off| host.connect_began > off.obtained_at) {
             self.handle_host_on(now, id, "but its address is responding");
         }
@@ -22,11 +30,8 @@ impl Engine {
     /// Handles a refused connection. It shows that the host is on, and that it is silent because its agent has
     /// exited.
     pub(in crate::engine) fn connection_refused(&mut self, now: Now, id: &HostId) {
-        let Some(running_at) = self.hosts.get(id).map(|host| host.connect_began) else { return };
-        if self.fencing.of(id).awaited_silence.is_some_and(|silence| running_at > silence.tolerate_until) {
-            self.reject_off_report(now, id, SignOfLife::RefusedConnection);
-        }
-        self.bystander_responded(now, id, running_at);
+        let Some(host) = self.hosts.get(id) else { return };
+        self.bystander_responded(now, id, host.connect_began);
     }
 
     /// Revokes the off-proof of a host whose agent responds. If the host has not rebooted, the proof was

@@ -11,7 +11,7 @@ use coordinatool_ha_model::state::{FenceAction, Record};
 use super::AttemptLimit;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{PowerKind, PowerOutcome, PowerReason, PowerRequest};
-use crate::engine::parts::hosts::OffEvidence;
+use crate::engine::parts::hosts::{HostEntry, OffEvidence};
 use crate::engine::timers::Timer;
 
 /// The delay before a failed power query is repeated.
@@ -31,7 +31,7 @@ pub(super) enum OffReport {
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub(super) enum SignOfLife {
     Message,
-    RefusedConnection,
+    KernelResponse,
 }
 
 impl Engine {
@@ -51,16 +51,11 @@ impl Engine {
 
         // The host is still connected, or its kernel has refused the last connection, so wait. If the host
         // responds again, the fence devices were wrong to report it as off.
-        let is_connected = entry.has_connection();
-        if is_connected || entry.refused_since.is_some() {
-            let until =
-                self.fencing.await_silence(host, command, now.mono, self.config.settings.heartbeat_interval);
-            self.timers.set_if_earlier(Timer::Host(host.clone()), until);
-            if is_connected {
-                self.request_response(now, host);
-            } else {
-                self.connect_soon(now, host);
-            }
+        if entry.has_connection() || entry.refused_since.is_some() {
+            let heartbeat = self.config.settings.heartbeat_interval;
+            self.fencing.await_silence(host, command, now.mono, heartbeat);
+            self.request_response(now, host);
+            self.accept_silence_if_due(now, host);
             return OffReport::AwaitsSilence;
         }
 
@@ -92,11 +87,17 @@ impl Engine {
     /// Creates the off-proof for a host that was reported as off, if it has been silent for long enough.
     pub(super) fn accept_silence_if_due(&mut self, now: Now, host: &HostId) {
         let Some(silence) = self.fencing.of(host).awaited_silence else { return };
-        if now.mono < silence.until {
-            self.timers.set_if_earlier(Timer::Host(host.clone()), silence.until);
-        } else {
-            self.accept_silence(now, host);
+        if now.mono >= silence.until {
+            return self.accept_silence(now, host);
         }
+
+        // An agent that is dead or hung sends nothing anyway. Only a new connection shows whether its kernel runs.
+        let is_untested = |entry: &HostEntry| !entry.is_up() && entry.connect_began <= silence.tolerate_until;
+        if now.mono > silence.tolerate_until && self.hosts.get(host).is_some_and(is_untested) {
+            self.close_and_reconnect(now, host, "checking that the host is off");
+            self.begin_connect(now, host);
+        }
+        self.timers.set_if_earlier(Timer::Host(host.clone()), silence.next_check(now.mono));
     }
 
     /// Creates the off-proof for a host that was reported as off, and can send no further message.
@@ -132,8 +133,8 @@ impl Engine {
             SignOfLife::Message => {
                 "a fence device reported the host as off, but its agent sent a message afterwards"
             }
-            SignOfLife::RefusedConnection => {
-                "a fence device reported the host as off, but its address keeps refusing connections"
+            SignOfLife::KernelResponse => {
+                "a fence device reported the host as off, but its address keeps responding"
             }
         };
         self.abandon_silence(now, host, why);

@@ -173,6 +173,7 @@ fn a_device_that_replaces_a_lying_one_must_report_on() {
         Arc::make_mut(&mut host.fencing[0].devices[0]).name = name.to_owned();
         harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
         harness.run(MINUTE);
+        assert!(harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::On }).is_err());
         harness.submit(Command::Reset { host: "h1".into() }).unwrap();
         harness.run(MINUTE);
     }
@@ -188,6 +189,18 @@ fn a_kernel_that_keeps_refusing_connections_refutes_an_off_report() {
     let mut harness = Harness::at_home(pair());
     harness.host("h1").refuses = true;
     harness.cut("h1");
+    harness.lying_devices.insert("h1".into());
+
+    harness.run(2 * MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+}
+
+/// The harness panics if pool1 is started on h0.
+#[test]
+fn the_kernel_of_a_hung_agent_refutes_an_off_report() {
+    let mut harness = Harness::at_home(pair());
+    harness.run(MINUTE);
+    harness.host("h1").mute = true;
     harness.lying_devices.insert("h1".into());
 
     harness.run(2 * MINUTE);

@@ -548,6 +548,14 @@ fn a_retry_spares_a_host_whose_groups_cannot_be_moved() {
         harness.device_answers.clear();
         harness.run(5 * MINUTE);
         assert!(harness.host("h1").alive, "{:?}", harness.calls);
+
+        // The fencing continues once the groups can move again.
+        if !harness.host("h0").alive {
+            harness.boot("h0");
+        }
+        harness.submit(Command::Manage { group: "pool1".into() }).unwrap();
+        harness.submit(Command::Maintenance { target: Some("pool1".to_owned()), time: Duration::ZERO }).ok();
+        harness.runs_on("h0", "h0");
     }
 }
 

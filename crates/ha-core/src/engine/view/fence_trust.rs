@@ -44,6 +44,7 @@ impl<'a> View<'a> {
             let shared = self.fencing.shared_devices(host).iter().find(|shared| shared.device == device.name);
             let stored =
                 self.state.distrusted_devices.get(host).and_then(|devices| devices.get(&device.name));
+            let stored = stored.or(self.false_report_against_all(host));
             shared.map(ToString::to_string).or_else(|| stored.cloned())
         })
     }

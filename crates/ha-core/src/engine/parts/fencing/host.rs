@@ -81,6 +81,11 @@ pub(crate) struct Silence {
 }
 
 impl Silence {
+    /// Returns when the manager must next look at the host: after the tolerance, and at the end.
+    pub(crate) fn next_check(&self, now: Mono) -> Mono {
+        if now <= self.tolerate_until { self.tolerate_until + Duration::from_millis(1) } else { self.until }
+    }
+
     pub(super) fn restart(&mut self, now: Mono, heartbeat: Duration) {
         self.tolerate_until = now + heartbeat;
         self.until = now + heartbeat * 3;
@@ -139,15 +144,14 @@ impl Fencing {
         self.host_mut(id).power_query_retry_at = Some(until);
     }
 
-    /// Starts the wait for a connected host to go silent after its fence devices reported it as off. Returns
-    /// the deadline.
+    /// Starts the wait for a connected host to go silent after its fence devices reported it as off.
     pub(crate) fn await_silence(
         &mut self,
         id: &HostId,
         command: Option<CommandId>,
         now: Mono,
         heartbeat: Duration,
-    ) -> Mono {
+    ) {
         let host = self.host_mut(id);
         let command = command.or(host.awaited_silence.and_then(|silence| silence.command));
         let silence = host.awaited_silence.insert(Silence {
@@ -157,7 +161,6 @@ impl Fencing {
             command,
         });
         silence.restart(now, heartbeat);
-        silence.until
     }
 
     pub(crate) fn stop_awaiting_silence(&mut self, id: &HostId) -> Option<Silence> {

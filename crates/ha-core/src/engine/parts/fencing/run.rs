@@ -216,6 +216,10 @@ impl PowerRun {
             && matches!(self.activity, RunActivity::PausedUntil(_))
     }
 
+    pub(crate) fn is_retry_due(&self, now: Mono) -> bool {
+        self.awaits_retry() && matches!(self.activity, RunActivity::PausedUntil(until) if now >= until)
+    }
+
     pub(crate) fn is_verifying(&self) -> bool {
         matches!(self.attempt.procedure, AttemptProcedure::Verify { .. })
     }
@@ -387,6 +391,14 @@ impl Fencing {
             ..failed
         };
         self.runs.insert(host, run);
+    }
+
+    /// Moves the pending retry of a fencing to a later time. `procedure` has the deadline for that time.
+    pub(crate) fn postpone_retry(&mut self, host: &HostId, procedure: AttemptProcedure, at: Mono) {
+        if let Some(run) = self.runs.get_mut(host) {
+            run.attempt.procedure = procedure;
+            run.activity = RunActivity::PausedUntil(at);
+        }
     }
 
     /// Keeps a fencing open after its devices have reported success. The fencing now waits for a message from
