@@ -9,7 +9,7 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::fencing::Verdict;
-use coordinatool_ha_model::state::{FenceAction, Record, WrongMachine, wrong_machines};
+use coordinatool_ha_model::state::{FenceAction, Record, WrongMachine};
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::PowerRun;
@@ -63,7 +63,7 @@ impl Engine {
 
     /// Stops using the fence level of a device that has reported the UUID of another machine.
     pub(super) fn distrust_wrong_machine(&mut self, now: Now, host: &HostId, wrong: WrongMachine<'_>) {
-        if wrong_machines(&self.state, host).any(|known| known.device == wrong.device) {
+        if self.view().controls_wrong_machine(host, wrong.device) {
             return;
         }
 

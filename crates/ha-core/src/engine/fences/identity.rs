@@ -81,7 +81,7 @@ impl Engine {
                 );
             }
             (MachineIdentity::OwnMachine, _) => {
-                if wrong_machines(&self.state, host).any(|known| known.device == device) {
+                if self.view().controls_wrong_machine(host, &device) {
                     self.trust_device_again(now, host, &device, "now reports the UUID of this host");
                 }
                 if self.is_unique_uuid(host, &host_uuid) {

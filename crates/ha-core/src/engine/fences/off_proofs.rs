@@ -214,22 +214,27 @@ impl Engine {
 
     /// Stores a confirmation as a successful attempt, so that the next manager process restores it.
     pub(super) fn store_confirmation(&mut self, now: Now, host: &HostId, by: &str) {
-        let id = self.record_intent(now, host, FenceAction::Confirm, AttemptLimit::Exempt, by.to_owned());
         let result = format!("{by} confirmed that the host is off");
-        self.state.record(Record::FenceResult {
-            id,
-            host: host.clone(),
-            success: true,
-            result,
-            at: now.wall.0,
-        });
+        self.store_successful_attempt(now, host, FenceAction::Confirm, by.to_owned(), result);
     }
 
     /// Stores the boot of a fenced host, so that the next manager process notices if the host returns in it.
     pub(super) fn store_ended_boot(&mut self, now: Now, host: &HostId) {
         let Some(agent) = self.hosts.get(host).and_then(|entry| entry.agent.as_ref()) else { return };
         let result = agent.boot.to_string();
-        let id = self.record_intent(now, host, FenceAction::EndBoot, AttemptLimit::Exempt, String::new());
+        self.store_successful_attempt(now, host, FenceAction::EndBoot, String::new(), result);
+    }
+
+    /// Stores an attempt that calls no device, together with its result.
+    fn store_successful_attempt(
+        &mut self,
+        now: Now,
+        host: &HostId,
+        action: FenceAction,
+        reason: String,
+        result: String,
+    ) {
+        let id = self.record_intent(now, host, action, AttemptLimit::Exempt, reason);
         self.state.record(Record::FenceResult {
             id,
             host: host.clone(),

@@ -101,7 +101,7 @@ impl<'a> View<'a> {
         if is_false_report { Some(why) } else { None }
     }
 
-    fn controls_wrong_machine(&self, host: &HostId, device: &str) -> bool {
+    pub(crate) fn controls_wrong_machine(&self, host: &HostId, device: &str) -> bool {
         wrong_machines(self.state, host).any(|wrong| wrong.device == device)
     }
 
