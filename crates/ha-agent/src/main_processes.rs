@@ -7,6 +7,7 @@ use std::{fs, io};
 
 use coordinatool_ha_api::ids::OperationId;
 use coordinatool_ha_core::agent::IntentRecord;
+use coordinatool_system::process_stat::{ProcessStat, ProcessState};
 
 /// A directory with one pid file per state-changing operation.
 #[derive(Debug, Clone)]
@@ -96,10 +97,12 @@ impl MainProcesses {
     /// Returns whether the operation's main process is known to have exited.
     pub(crate) fn has_exited(&self, operation_id: OperationId) -> bool {
         let Some(MainProcess { pid, start_ticks }) = self.read(operation_id) else { return false };
-        match fs::read_to_string(format!("/proc/{pid}/stat")) {
+        match ProcessStat::read(pid) {
             // A different start time means that the pid was reused. A zombie no longer runs.
-            Ok(stat) => state_and_start(&stat)
-                .is_some_and(|(state, start)| start.parse() != Ok(start_ticks) || matches!(state, "Z" | "X")),
+            Ok(stat) => {
+                stat.start_ticks.is_some_and(|start| start != start_ticks)
+                    || stat.state == ProcessState::Exited
+            }
             // `ESRCH` is returned for a process that exits during the read.
             Err(error) => matches!(error.raw_os_error(), Some(libc::ENOENT | libc::ESRCH)),
         }
@@ -114,23 +117,13 @@ impl MainProcesses {
 /// Writes the pid and start time of this process to `path`. Errors are ignored, because they should not fail
 /// the operation.
 pub(crate) fn write_pid_file(path: &Path) {
-    let Ok(stat) = fs::read_to_string("/proc/self/stat") else { return };
-    let Some((_, start)) = state_and_start(&stat) else { return };
+    let Ok(ProcessStat { start_ticks: Some(start), .. }) = ProcessStat::read("self") else { return };
     let _ = fs::write(path, format!("{} {start}\n", std::process::id()));
 }
 
 /// Returns the start time of a process in clock ticks since boot.
 pub(crate) fn start_ticks(pid: i32) -> Option<u64> {
-    let stat = fs::read(format!("/proc/{pid}/stat")).ok()?;
-    state_and_start(&String::from_utf8_lossy(&stat))?.1.parse().ok()
-}
-
-/// Extracts the state and the start time from `/proc/PID/stat` (proc_pid_stat(5)).
-fn state_and_start(stat: &str) -> Option<(&str, &str)> {
-    // The command name, in parentheses, can contain any character.
-    let (_, rest) = stat.rsplit_once(") ")?;
-    let mut fields = rest.split(' ');
-    Some((fields.next()?, fields.nth(18)?))
+    ProcessStat::read(pid).ok()?.start_ticks
 }
 
 #[cfg(test)]
@@ -163,12 +156,5 @@ mod tests {
         let again = MainProcesses::open(directory.path(), &[operation_id(1)]).unwrap();
         assert!(!again.has_exited(operation_id(1)) && again.path(operation_id(1)).exists());
         assert!(!again.path(operation_id(2)).exists());
-    }
-
-    #[test]
-    fn stat_is_parsed_with_any_command_name() {
-        let rest = "R 1 2 2 0 -1 4194560 117 0 0 0 0 0 0 0 20 0 1 0 8675309 2531328";
-        assert_eq!(state_and_start(&format!("7 (a) S (b) {rest}")), Some(("R", "8675309")));
-        assert_eq!(state_and_start("7 (a"), None);
     }
 }

@@ -17,6 +17,7 @@ pub mod logging;
 pub mod mount_table;
 pub mod parallel;
 pub mod plugin;
+pub mod process_stat;
 pub mod process_tree;
 pub mod program;
 pub mod rate_limited_log;

@@ -9,6 +9,7 @@ use std::fs;
 use std::path::{Path, PathBuf};
 
 use coordinatool_observer_api::disks::{Disk, Disks, PoolActivity};
+use coordinatool_system::process_stat::{ProcessStat, ProcessState};
 use serde_json::{Value, json};
 
 use crate::formats::block_stat;
@@ -91,6 +92,6 @@ fn kernel_name(parameters: &Parameters, root: &Path, device: &str) -> Option<Str
 fn is_journal_blocked(root: &Path, device: &str) -> Option<bool> {
     let task = fs::read_to_string(root.join(format!("sys/fs/ldiskfs/{device}/journal_task"))).ok()?;
     let pid: u32 = task.trim().parse().ok()?;
-    let stat = fs::read_to_string(root.join(format!("proc/{pid}/stat"))).ok()?;
-    Some(stat.rsplit_once(") ")?.1.starts_with('D'))
+    let stat = fs::read(root.join(format!("proc/{pid}/stat"))).ok()?;
+    Some(ProcessStat::parse(&stat)?.state == ProcessState::Blocked)
 }
