@@ -29,7 +29,8 @@ def refuse_a_wrong_clock(site: Site) -> None:
 
         # Without ssh, the host itself refuses the certificates.
         site.run("mgmt1", "faketime -f +2h ctool setup bundle --renew /root/early")
-        site.run("mgmt1", "ssh oss1 ctool setup install -y - < /root/early/oss1.bundle", code=1)
+        for options in ("", "--overwrite"):
+            site.run("mgmt1", f"ssh oss1 ctool setup install -y {options} - < /root/early/oss1.bundle", code=1)
     require(certificates(site) == before, "a certificate was replaced")
 
     # Setup has stored those certificates, and must not install them.
@@ -48,6 +49,7 @@ def refuse_an_unshared_archive(site: Site) -> None:
         # Now the mount was forgotten altogether, and only the comparison with mover1 shows that.
         site.run("mover2", "sed -i /^nas:/d /etc/fstab && systemctl daemon-reload")
         site.setup("apply -y", code=1)
+        site.setup("apply -y --overwrite", code=1)
         site.setup("status", code=1)
         hosts = [finding["subjects"] for finding in site.doctor_failures("hosts")]
         require(hosts == [["mover2"]], f"the doctor blames {hosts}")

@@ -252,11 +252,14 @@ pub(crate) enum Obstacle {
     ClockBehind { minutes: u64 },
     #[error("the clock is {minutes} min ahead of that of the host that runs setup")]
     ClockAhead { minutes: u64 },
-    #[error("{0} is not valid yet by this host's clock")]
+    #[error(
+        "{0} is not valid yet by this host's clock; correct the clock of this host or of the one that has \
+         issued it, and run setup there again"
+    )]
     CertificateNotValidYet(String),
     #[error(
         "{directory} is not the same directory as on {other_host}, so a file could be restored only by the \
-         mover that has archived it"
+         mover that has archived it; mount the shared archive on both hosts, after moving any copies there"
     )]
     UnsharedArchive { directory: String, other_host: String },
     #[error(transparent)]
@@ -305,14 +308,6 @@ impl Obstacle {
                  interrupted until all hosts have them"
             }
             Self::ClockAhead { .. } => "correct the wrong clock, or pass --overwrite",
-            Self::CertificateNotValidYet(_) => {
-                "correct the clock of this host or of the one that has issued it, and run setup there again; \
-                 alternatively, pass --overwrite"
-            }
-            Self::UnsharedArchive { .. } => {
-                "mount the shared archive on both hosts, after moving any copies there; alternatively, pass \
-                 --overwrite"
-            }
             Self::ClosedPort(_) => "check the firewalls and the host names, or pass --overwrite",
             _ => return None,
         })

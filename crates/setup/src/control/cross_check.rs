@@ -263,6 +263,18 @@ mod tests {
     }
 
     #[test]
+    fn overwrite_does_not_accept_an_unshared_archive_or_an_unusable_certificate() {
+        let harmful = [
+            Obstacle::UnsharedArchive { directory: "/archive".to_owned(), other_host: "mover1".to_owned() },
+            Obstacle::CertificateNotValidYet("mover.crt".to_owned()),
+        ];
+        let mut report = Report { obstacles: harmful.to_vec(), ..Report::default() };
+        report.obstacles.push(Obstacle::EditedFile("mover.conf".to_owned()));
+        report.override_obstacles();
+        assert_eq!(report.obstacles, harmful);
+    }
+
+    #[test]
     fn a_closed_port_stops_only_a_new_service_and_only_if_setup_does_not_open_it() {
         let start = UnitAction { service: Service::Agent, unit: String::new(), action: Action::Start };
         let new = Report { actions: vec![start], ..Report::default() };
