@@ -235,6 +235,7 @@ def check_upgraded_site(site: BusySite) -> None:
 
     if site.uses_setup:
         with site.undisturbed():
+            require("ctool setup apply" in site.setup("status"), "the status does not ask for an apply")
             site.setup("apply -y")
         outages.cut_power_clients_first(site)
 

@@ -20,6 +20,8 @@ pub(crate) struct Report {
     /// The instances of `coordinatool-mount@` to enable, and to disable.
     pub new_mount_retries: Vec<String>,
     pub obsolete_mount_retries: Vec<String>,
+    /// One of the instances to enable was disabled after setup had enabled it.
+    pub has_lost_mount_retry: bool,
     /// The reasons why the bundle cannot be installed.
     pub obstacles: Vec<Obstacle>,
     /// The obstacles that `--overwrite` has removed.
@@ -41,10 +43,16 @@ pub(crate) struct Report {
 impl Report {
     /// Returns whether an installation would change anything.
     pub(crate) fn has_changes(&self) -> bool {
+        self.differs_from_site_file() || !self.new_mount_retries.is_empty()
+    }
+
+    /// Like [`Self::has_changes`], but ignores the repeated mounts that setup has never enabled. Version 1.0.0 had
+    /// none, and an upgrade alone must not make `ctool setup status` fail.
+    pub(crate) fn differs_from_site_file(&self) -> bool {
         self.files.iter().any(|file| file.change != Change::KeepEdit)
             || !self.overridden.is_empty()
             || !self.firewall.is_empty()
-            || !self.new_mount_retries.is_empty()
+            || self.has_lost_mount_retry
             || !self.obsolete_mount_retries.is_empty()
             || self.actions.iter().any(|unit| !unit.action.is_postponed())
     }

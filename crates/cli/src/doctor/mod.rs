@@ -77,5 +77,5 @@ async fn examine(options: &DoctorOptions) -> Result<ExitCode> {
     } else {
         print(&format!("\n{}\n", report.summary));
     }
-    Ok(if interrupted { Exit::Interrupted } else { report.summary.exit(options.strict) }.into())
+    Ok(if interrupted { Exit::Interrupted } else { report.exit(options.strict) }.into())
 }

@@ -219,6 +219,15 @@ impl Report {
         Self { findings, summary }
     }
 
+    /// `strict` ignores hosts that could not be examined. That check needs ssh access, which a script for version
+    /// 1.0.0 did not need.
+    pub(super) fn exit(&self, strict: bool) -> Exit {
+        let lacks_access =
+            |finding: &&Finding| finding.check == Check::Hosts && finding.status == Status::NotChecked;
+        let not_checked = self.summary.not_checked - self.findings.iter().filter(lacks_access).count() as u64;
+        Summary { not_checked, ..self.summary }.exit(strict)
+    }
+
     /// Returns the problems for a monitoring system. No host can make all checks, so a check that was not
     /// made is a problem only if the state of the whole site is then unknown.
     pub(super) fn problems(&self) -> Vec<(State, String)> {
@@ -250,7 +259,7 @@ pub(super) struct Summary {
 }
 
 impl Summary {
-    pub(super) fn exit(self, strict: bool) -> Exit {
+    fn exit(self, strict: bool) -> Exit {
         if self.failed > 0 {
             Exit::Failed
         } else if self.ok + self.warning == 0 || (strict && self.warning + self.not_checked > 0) {
@@ -302,6 +311,13 @@ mod tests {
             let summary = Report::new(findings.collect()).summary;
             assert_eq!((summary.exit(false), summary.exit(true)), (normal, strict), "{statuses:?}");
         }
+    }
+
+    #[test]
+    fn strict_needs_no_ssh_access() {
+        let exit =
+            |check: Check| Report::new(vec![Check::Daemon.ok(""), check.not_checked("", "")]).exit(true);
+        assert_eq!((exit(Check::Hosts), exit(Check::Store)), (Exit::NoFailure, Exit::Inconclusive));
     }
 
     #[test]

@@ -14,7 +14,7 @@ use crate::control::cross_check::Services;
 use crate::control::keys::{Keys, Renewal};
 use crate::control::remote::Hosts;
 use crate::control::rollout::Rollout;
-use crate::options::{DEFAULT_SSH_COMMAND, SiteAccess, SiteFile};
+use crate::options::{SiteAccess, SiteFile};
 use crate::output;
 use crate::report::{Change, Report, Warning};
 use crate::site::{Role, Site};
@@ -66,7 +66,7 @@ pub(super) async fn run(access: &SiteAccess) -> Result {
     if is_replacing {
         print_error("the authority is only partly replaced; finish with `ctool setup replace-authority`");
     }
-    if rollout.reports.iter().any(|(_, report)| report.has_changes()) {
+    if rollout.reports.iter().any(|(_, report)| report.differs_from_site_file()) {
         return Err(
             "some hosts differ from the site file; `ctool setup apply` shows and makes the changes".into()
         );
@@ -78,7 +78,8 @@ pub(super) async fn run(access: &SiteAccess) -> Result {
 /// host from the site file `file`.
 ///
 /// # Errors
-/// Fails if the site file or the keys cannot be used, for example during another `ctool setup`.
+/// Fails if the site file or the keys cannot be used, for example during another `ctool setup`. Also fails
+/// unless `apply` or `renew` has recorded how to reach the hosts.
 pub async fn examine_hosts(file: &Path) -> Result<Option<Vec<HostFinding>>> {
     if !file.exists() {
         return Ok(None);
@@ -88,11 +89,14 @@ pub async fn examine_hosts(file: &Path) -> Result<Option<Vec<HostFinding>>> {
         return Ok(None);
     }
     let selected = keys.hosts(&site);
-    let ssh_command = keys.ssh_command().unwrap_or(DEFAULT_SSH_COMMAND).to_owned();
+
+    // A site that installs bundles may have no ssh access, and each attempt would wait for a timeout.
+    let ssh_command =
+        keys.ssh_command().ok_or("this version of setup has not changed the hosts over ssh")?.to_owned();
     let rollout = examine(&site, keys, &selected, &ssh_command).await?;
 
     let mut findings = findings(&rollout);
-    for (host, _) in rollout.reports.iter().filter(|(_, report)| report.has_changes()) {
+    for (host, _) in rollout.reports.iter().filter(|(_, report)| report.differs_from_site_file()) {
         let text = "the host differs from the site file; `ctool setup apply` shows and makes the changes";
         findings.push(HostFinding {
             host: host.clone(),
@@ -134,6 +138,11 @@ fn findings(rollout: &Rollout) -> Vec<HostFinding> {
         }
         for warning in &report.warnings {
             add(host, if warning.is_fault() { Fault } else { Warning }, warning.to_string());
+        }
+        if !report.new_mount_retries.is_empty() {
+            let text = "a mount that fails at boot is not repeated, so HSM may stay down after a power cut; \
+                        run `ctool setup apply`";
+            add(host, Warning, text.to_owned());
         }
         for unit in &report.starting {
             add(

@@ -41,6 +41,8 @@ pub(super) fn add_findings(bundle: &Bundle, state: &State, facts: &Facts, report
     let is_disabled =
         |unit: &&String| facts.units.get(*unit).is_some_and(|found| found.is_installed && !found.is_enabled);
     report.new_mount_retries = retries.iter().filter(is_disabled).cloned().collect();
+    report.has_lost_mount_retry =
+        report.new_mount_retries.iter().any(|unit| state.mount_retries.contains(unit));
     report.obsolete_mount_retries = state.mount_retries.difference(&retries).cloned().collect();
 
     for point in lustre {

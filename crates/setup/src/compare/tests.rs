@@ -296,3 +296,16 @@ fn only_a_network_mount_that_the_host_makes_at_boot_is_repeated() {
     assert!(report.has_changes());
     assert_eq!((report.new_mount_retries, report.obsolete_mount_retries), (vec![lustre], vec![archive]));
 }
+
+#[test]
+fn a_host_differs_from_the_site_file_only_by_a_repeated_mount_that_setup_has_enabled() {
+    let bundle = bundle_of(TEMPLATE, "policy1");
+    let mut host = Host::installed(&bundle);
+    let unit = "coordinatool-mount@mnt-lustre.service".to_owned();
+    host.facts.units.insert(unit.clone(), UnitState { is_installed: true, ..UnitState::default() });
+    host.facts.boot_mounts.insert("/mnt/lustre".to_owned(), BootMount::Network);
+    assert!(host.report(&bundle).has_changes() && !host.report(&bundle).differs_from_site_file());
+
+    host.state.mount_retries.insert(unit);
+    assert!(host.report(&bundle).differs_from_site_file());
+}
