@@ -107,9 +107,6 @@ pub(crate) enum ClusterState {
     Existing,
 }
 
-/// By default, etcd rejects a member whose source address is not that of the name in its certificate
-/// (`checkCertSAN` in its `transport` package), which happens on a host with two addresses. The check adds
-/// little here, because etcd's authority signs only the managers' certificates.
 pub(super) fn etcd(site_id: &str, host: &str, members: &[String]) -> String {
     let [authority, certificate, key] = Purpose::Etcd.files();
     let seed = format!(
@@ -128,7 +125,6 @@ pub(super) fn etcd(site_id: &str, host: &str, members: &[String]) -> String {
          ETCD_PEER_TRUSTED_CA_FILE={authority}\n\
          ETCD_PEER_CERT_FILE={certificate}\n\
          ETCD_PEER_KEY_FILE={key}\n\
-         ETCD_EXPERIMENTAL_PEER_SKIP_CLIENT_SAN_VERIFICATION=true\n\
          ETCD_AUTO_COMPACTION_RETENTION=1h\n",
         marker(site_id),
         peer_url(host)
