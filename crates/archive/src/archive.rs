@@ -18,7 +18,7 @@ use crate::sightings::{DestinationView, Occasion, Sighting};
 use crate::trash::{self, Emptied, InTrash, Trash};
 use crate::{
     Adopt, Control, CopyInfo, Destination, Error, Expected, Fid, FileSystem, Generation, Metadata, NewCopy,
-    OldDestinations, Purpose, Result, Version,
+    OldDestinations, Purpose, RecallNeed, Result, Version,
 };
 
 pub struct Archive {
@@ -300,7 +300,7 @@ impl Archive {
             match depth {
                 Depth::Length => {}
                 Depth::Checksum => drop(candidate.read(&**destination, None, control)?),
-                Depth::ChecksumWithoutRecall if destination.may_need_recall(&copy)? => {}
+                Depth::ChecksumWithoutRecall if self.needs_recall(&**destination, &copy)? => {}
                 Depth::ChecksumWithoutRecall => match candidate.read(&**destination, None, control) {
                     // Some servers reveal a cold copy only by refusing the read, which starts no recall.
                     Ok(_) | Err(Error::Cold(_)) => {}
@@ -309,6 +309,14 @@ impl Archive {
             }
             Ok(copy)
         }))
+    }
+
+    fn needs_recall(&self, destination: &dyn Destination, copy: &CopyInfo) -> Result<bool> {
+        match destination.recall_need(copy)? {
+            RecallNeed::No => Ok(false),
+            RecallNeed::Yes => Ok(true),
+            RecallNeed::UnlessDataFitsIn(bytes) => Ok(!self.files.data_fits_in(copy.fid, bytes)?),
+        }
     }
 
     /// Moves all copies to the trash. Returns whether there was one.

@@ -11,6 +11,16 @@ use crate::{
     Readiness, Result, Version,
 };
 
+/// Whether reading a copy recalls it from tape or cold storage.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub enum RecallNeed {
+    No,
+    Yes,
+    /// The copy takes little space. It is sparse or compressed if the file's data can be packed into this many
+    /// bytes. Otherwise only its start is still on disk.
+    UnlessDataFitsIn(u64),
+}
+
 /// When to create the marker in a destination that has none.
 #[derive(Debug, Clone, Copy, PartialEq, Eq)]
 pub enum Adopt {
@@ -161,9 +171,9 @@ pub trait Destination: Send + Sync {
         Ok(())
     }
 
-    /// Returns whether [`Self::read`] may have to fetch the copy from tape or cold storage.
-    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
-        Ok(copy.readiness != Readiness::Online)
+    /// Returns whether [`Self::read`] has to fetch the copy from tape or cold storage.
+    fn recall_need(&self, copy: &CopyInfo) -> Result<RecallNeed> {
+        Ok(if copy.readiness == Readiness::Online { RecallNeed::No } else { RecallNeed::Yes })
     }
 
     /// Moves all copies of a file to the trash, except for displaced ones. Returns whether there was one.

@@ -93,6 +93,12 @@ pub trait FileSystem: Send + Sync {
     /// Returns `None` if the file is deleted.
     fn residence(&self, fid: Fid) -> Result<Option<Residence>>;
 
+    /// Returns whether a file's data takes at most `bytes` when it is compressed, and its holes are left out.
+    /// Returns `false` if the data is not in Lustre.
+    fn data_fits_in(&self, _fid: Fid, _bytes: u64) -> Result<bool> {
+        Ok(false)
+    }
+
     /// Returns whether the MDT has a waiting or running request for a file. To find out, the MDT searches its
     /// whole request log.
     fn has_request(&self, fid: Fid) -> Result<bool>;

@@ -47,7 +47,7 @@ pub use copy::{
     Attributes, CopyInfo, DataVersion, Expected, Generation, InodeState, InvalidGeneration, InvalidStamp,
     Metadata, Stamp, Version,
 };
-pub use destination::{Adopt, Destination, NewCopy, Purpose, Space, Trashed};
+pub use destination::{Adopt, Destination, NewCopy, Purpose, RecallNeed, Space, Trashed};
 pub use error::{Error, Result};
 pub use file_system::{CopyState, FileSystem, FileSystemId, LivingFile, Residence, StoredId};
 pub use hand_over::check_not_handed_over;

@@ -19,6 +19,7 @@ pub struct ModelFileSystem {
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
     residences: Mutex<BTreeMap<Fid, Residence>>,
+    packed_sizes: Mutex<BTreeMap<Fid, u64>>,
 }
 
 impl ModelFileSystem {
@@ -30,6 +31,7 @@ impl ModelFileSystem {
             files: Mutex::default(),
             requests: Mutex::default(),
             residences: Mutex::default(),
+            packed_sizes: Mutex::default(),
         })
     }
 
@@ -50,6 +52,11 @@ impl ModelFileSystem {
     /// as empty if its `expected.size` is `None`.
     pub fn set_residence(&self, fid: Fid, residence: Residence) {
         self.residences.lock().insert(fid, residence);
+    }
+
+    /// Sets the space that a file's data takes when it is compressed.
+    pub fn set_packed_size(&self, fid: Fid, bytes: u64) {
+        self.packed_sizes.lock().insert(fid, bytes);
     }
 
     /// Sets the files that have a request on the MDT.
@@ -86,6 +93,10 @@ impl FileSystem for ModelFileSystem {
             is_empty: file.expected.size.is_none(),
         };
         Ok(Some(self.residences.lock().get(&fid).copied().unwrap_or(usual)))
+    }
+
+    fn data_fits_in(&self, fid: Fid, bytes: u64) -> Result<bool> {
+        Ok(self.packed_sizes.lock().get(&fid).is_some_and(|packed| *packed <= bytes))
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

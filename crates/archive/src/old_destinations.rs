@@ -234,8 +234,8 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
-    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
-        self.inner.may_need_recall(copy)
+    fn recall_need(&self, copy: &CopyInfo) -> Result<crate::RecallNeed> {
+        self.inner.recall_need(copy)
     }
 
     fn is_handed_over(&self) -> Result<bool> {

@@ -14,6 +14,7 @@ pub mod file_properties;
 mod file_system_id;
 mod locations;
 mod lustre_files;
+mod packed_size;
 
 pub use config::{ConfigError, InvalidLine, MAX_ARCHIVE_ID, configured_archives, configured_old_locations};
 pub use locations::{ArchiveLocation, InvalidLocations, Locations, OldLocation, OpenError, is_same_location};

@@ -18,6 +18,7 @@ use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST};
 
 use crate::file_properties::{self, LustreResult};
 use crate::file_system_id::Root;
+use crate::packed_size;
 
 /// With this size, `expected_copy` accepts a copy of any length.
 const UNKNOWN_SIZE: u64 = 0;
@@ -174,6 +175,16 @@ impl FileSystem for LustreFiles {
             file.metadata().or_cannot("read the file's size")?.len()
         };
         Ok(Some(Residence { is_released, is_empty: size == 0 }))
+    }
+
+    fn data_fits_in(&self, fid: Fid, bytes: u64) -> Result<bool> {
+        let Some(file) = self.open_file(fid)? else { return Ok(false) };
+
+        // A read would restore a released file.
+        if attributes::state(&file).or_cannot("read the HSM state")?.is_released() {
+            return Ok(false);
+        }
+        packed_size::is_at_most(&file, bytes)
     }
 
     fn has_request(&self, fid: Fid) -> Result<bool> {

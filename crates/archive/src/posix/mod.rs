@@ -38,7 +38,7 @@ pub use self::volume::{NewFile, Stat, Volume};
 use crate::transfer::{DEFAULT_CHUNK_BYTES, DEFAULT_STREAMS};
 use crate::{
     Adopt, Attributes, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId,
-    Generation, Metadata, NewCopy, Purpose, Result, Space, Trashed, Version,
+    Generation, Metadata, NewCopy, Purpose, RecallNeed, Result, Space, Trashed, Version,
 };
 
 /// The directory that marks a mounted archive. It holds the staging directories, so that no copy can be
@@ -55,6 +55,10 @@ const HANDED_OVER_FILE: &str = "handed-over";
 /// The number of staging directories. It is part of the format, because all movers must stage a FID in the
 /// same directory.
 const STAGING_DIRECTORIES: u32 = 16;
+/// The space of a file without any data on disk. Lustre reports one block for a released file.
+const EMPTY_STUB_BYTES: u64 = 512;
+/// A copy that takes this much space is no stub. The limit bounds the work to tell a stub from a compressed copy.
+const STUB_LIMIT_BYTES: u64 = 8 << 20;
 /// `XATTR_SIZE_MAX` of Linux.
 const MAX_LAYOUT_BYTES: usize = 65_536;
 
@@ -463,16 +467,24 @@ impl<V: Volume> Destination for Posix<V> {
         Ok(current)
     }
 
-    /// A file system that has moved a file to tape keeps its length, and at most a small part of its blocks. A
-    /// sparse or well compressed copy looks the same, and no call tells them apart on all file systems.
-    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
+    /// A file system that has moved a file to tape keeps its length, and at most a stub with its first blocks.
+    fn recall_need(&self, copy: &CopyInfo) -> Result<RecallNeed> {
         // On a local disk, missing blocks are holes, or damage that a read must find.
         if self.volume.is_local() {
-            return Ok(false);
+            return Ok(RecallNeed::No);
         }
+
         let stat =
             self.volume.lstat(&self.path_of(copy)).map_err(self.failure("inspect the copy of", copy.fid))?;
-        Ok(stat.allocated_bytes < stat.attributes.size.div_ceil(2))
+        let allocated = stat.allocated_bytes;
+        Ok(if allocated >= stat.attributes.size.div_ceil(2) || allocated >= STUB_LIMIT_BYTES {
+            RecallNeed::No
+        } else if allocated <= EMPTY_STUB_BYTES {
+            RecallNeed::Yes
+        } else {
+            // The archive may compress better than our estimate.
+            RecallNeed::UnlessDataFitsIn(2 * allocated)
+        })
     }
 
     fn other_copies(&self, fid: Fid) -> Result<Vec<CopyInfo>> {

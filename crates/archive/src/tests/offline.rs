@@ -61,12 +61,7 @@ fn the_check_before_a_release_reads_no_copy_that_may_be_on_tape() {
     ] {
         let site = Site::new(1);
         let expected = site.archive_file(&vec![1; size]);
-
-        // Only a read can notice that the content is now wrong.
-        let copy = std::fs::File::options().write(true).open(site.copy(0)).unwrap();
-        let mtime = copy.metadata().unwrap().modified().unwrap();
-        copy.set_len(0).and_then(|()| copy.write_all_at(&vec![2; on_disk], 0)).unwrap();
-        copy.set_len(size as u64).and_then(|()| copy.set_modified(mtime)).unwrap();
+        replace_content(&site, size, on_disk);
         site.roots[0].assume_kind(kind);
 
         let passes =
@@ -74,4 +69,30 @@ fn the_check_before_a_release_reads_no_copy_that_may_be_on_tape() {
         assert_eq!(passes(Depth::ChecksumWithoutRecall), !is_read, "{kind:?} {on_disk}");
         assert!(!passes(Depth::Checksum));
     }
+}
+
+#[test]
+fn the_check_before_a_release_reads_a_compressed_or_sparse_copy() {
+    // The columns: the bytes of the copy that are on disk, the packed size of the file, and whether the copy is read.
+    let size = 20 << 20;
+    for (on_disk, packed, is_read) in
+        [(1 << 16, 1 << 16, true), (1 << 16, 1 << 20, false), (0, 100, false), (8 << 20, size, true)]
+    {
+        let site = Site::new(1);
+        let expected = site.archive_file(&vec![1; size]);
+        site.files.set_packed_size(FID, packed as u64);
+        replace_content(&site, size, on_disk);
+        site.roots[0].assume_kind(FileSystemKind::Nfs);
+
+        let findings = site.archive.verify(FID, &expected, Depth::ChecksumWithoutRecall, &Control::default());
+        assert_eq!(findings[0].result.is_err(), is_read, "{on_disk} {packed}");
+    }
+}
+
+/// Only a read can notice that the content of the copy is wrong afterwards.
+fn replace_content(site: &Site, size: usize, on_disk: usize) {
+    let copy = std::fs::File::options().write(true).open(site.copy(0)).unwrap();
+    let mtime = copy.metadata().unwrap().modified().unwrap();
+    copy.set_len(0).and_then(|()| copy.write_all_at(&vec![2; on_disk], 0)).unwrap();
+    copy.set_len(size as u64).and_then(|()| copy.set_modified(mtime)).unwrap();
 }

@@ -10,7 +10,7 @@ use std::time::Duration;
 
 use coordinatool_archive::{
     Adopt, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId, Generation,
-    NewCopy, Purpose, Result, Space, Trashed, Version,
+    NewCopy, Purpose, RecallNeed, Result, Space, Trashed, Version,
 };
 use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
@@ -84,8 +84,8 @@ impl Destination for Watched {
         self.call(|inner| inner.add_directory_id())
     }
 
-    fn may_need_recall(&self, copy: &CopyInfo) -> Result<bool> {
-        self.call(|inner| inner.may_need_recall(copy))
+    fn recall_need(&self, copy: &CopyInfo) -> Result<RecallNeed> {
+        self.call(|inner| inner.recall_need(copy))
     }
 
     fn is_handed_over(&self) -> Result<bool> {
