@@ -203,10 +203,8 @@ impl Archive {
             self.check_writable()?;
         }
 
-        // Compare again, because another mover may have started since the last probe.
         for (view, destination) in self.views.iter().zip(&self.destinations) {
-            view.compare(&**destination, &*self.files, Occasion::NewCopy)?;
-            view.split().map_or(Ok(()), Err)?;
+            view.permit_new_copy(&**destination, &*self.files)?;
         }
 
         // The generation is a number that orders the copies of one file.

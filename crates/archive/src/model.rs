@@ -4,6 +4,7 @@ use std::collections::BTreeMap;
 use std::ffi::OsString;
 use std::io;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 
 use parking_lot::Mutex;
 
@@ -16,6 +17,7 @@ use crate::{
 pub struct ModelFileSystem {
     id: Mutex<StoredId>,
     root_xattrs: Mutex<BTreeMap<String, Vec<u8>>>,
+    root_openings: AtomicU64,
     files: Mutex<BTreeMap<Fid, LivingFile>>,
     requests: Mutex<Vec<Fid>>,
     residences: Mutex<BTreeMap<Fid, Residence>>,
@@ -28,11 +30,17 @@ impl ModelFileSystem {
         Arc::new(Self {
             id: Mutex::new(StoredId::Known(id)),
             root_xattrs: Mutex::default(),
+            root_openings: AtomicU64::new(0),
             files: Mutex::default(),
             requests: Mutex::default(),
             residences: Mutex::default(),
             packed_sizes: Mutex::default(),
         })
+    }
+
+    /// Returns how often [`FileSystem::root_xattrs`] was called.
+    pub fn root_openings(&self) -> u64 {
+        self.root_openings.load(Ordering::Relaxed)
     }
 
     pub fn lose_id(&self) {
@@ -79,6 +87,7 @@ impl FileSystem for ModelFileSystem {
     }
 
     fn root_xattrs(&self) -> Result<Option<Box<dyn Xattrs + '_>>> {
+        self.root_openings.fetch_add(1, Ordering::Relaxed);
         Ok(Some(Box::new(RootXattrs(&self.root_xattrs))))
     }
 

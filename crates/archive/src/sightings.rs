@@ -112,6 +112,8 @@ pub struct DestinationView {
     has_warned: AtomicBool,
     /// The result of the latest comparison.
     split: Mutex<Option<Error>>,
+    /// The id of this mover's directory, if the latest comparison was for a new copy and has permitted it.
+    confirmed_id: Mutex<Option<DirectoryId>>,
 }
 
 /// The sightings of a destination, divided by whether a mover's directory has their id.
@@ -171,12 +173,29 @@ impl DestinationView {
             latest_id: Mutex::default(),
             has_warned: AtomicBool::new(false),
             split: Mutex::default(),
+            confirmed_id: Mutex::default(),
         }
     }
 
     /// Returns the error for archive requests, if the latest comparison has found the destination split.
     pub(crate) fn split(&self) -> Option<Error> {
         self.split.lock().clone()
+    }
+
+    /// Fails if the destination is split. Only the first call after a probe reads the sightings.
+    ///
+    /// That is enough, because this directory then has a sighting, which stops every mover that sees another one.
+    /// Later calls only check that the directory is still mounted, for which the kernel or the bucket has a cache.
+    pub(crate) fn permit_new_copy(
+        &self,
+        destination: &dyn Destination,
+        files: &dyn FileSystem,
+    ) -> Result<()> {
+        let confirmed_id = *self.confirmed_id.lock();
+        if !confirmed_id.map_or(Ok(false), |id| destination.has_directory_id(id))? {
+            self.compare(destination, files, Occasion::NewCopy)?;
+        }
+        self.split().map_or(Ok(()), Err)
     }
 
     /// Records which directory this mover sees, and compares it with those that movers have seen.
@@ -190,7 +209,7 @@ impl DestinationView {
         let mut sightings = self.read(&records, destination)?;
 
         // Record first, and read afterwards. Of two movers that start together, at least one then finds the other.
-        if !sightings.here.iter().any(|sighting| sighting.is_used && sighting.covers_all(&self.archive_ids)) {
+        if self.used_id(&sightings.here).is_none() {
             // While the destination is split, the new copy will not be written.
             let will_write = occasion == Occasion::NewCopy
                 && !sightings.elsewhere.iter().any(|other| self.is_split_by(other));
@@ -221,7 +240,16 @@ impl DestinationView {
         }
         let worst = others.iter().max_by_key(|sighting| sighting.is_used);
         *self.split.lock() = worst.map(|other| self.split_error(destination, other));
+
+        let permits_copy = occasion == Occasion::NewCopy && worst.is_none();
+        *self.confirmed_id.lock() = if permits_copy { self.used_id(&sightings.here) } else { None };
         Ok(())
+    }
+
+    /// Returns the id of a sighting which says that this mover's directory is used for all its archive ids.
+    fn used_id(&self, here: &[Sighting]) -> Option<DirectoryId> {
+        let used = here.iter().find(|sighting| sighting.is_used && sighting.covers_all(&self.archive_ids));
+        used.map(|sighting| sighting.id)
     }
 
     /// `other` is the sighting of another directory. It does not matter if this mover has seen that directory earlier

@@ -135,6 +135,21 @@ fn a_request_notices_the_second_mover_before_the_next_probe() {
 }
 
 #[test]
+fn only_the_first_request_after_a_probe_reads_the_sightings() {
+    let hosts = Hosts::new();
+    let a = hosts.start("a", "nfs");
+    assert!(a.archives(1));
+    let before = hosts.files.root_openings();
+    assert!((2..10).all(|object_id| a.archives(object_id)));
+    assert_eq!(hosts.files.root_openings(), before);
+
+    // The mover with the other directory stops at once, and the first one at its next probe.
+    let b = hosts.configure("b", &[1], "/archive", "disk");
+    b.archive.adopt_destination(0, Adopt::EvenIfEmpty).unwrap();
+    assert!(!b.archives(10) && a.has_alert() && !a.archives(11));
+}
+
+#[test]
 fn an_empty_mount_point_is_not_adopted_even_if_the_daemon_has_forgotten_the_archive() {
     let hosts = Hosts::new();
     let a = hosts.start("a", "nfs");
