@@ -63,6 +63,25 @@ def refuse_an_unshared_archive(site: Site) -> None:
     require(not site.doctor_failures("hosts"), "the doctor still finds a fault")
 
 
+def start_a_lone_mover_without_its_mount(site: Site) -> None:
+    """The archive is new and no other mover uses it, so only fstab shows that a mount is missing."""
+    directory = "/new-archive"
+    marker = f"{directory}/.coordinatool"
+    site.run("mover2", f"mkdir {directory} && echo 'tmpfs {directory} tmpfs noauto' >> /etc/fstab")
+    mover = f"coordinatool-mover --hsm-root {directory} --archive 7 {layout.MOUNT}"
+    settings = "--setenv=COORDINATOOL_CLIENT_ID=lone --setenv=COORDINATOOL_CONF=/etc/coordinatool/mover.conf"
+    site.run("mover2", f"systemd-run --unit=lone {settings} {mover}")
+
+    def has_alert() -> bool:
+        return any(alert["kind"] == "archive_unavailable" for alert in site.hsm_status()["alerts"])
+
+    wait("the mover has raised an alert", has_alert)
+    site.run("mover2", f"! test -e {marker} && mount {directory}")
+    wait("the mover has marked the archive", lambda: site.run("mover2", f"ls -d {marker}"))
+    wait("the alert has cleared", lambda: not has_alert())
+    site.run("mover2", f"systemctl stop lone && umount {directory} && sed -i '$d' /etc/fstab")
+
+
 def find_a_closed_port(site: Site) -> None:
     """A closed port keeps setup from starting a service, but not from maintaining a running site."""
     rule = "rule priority=-1 port port=32221 protocol=tcp drop"

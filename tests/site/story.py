@@ -404,6 +404,7 @@ FULL: list[Scenario] = [
     outages.lose_each_host,
     differences.refuse_a_wrong_clock,
     differences.refuse_an_unshared_archive,
+    differences.start_a_lone_mover_without_its_mount,
     differences.find_a_closed_port,
     differences.send_from_a_second_address,
     collect_a_support_bundle,

@@ -5,6 +5,7 @@
 
 mod delays;
 mod health;
+mod mount_points;
 mod watched;
 
 use std::sync::Arc;

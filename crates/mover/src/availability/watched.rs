@@ -16,6 +16,7 @@ use coordinatool_system::clock::Clock;
 use parking_lot::Mutex;
 
 use super::health::Health;
+use super::mount_points::limit_adoption;
 
 pub(super) struct Watched {
     pub inner: Box<dyn Destination>,
@@ -49,7 +50,7 @@ impl Destination for Watched {
     }
 
     fn probe(&self, adopt: Adopt) -> Result<()> {
-        self.call(|inner| inner.probe(adopt))
+        self.call(|inner| inner.probe(limit_adoption(inner.name(), adopt)))
     }
 
     fn test_write(&self) -> Result<()> {
