@@ -14,6 +14,7 @@ use coordinatool_archive::{
 use coordinatool_hsm_protocol::action::Action;
 use coordinatool_lustre::attributes;
 use coordinatool_lustre::mount::{Mount, MountError};
+use coordinatool_lustre::transfer;
 use lustreapi_sys::abi::{HS_ARCHIVED, HS_DIRTY, HS_LOST};
 
 use crate::file_properties::{self, LustreResult};
@@ -178,7 +179,8 @@ impl FileSystem for LustreFiles {
     }
 
     fn data_fits_in(&self, fid: Fid, bytes: u64) -> Result<bool> {
-        let Some(file) = self.open_file(fid)? else { return Ok(false) };
+        // Unlike `open_file`, this keeps the atime, which the release rules use.
+        let file = transfer::open(&self.mount, fid).or_cannot(&format!("open {fid}"))?;
 
         // A read would restore a released file.
         if attributes::state(&file).or_cannot("read the HSM state")?.is_released() {

@@ -4,7 +4,7 @@ use std::path::PathBuf;
 
 use clap::{Args, Subcommand};
 
-pub(crate) const DEFAULT_SSH_COMMAND: &str = "ssh";
+const DEFAULT_SSH_COMMAND: &str = "ssh";
 
 /// The subcommands of `ctool setup`.
 #[derive(Debug, Subcommand)]
