@@ -69,8 +69,8 @@ def start_a_lone_mover_without_its_mount(site: Site) -> None:
     marker = f"{directory}/.coordinatool"
     site.run("mover2", f"mkdir {directory} && echo 'tmpfs {directory} tmpfs noauto' >> /etc/fstab")
     mover = f"coordinatool-mover --hsm-root {directory} --archive 7 {layout.MOUNT}"
-    settings = "--setenv=COORDINATOOL_CLIENT_ID=lone --setenv=COORDINATOOL_CONF=/etc/coordinatool/mover.conf"
-    site.run("mover2", f"systemd-run --unit=lone {settings} {mover}")
+    site.run("mover2", f"systemctl stop {MOVER_UNIT}")
+    site.run("mover2", f"systemd-run --unit=lone --property=EnvironmentFile=/etc/environment {mover}")
 
     def has_alert() -> bool:
         return any(alert["kind"] == "archive_unavailable" for alert in site.hsm_status()["alerts"])
@@ -80,6 +80,7 @@ def start_a_lone_mover_without_its_mount(site: Site) -> None:
     wait("the mover has marked the archive", lambda: site.run("mover2", f"ls -d {marker}"))
     wait("the alert has cleared", lambda: not has_alert())
     site.run("mover2", f"systemctl stop lone && umount {directory} && sed -i '$d' /etc/fstab")
+    site.run("mover2", f"systemctl start {MOVER_UNIT}")
 
 
 def find_a_closed_port(site: Site) -> None:
@@ -104,7 +105,10 @@ def find_a_closed_port(site: Site) -> None:
 
 
 def send_from_a_second_address(site: Site) -> None:
-    """etcd accepts a member that sends from another address, and setup finds a member that hangs."""
+    """etcd rejects a member's connections from another address, but still reaches that member.
+
+    Setup finds a member that hangs.
+    """
     network = "198.18.0.0/24 dev lan"
     with site.under_load():
         site.run(
@@ -118,3 +122,20 @@ def send_from_a_second_address(site: Site) -> None:
         site.setup("status", code=1)
         site.run("mgmt3", "systemctl kill --signal=CONT etcd && systemctl restart etcd")
     check_site(site)
+
+
+def cut_off_an_etcd_member(site: Site) -> None:
+    """The member still responds to the managers, but reaches no other member."""
+    rules = [f"ipproto tcp {port} 2380 prohibit" for port in ("sport", "dport")]
+
+    def has_warning() -> bool:
+        return "etcd_warning//no-leader/mgmt3 port 2379" in [alert["id"] for alert in site.ha_alerts()]
+
+    with site.under_load():
+        for rule in rules:
+            site.run("mgmt3", f"ip rule add {rule}")
+        wait("the managers warn of the member", has_warning)
+        for rule in rules:
+            site.run("mgmt3", f"ip rule delete {rule}")
+        wait("the warning has cleared", lambda: not has_warning())
+    wait("setup has nothing to do", lambda: site.setup("status"))

@@ -407,6 +407,7 @@ FULL: list[Scenario] = [
     differences.start_a_lone_mover_without_its_mount,
     differences.find_a_closed_port,
     differences.send_from_a_second_address,
+    differences.cut_off_an_etcd_member,
     collect_a_support_bundle,
     renew,
     replace_authority,
