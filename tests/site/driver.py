@@ -158,10 +158,14 @@ class Site:
         return json.loads(output)
 
     def ha_status(self) -> Any:
-        return self.query("ha status")
+        status = self.query("ha status")
+        require("hosts" in status, f"no manager leads: {status}")
+        # The response omits an empty list.
+        return {"managers": [], **status}
 
     def hsm_status(self) -> Any:
-        return self.query("hsm status --server hsm1,hsm2")
+        # During a takeover only a standby may respond, and its status lacks most fields.
+        return {"alerts": [], "failover": {}, "movers": [], **self.query("hsm status --server hsm1,hsm2")}
 
     def server_state(self, name: str) -> str:
         return str(next(host["state"] for host in self.ha_status()["hosts"] if host["id"] == name))
@@ -174,8 +178,7 @@ class Site:
         return [finding for finding in findings if (finding["check"], finding["status"]) == (check, "failed")]
 
     def connected_movers(self) -> list[str]:
-        # Only a standby may respond, and it has no list of movers.
-        return sorted(mover["id"] for mover in self.hsm_status().get("movers", []) if mover["connected"])
+        return sorted(mover["id"] for mover in self.hsm_status()["movers"] if mover["connected"])
 
     def sentinel(self, host: str, command: str) -> list[str]:
         files = "--cacert ca.crt --cert redis.crt --key redis.key"
@@ -222,7 +225,7 @@ class Site:
     def leaders(self) -> Leaders:
         ha = self.ha_status()
         failover = self.hsm_status().get("failover") or {}
-        leaders = [manager["host"] for manager in ha.get("managers", []) if manager["leads"]]
+        leaders = [manager["host"] for manager in ha["managers"] if manager["leads"]]
         require(leaders and failover.get("serving"), "no manager leads, or no daemon is active")
         return Leaders(
             targets=self.mounted(),
@@ -241,7 +244,7 @@ class Site:
         daemons = (hsm.get("failover") or {}).get("daemons", [])
         require(all(host["state"] == "connected" for host in ha["hosts"]), f"servers: {ha['hosts']}")
         require(all(group["phase"] == "running" for group in ha["groups"]), f"targets: {ha['groups']}")
-        managers = sorted(manager["host"] for manager in ha.get("managers", []))
+        managers = sorted(manager["host"] for manager in ha["managers"])
         require(managers == self.managers, f"managers: {managers}")
         require([daemon["healthy"] for daemon in daemons] == [True, True], f"daemons: {daemons}")
         for host in self.managers:

@@ -96,12 +96,12 @@ class BusySite(Site):
         hsm = self.hsm_status()
         require(all(host["state"] == "connected" for host in ha["hosts"]), f"servers: {ha['hosts']}")
         require(all(group["phase"] == "running" for group in ha["groups"]), f"targets: {ha['groups']}")
-        managers = sorted(manager["host"] for manager in ha.get("managers", []))
+        managers = sorted(manager["host"] for manager in ha["managers"])
         require(managers == self.managers, f"managers: {managers}")
 
         failover = hsm["failover"]
-        is_healthy = [daemon["healthy"] for daemon in failover["daemons"]]
-        require(failover["serving"] and is_healthy == [True, True], f"daemons: {failover}")
+        is_healthy = [daemon["healthy"] for daemon in failover.get("daemons", [])]
+        require(failover.get("serving") and is_healthy == [True, True], f"daemons: {failover}")
         movers = self.connected_movers()
         require(movers == MOVERS, f"connected movers: {movers}")
         return True
