@@ -98,10 +98,10 @@ def fields(debug: str) -> dict[str, str]:
 
 
 def has_moved(field: str, value: str, today: dict[str, str]) -> bool:
-    """Returns whether a field that is gone has only moved deeper, as when a key has begun to accept a list."""
+    """Returns whether a field that is gone has only moved deeper, as when a key has become a list or optional."""
     parent, _, name = field.rpartition(".")
     moved = (other for other in today if other.startswith(f"{parent}.") and other.endswith(f".{name}"))
-    return field not in today and any(today[other] == value for other in moved)
+    return field not in today and any(today.get(other) == value for other in [f"{field}.0", *moved])
 
 
 def compare(source: Path, old: Path, new: Path) -> list[Difference]:
