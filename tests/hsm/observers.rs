@@ -169,6 +169,23 @@ fn observers_recover_a_takeover_and_explain_waiting_requests() {
 }
 
 #[test]
+fn archive_requests_that_both_the_daemon_and_the_mdt_have_lost_are_resubmitted() {
+    let bed = Testbed::start("observers-power-cut");
+    let mut predecessor = start_predecessor(&bed);
+    let lost = FileSet::create(&bed, 0..6);
+    start_archives(&bed, &lost, 1);
+    predecessor.kill();
+    (0..bed.mdts()).for_each(|mdt| bed.lustre().restart_mdt(mdt));
+
+    let (_servers, settings) = start_site(&bed);
+    with_live_parameters(&bed, || {
+        let _daemon = start_successor(&bed, settings);
+        let _mover = MoverSettings::new(&bed, "agent_1", 1).start(&bed);
+        lost.wait_archived();
+    });
+}
+
+#[test]
 fn the_daemon_follows_an_mdt_and_rejects_a_truncated_list() {
     let bed = Testbed::start("observers-move");
     bed.lustre().set_parameter("hsm_control", "disabled");

@@ -3,6 +3,7 @@
 //! A request is *detached* while it is neither waiting nor running, which never outlasts one event. The
 //! caller then queues it or starts it.
 
+use coordinatool_base::time::Now;
 use coordinatool_hsm_protocol::action::{Action, ActionItem, Kind};
 use coordinatool_hsm_protocol::message::{Queue, Reply};
 
@@ -10,7 +11,7 @@ use super::Coordinator;
 use crate::dispatch::QueuePosition;
 use crate::effect::Effects;
 use crate::errno::{EINVAL, ENOSPC};
-use crate::event::ConnId;
+use crate::event::{ConnId, Event};
 use crate::ids::Handle;
 use crate::table::{MAY_PREDATE_DAEMON, NO_FLAGS, REDELIVERED, State, UNCONFIRMED_BY_MDT};
 use crate::views::ReportLine;
@@ -101,6 +102,24 @@ impl Coordinator {
         let (status, error) =
             if invalid > 0 { (-EINVAL, "Error while parsing hsm action items") } else { (0, "") };
         effects.reply(conn, Reply::Queue { enqueued, skipped, status, error });
+    }
+
+    /// Queues the archive requests that [`ForgottenArchives`](crate::adoption::ForgottenArchives) has found. As with
+    /// a saved list, each is resubmitted only if the MDT's log still has it, and its file still needs it.
+    pub fn queue_forgotten_archives(&mut self, now: Now, items: Vec<ActionItem>, effects: &mut Effects) {
+        // The ticks do what `handle` does before and after any event.
+        self.handle(now, Event::Tick, effects);
+        if self.store_recovery.is_some() || !self.cx.config.ask_lustre {
+            return;
+        }
+
+        for item in items {
+            if may_be_queued(&item) && self.cx.table.find(item.key()).is_none() {
+                tracing::warn!(key = %item.key(), "adopting an archive request that its MDT may have forgotten");
+                self.admit_and_queue(item, MAY_PREDATE_DAEMON | UNCONFIRMED_BY_MDT, effects);
+            }
+        }
+        self.handle(now, Event::Tick, effects);
     }
 
     /// Admits and queues a request, or handles it as a duplicate. Returns whether it was new.

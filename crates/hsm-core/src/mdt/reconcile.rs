@@ -10,13 +10,14 @@
 
 use std::collections::{BTreeSet, VecDeque};
 
-use coordinatool_hsm_protocol::action::{Action, ActionItem, RequestKey};
+use coordinatool_hsm_protocol::action::{Action, RequestKey};
 use coordinatool_hsm_protocol::errno::{ECANCELED, ENOENT};
 use coordinatool_hsm_protocol::reconcile::{Adopt, Listed, ListedStatus, Listing, Reconcile, Reconciled};
 
 use super::queries::{MdtReply, OpenQueries};
 use super::undelivered::Undelivered;
 use super::{Decision, Mdt};
+use crate::adoption::adopted;
 use crate::context::Context;
 use crate::effect::{Effect, Effects};
 use crate::ids::{Handle, Id};
@@ -407,13 +408,6 @@ fn send_report(run: Reconciliation, effects: &mut Effects) {
     );
     let reply = OperatorReply::Reconciled(Box::new(report));
     effects.visible.push(Effect::Operator { ask: run.command_id, reply });
-}
-
-/// Converts a listed request into the item that the kernel pipe would have delivered.
-fn adopted(Listed { item, truncated, .. }: Listed) -> ActionItem {
-    let extra = if truncated { r#""hai_data_truncated":true"# } else { "" };
-    let dfid = if item.action == Action::Restore { item.dfid } else { item.fid };
-    ActionItem { timestamp: 0, extra: extra.into(), dfid, ..item }
 }
 
 /// Compares a listed request with the coordinator's request of the same key.

@@ -11,6 +11,7 @@ use std::rc::Rc;
 use std::sync::Arc;
 use std::time::{Duration, Instant};
 
+use coordinatool_hsm_core::adoption::ForgottenArchives;
 use coordinatool_hsm_core::{Event, OperatorCommandId, OperatorReply};
 use coordinatool_hsm_protocol::reconcile::{Reconcile, Reconciled};
 use coordinatool_lustre::tunables::Tunables;
@@ -51,6 +52,16 @@ enum Source<'a> {
     Observers { observers: &'a Observers, survey: &'a Survey, lists: &'a [List] },
 }
 
+impl Source<'_> {
+    /// Returns whether the listing can include `hsm.actions`.
+    fn may_have_log(self) -> bool {
+        match self {
+            Self::Command(_) => true,
+            Self::Observers { lists, .. } => lists.iter().any(|list| matches!(list, List::Actions)),
+        }
+    }
+}
+
 /// The circumstances of one round of reconciliation.
 #[derive(Debug)]
 struct Round {
@@ -76,6 +87,8 @@ struct History {
     unfinished_rounds: u32,
     /// The request counts from before the last listing. Set only if that listing needs no follow-up round.
     counts_before_listing: Option<RequestCounts>,
+    /// The number of predecessors for which all MDTs were searched for [`ForgottenArchives`].
+    searched_predecessors: u64,
 }
 
 /// How many requests the MDTs have sent to each predecessor, according to `hsm.agents`.
@@ -346,7 +359,15 @@ impl Periodic {
         history: &mut History,
     ) -> Result<Outcome, ListingError> {
         let (listing, mut session) = Session::begin(&self.reconciler, self.plan(source, round));
+        let searches_all_mdts = listing.all_mdts || matches!(source, Source::Command(_));
         let (id, reply) = self.shell.reconcile(listing);
+
+        // A forgotten request stays in the log after its resubmission, so search only once for each predecessor.
+        let predecessors = self.reconciler.predecessors.additions();
+        if predecessors > history.searched_predecessors && round.is_claim_period_over && source.may_have_log()
+        {
+            session.forgotten_archives = Some(ForgottenArchives::default());
+        }
 
         let time_limit = round.settings.timeout;
         let began = Instant::now();
@@ -367,6 +388,12 @@ impl Periodic {
 
         match timeout(time_limit, reply).await {
             Ok(Ok(OperatorReply::Reconciled(report))) => {
+                if let Some(items) = session.take_forgotten_archives() {
+                    self.shell.queue_forgotten_archives(items);
+                    if searches_all_mdts {
+                        history.searched_predecessors = predecessors;
+                    }
+                }
                 Ok(Outcome { needs_follow_up: session.record_report(&report), report: *report })
             }
             Ok(Ok(OperatorReply::Refused(reason))) => Err(ListingError::Rejected(reason)),

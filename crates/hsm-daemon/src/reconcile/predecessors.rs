@@ -6,6 +6,7 @@
 
 use std::collections::BTreeMap;
 use std::sync::Arc;
+use std::sync::atomic::{AtomicU64, Ordering};
 use std::time::{Duration, Instant};
 
 use coordinatool_hsm_core::adoption::StoreOf;
@@ -30,6 +31,7 @@ pub struct Predecessors(Arc<Shared>);
 struct Shared {
     list: Mutex<Vec<Predecessor>>,
     added: Notify,
+    additions: AtomicU64,
 }
 
 #[derive(Debug, Clone, PartialEq, Eq)]
@@ -150,6 +152,7 @@ impl Predecessors {
         if list.len() >= MAX_PREDECESSORS {
             list.remove(0);
         }
+        self.0.additions.fetch_add(1, Ordering::Relaxed);
         list.push(Predecessor {
             uuid: uuid.map(Into::into),
             host: host.to_owned(),
@@ -158,6 +161,11 @@ impl Predecessors {
             store,
             since: Instant::now(),
         });
+    }
+
+    /// Returns how many predecessors have ever been added.
+    pub(super) fn additions(&self) -> u64 {
+        self.0.additions.load(Ordering::Relaxed)
     }
 
     /// Waits until a predecessor is added. Returns at once if one has been added since the previous call.

@@ -7,7 +7,8 @@
 
 use std::time::Instant;
 
-use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, SeenRecords};
+use coordinatool_hsm_core::adoption::{AdoptableRequests, AdoptionRule, ForgottenArchives, SeenRecords};
+use coordinatool_hsm_protocol::action::ActionItem;
 use coordinatool_hsm_protocol::reconcile::{Listing, Reconcile, Reconciled};
 use coordinatool_lustre::feed::Feed;
 use coordinatool_lustre::tunables::Tunables;
@@ -41,6 +42,8 @@ pub(crate) struct Session {
     pub registration_before: RegistrationState,
     /// The unregistered copytools whose requests the next listing can adopt.
     unconfirmed_departures: Vec<Box<str>>,
+    /// Set this before the first bytes to search the listing.
+    pub forgotten_archives: Option<ForgottenArchives>,
 }
 
 impl Session {
@@ -71,6 +74,7 @@ impl Session {
             began,
             registration_before: reconciler.registration_state(),
             unconfirmed_departures: Vec::new(),
+            forgotten_archives: None,
         };
         (Listing { source: plan.source, all_mdts: plan.all_mdts, adopt }, session)
     }
@@ -78,6 +82,7 @@ impl Session {
     /// Parses the next bytes, and returns the steps that are now complete.
     pub(crate) fn push(&mut self, bytes: &[u8]) -> Vec<Reconcile> {
         let mut steps = self.feed.push(bytes);
+        self.search(&steps);
         self.rule.apply_to_steps(&mut steps, &self.feed.contents().copytools);
         steps
     }
@@ -85,6 +90,7 @@ impl Session {
     /// Ends the input. Returns the last steps and the MDTs' settings.
     pub(crate) fn end(&mut self) -> (Vec<Reconcile>, Tunables) {
         let (mut steps, summary) = self.feed.end();
+        self.search(&steps);
         let is_complete = steps.last() == Some(&Reconcile::End);
         let contents = self.feed.contents();
         self.rule.apply_to_steps(&mut steps, &contents.copytools);
@@ -96,6 +102,17 @@ impl Session {
             self.unconfirmed_departures = state.departures.update(&self.rule, &contents.copytools, now);
         }
         (steps, summary.tunables)
+    }
+
+    fn search(&mut self, steps: &[Reconcile]) {
+        if let Some(forgotten) = &mut self.forgotten_archives {
+            forgotten.read(steps);
+        }
+    }
+
+    /// Returns `None` if the listing was not searched.
+    pub(super) fn take_forgotten_archives(&mut self) -> Option<Vec<ActionItem>> {
+        Some(self.forgotten_archives.take()?.into_items(&self.rule, &self.feed.contents().copytools))
     }
 
     /// Returns whether the listing has the lists of this MDT.

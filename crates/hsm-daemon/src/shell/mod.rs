@@ -280,6 +280,13 @@ impl Shell {
         self.handle(Event::Reconcile { ask, step });
     }
 
+    /// See [`Coordinator::queue_forgotten_archives`].
+    pub(crate) fn queue_forgotten_archives(&self, items: Vec<ActionItem>) {
+        if !self.are_outputs_taken.get() {
+            self.step(None, |inner, now| inner.core.queue_forgotten_archives(now, items, &mut inner.effects));
+        }
+    }
+
     /// Runs a read-only query on the core.
     pub fn query<R>(&self, query: impl FnOnce(&Coordinator, Now) -> R) -> R {
         let now = self.clock.now();
