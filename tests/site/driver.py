@@ -90,6 +90,8 @@ class Site:
         # Or `valkey`.
         self.redis = "redis"
         self.setup_options = ""
+        # The cookies of the archive requests that a restart of the MDT has interrupted.
+        self.interrupted: set[int] = set()
 
     def run(self, host: str, command: str, text: str = "", code: int = 0) -> str:
         """Runs a command with `text` as its input, requires the exit code, and returns all its output."""
@@ -259,6 +261,24 @@ class Site:
         """Returns the embedded MDT's own record of all requests."""
         return list(json.loads(self.run("login1", f"lustre-sim -C {layout.MOUNT} ledger --json"))["entries"])
 
+    def restart_mdt(self) -> None:
+        """Call this while no daemon runs."""
+        self.run("login1", f"lustre-sim -C {layout.MOUNT} mdt restart 0")
+        for request in self.requests():
+            if (request["action"].lower(), request["status"].lower()) == ("archive", "started"):
+                self.interrupted.add(request["cookie"])
+
+    def final_requests(self) -> list[Any]:
+        """Leaves out an interrupted request once it was resubmitted. Lustre lets no copytool complete it."""
+        requests = self.requests()
+        archives = [request for request in requests if request["action"].lower() == "archive"]
+        latest = {request["fid"]: request["cookie"] for request in archives}
+        return [
+            request
+            for request in requests
+            if request["cookie"] not in self.interrupted or request["cookie"] == latest[request["fid"]]
+        ]
+
     def round_trip(self) -> None:
         """Archives, releases and restores a new file, and compares its content."""
         name = f"{layout.MOUNT}/file-{os.urandom(6).hex()}"
@@ -294,8 +314,8 @@ class Site:
         user.join()
 
         require(not failures, f"a user's request has failed: {failures}")
-        wait("all requests have ended", lambda: all(request["end"] for request in self.requests()))
-        failed = [request for request in self.requests() if request["status"].lower() != "succeed"]
+        wait("all requests have ended", lambda: all(request["end"] for request in self.final_requests()))
+        failed = [request for request in self.final_requests() if request["status"].lower() != "succeed"]
         require(not failed, f"requests have failed: {failed}")
         require(not self.disk_events("VIOLATION"), "a target was mounted twice")
         violations = (self.lab / "violations").read_text()

@@ -70,7 +70,19 @@ def store_file(site: Site) -> str:
     return name
 
 
-def cut_power(site: Site, switch_on: Callable[[Site], None]) -> None:
+def send_an_unstored_request(site: Site) -> None:
+    """Freezes the daemons, and returns when the MDT has sent them an archive request."""
+    for host in ("hsm1", "hsm2"):
+        site.run(host, f"systemctl kill --signal=STOP {DAEMON_UNIT}")
+    name = f"{layout.MOUNT}/unstored-{os.urandom(6).hex()}"
+    known = len(site.requests())
+    site.run("login1", f"date > {name} && lustre-sim archive {name}")
+    wait("the MDT has sent the request", lambda: all(request["started"] for request in site.requests()[known:]))
+
+
+def cut_power(
+    site: Site, switch_on: Callable[[Site], None], before_cut: Callable[[Site], None] = lambda _: None
+) -> None:
     """Cuts the power of all hosts, their BMCs and the archive's file server, while a user works on login1.
 
     After `switch_on`, the site must come back without any command, and without powering off a server.
@@ -78,9 +90,10 @@ def cut_power(site: Site, switch_on: Callable[[Site], None]) -> None:
     wait("all standbys are ready", site.has_all_standbys)
     released = store_file(site)
     with site.under_load():
+        before_cut(site)
         site.power("unplug", *SITE_HOSTS)
         (site.lab / "nas-is-off").touch()
-        site.run("login1", f"lustre-sim -C {layout.MOUNT} mdt restart 0")
+        site.restart_mdt()
 
         start = time.time()
         switch_on(site)
@@ -146,7 +159,7 @@ def cut_power_managers_last(site: Site) -> None:
             site.power("on", host)
             wait(f"Sentinel runs on {host}", lambda: site.is_active(host, "redis-sentinel"))
 
-    cut_power(site, switch_on)
+    cut_power(site, switch_on, send_an_unstored_request)
 
 
 def reboot(site: Site, host: str) -> None:
