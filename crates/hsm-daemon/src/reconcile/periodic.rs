@@ -89,6 +89,8 @@ struct History {
     counts_before_listing: Option<RequestCounts>,
     /// The number of predecessors for which all MDTs were searched for [`ForgottenArchives`].
     searched_predecessors: u64,
+    /// The number of predecessors for which an urgent round has tried that search.
+    urgently_searched_predecessors: u64,
 }
 
 /// How many requests the MDTs have sent to each predecessor, according to `hsm.agents`.
@@ -309,7 +311,24 @@ impl Periodic {
             // can take days, and during that time every round is urgent, which means that it reads only
             // `active_requests`. So if an administrator has requested this round, read all lists anyway.
             let source = if is_requested { all } else { active };
-            return self.reconcile_unless_unchanged(source, &survey, round, history).await;
+            let result = self.reconcile_unless_unchanged(source, &survey, round, history).await;
+
+            // The search for forgotten requests cannot wait that long either. It comes after the urgent work, and
+            // is not repeated here if it fails.
+            let predecessors = self.reconciler.predecessors.additions();
+            if predecessors > history.searched_predecessors.max(history.urgently_searched_predecessors)
+                && history.counts_before_listing.is_some()
+                && self.reconciler.covers_all_mdts(survey.copytools.mdts())
+            {
+                history.urgently_searched_predecessors = predecessors;
+                let reading_time = history.reading_time;
+                let search = self.reconcile(all, round, history).await;
+                history.reading_time = reading_time;
+                if let Err(error) = search {
+                    tracing::warn!("cannot search the MDTs' logs for forgotten archive requests: {error}");
+                }
+            }
+            return result;
         }
 
         history.require_listing();
