@@ -166,6 +166,7 @@ def add_and_remove_hosts(site: Site) -> None:
 
 def keep_manual_edits(site: Site) -> None:
     path = "/etc/coordinatool/services.conf"
+    site.install_packages("mgmt2", "coordinatool-web")
     generated = site.read("mgmt2", path)
     site.edit("mgmt2", path, "web: mgmt1", "web: edited")
     site.setup("apply -y")
