@@ -2,13 +2,13 @@
 
 use std::time::Duration;
 
-use coordinatool_base::time::{Mono, Now, earlier};
+use coordinatool_base::time::{Now, earlier};
 use coordinatool_ha_api::events::{EventDetail, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::status::HostState;
 
 use super::machine::Engine;
-use super::parts::hosts::{LinkStage, Liveness};
+use super::parts::hosts::Liveness;
 use super::timers::Timer;
 use super::view::liveness::Assessment;
 
@@ -27,7 +27,7 @@ impl Engine {
             self.host_state_changed(now, id, previous, &liveness);
         }
 
-        let handshake_deadline = self.handshake_deadline(id);
+        let handshake_deadline = self.view().handshake_deadline(id);
         if handshake_deadline.is_some_and(|deadline| now.mono >= deadline) {
             return self.close_and_reconnect(now, id, "the agent did not complete the handshake in time");
         }
@@ -36,17 +36,6 @@ impl Engine {
             self.fencing.of(id).awaited_silence.map(|silence| silence.next_check(now.mono));
         if let Some(wake) = earlier(earlier(recheck_at, handshake_deadline), silence_deadline) {
             self.timers.set(Timer::Host(id.clone()), wake.max(now.mono + Duration::from_millis(1)));
-        }
-    }
-
-    /// Returns the time by which an established connection must have completed the epoch registration.
-    fn handshake_deadline(&self, id: &HostId) -> Option<Mono> {
-        let host = self.hosts.get(id)?;
-        match host.link {
-            Some((_, LinkStage::Greeting | LinkStage::Registering)) => {
-                Some(host.connect_began + self.config.settings.detection_time)
-            }
-            _ => None,
         }
     }
 

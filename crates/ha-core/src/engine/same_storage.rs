@@ -133,6 +133,12 @@ impl<'a> StorageUser<'a> {
         }
     }
 
+    /// Returns true if this definition is configured on a host of `removed`, and uses the storage in the same way.
+    fn uses_device_of(&self, removed: &Self) -> bool {
+        removed.all_hosts().any(|host| self.hosts.contains(host))
+            && Resource::is_same_use(&self.definition.spec, &removed.definition.spec)
+    }
+
     fn has_name_of(&self, other: &Self) -> bool {
         self.definition.spec.id == other.definition.spec.id
     }
@@ -182,9 +188,12 @@ impl<'a> StorageUsers<'a> {
 
         for removed in &self.removed {
             // The device of the removed definition may be visible on the hosts of that definition, and on
-            // every host in the scope of one of these hosts.
+            // every host in the scope of one of these hosts. But a name means one device on one host. So if a
+            // configured resource has the name on such a host, the device is that resource's.
             let mut scope: BTreeSet<&HostId> = removed.all_hosts().collect();
-            scope.extend(removed.all_hosts().filter_map(|host| old_scopes.get(host)).flatten());
+            if !self.configured.iter().any(|user| user.uses_device_of(removed)) {
+                scope.extend(removed.all_hosts().filter_map(|host| old_scopes.get(host)).flatten());
+            }
             let successors = self.successors(removed, &scope, old_scopes);
 
             // Put the removed definition and its successors into one scope. The scope is stored, so they stay

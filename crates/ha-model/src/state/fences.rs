@@ -16,6 +16,8 @@ pub enum FenceAction {
     Confirm,
     /// No device is called: the preceding fencing has ended the boot whose id is the result of this attempt.
     EndBoot,
+    /// A failed fencing that an operator has reset. It may have powered off another machine.
+    UnverifiedOff,
 }
 
 impl FenceAction {
@@ -27,12 +29,13 @@ impl FenceAction {
             Self::Unfence => "unfence",
             Self::Confirm => "confirm",
             Self::EndBoot => "end_boot",
+            Self::UnverifiedOff => "unverified_off",
         }
     }
 
     /// Parses a stored name. Returns `None` for an action that only a newer release has.
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Off, Self::On, Self::Unfence, Self::Confirm, Self::EndBoot]
+        [Self::Off, Self::On, Self::Unfence, Self::Confirm, Self::EndBoot, Self::UnverifiedOff]
             .into_iter()
             .find(|action| action.as_str() == name)
     }
@@ -51,12 +54,35 @@ impl FenceAttempt {
     pub fn has_succeeded(&self) -> bool {
         matches!(self.result, Some((true, _)))
     }
+
+    /// Returns true if the attempt is only stored so that its fence devices can still be judged. A reset keeps such
+    /// an attempt, and a second result removes it.
+    pub fn is_evidence(&self) -> bool {
+        self.is(FenceAction::EndBoot) || self.is(FenceAction::UnverifiedOff)
+    }
+
+    /// Returns the deadline of the attempt's last call, by the clock of its beginning.
+    pub fn unshifted_deadline(&self) -> i64 {
+        self.until.saturating_sub(self.shift)
+    }
+
+    /// Returns true if the attempt has called `off`. Only a call that can switch the power extends the deadline.
+    pub fn has_called_off(&self) -> bool {
+        (self.is(FenceAction::Off) || self.is(FenceAction::UnverifiedOff))
+            && self.unshifted_deadline() > self.at
+    }
 }
 
 impl State {
     /// Returns the retained attempts on a host, oldest first.
     pub fn fence_attempts(&self, host: &HostId) -> &[FenceAttempt] {
         self.fences.get(host).map_or(&[], Vec::as_slice)
+    }
+
+    /// Returns the attempts that have called `off` since the last successful attempt on a host, newest first.
+    pub fn unverified_off_calls(&self, host: &HostId) -> impl Iterator<Item = &FenceAttempt> + use<'_> {
+        let newest_first = self.fence_attempts(host).iter().rev();
+        newest_first.take_while(|attempt| !attempt.has_succeeded()).filter(|attempt| attempt.has_called_off())
     }
 
     pub(super) fn begin_fence_attempt(&mut self, host: &HostId, attempt: FenceAttempt) {
@@ -74,6 +100,7 @@ impl State {
 
     pub(super) fn end_fence_attempt(&mut self, host: &HostId, id: FenceId, result: (bool, String)) {
         self.change_fence_attempts(host, |attempts| {
+            attempts.retain(|attempt| attempt.id != id || attempt.is_open() || !attempt.is_evidence());
             if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == id) {
                 attempt.result = Some(result);
             }
@@ -82,11 +109,14 @@ impl State {
             attempts.retain(|attempt| !attempt.is(FenceAction::Unfence) || attempt.is_open());
 
             // Keep attempts without a result, because the next manager must wait for them. Also keep
-            // operators' confirmations, which the next manager uses as proof that the host is off.
+            // operators' confirmations, which the next manager uses as proof that the host is off, and the ended
+            // boot.
             if attempts.len() > ATTEMPTS
-                && let Some(oldest) = attempts
-                    .iter()
-                    .position(|attempt| !attempt.is_open() && !attempt.is(FenceAction::Confirm))
+                && let Some(oldest) = attempts.iter().position(|attempt| {
+                    !attempt.is_open()
+                        && !attempt.is(FenceAction::Confirm)
+                        && !attempt.is(FenceAction::EndBoot)
+                })
             {
                 attempts.remove(oldest);
             }
@@ -99,11 +129,15 @@ impl State {
         self.distrusted_devices.remove(host);
 
         // Keep the attempts that have no result yet: the manager must wait for their deadlines even after a
-        // reset.
+        // reset. Also keep what can still show that a fencing has missed its host.
+        let unverified: Vec<FenceId> = self.unverified_off_calls(host).map(|attempt| attempt.id).collect();
         self.change_fence_attempts(host, |attempts| {
-            attempts.retain(FenceAttempt::is_open);
+            attempts.retain(|it| it.is_open() || it.is(FenceAction::EndBoot) || unverified.contains(&it.id));
             for attempt in attempts {
                 attempt.automatic = false;
+                if !attempt.is_open() && attempt.is(FenceAction::Off) {
+                    FenceAction::UnverifiedOff.as_str().clone_into(&mut attempt.action);
+                }
             }
         });
     }

@@ -3,19 +3,19 @@
 mod absent_hosts;
 mod apply;
 mod decisions;
+mod distrust;
 mod event_details;
 mod fences;
 mod jobs;
 mod lineage;
 pub mod log;
 pub mod record;
-mod wrong_machines;
 
 pub use absent_hosts::{AbsentHost, ReplacedManager};
 pub use decisions::DecisionVersions;
+pub use distrust::{DeviceDistrust, WrongMachine, device_distrust, wrong_machines};
 pub use event_details::EventDetails;
 pub use fences::FenceAction;
 pub use jobs::JobRecord;
 pub use lineage::{Lineage, Position};
 pub use record::{Record, State};
-pub use wrong_machines::{WrongMachine, wrong_machines};

@@ -5,7 +5,6 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::config::Group;
-use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::warning::WarningFacts;
 use crate::clock::{SECOND, nanoseconds};
@@ -308,7 +307,7 @@ impl World {
                 .state()
                 .fence_attempts(&self.hosts[host].id)
                 .iter()
-                .any(FenceAttempt::has_succeeded)
+                .any(|attempt| attempt.has_succeeded() && !attempt.is_evidence())
         });
         let is_interrupted = power_off.incarnation != manager.incarnation && !has_stored_success;
         let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);

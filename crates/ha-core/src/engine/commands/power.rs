@@ -7,7 +7,7 @@
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
-use coordinatool_ha_model::state::Record;
+use coordinatool_ha_model::state::{DeviceDistrust, Record};
 
 use super::{CommandPlan, FollowUp};
 use crate::engine::parts::fencing::{PowerKind, PowerRun};
@@ -43,7 +43,8 @@ impl View<'_> {
         self.require_acting()?;
         self.require_host(&host)?;
 
-        let has_something_to_reset = self.state.fences.contains_key(&host)
+        let mut attempts = self.state.fence_attempts(&host).iter();
+        let has_something_to_reset = attempts.any(|attempt| !attempt.is_evidence())
             || self.state.distrusted_devices.contains_key(&host)
             || self.state.distrusted.contains_key(&host)
             || self.hosts.get(&host).is_some_and(|host| host.must_fence.is_some());
@@ -65,16 +66,12 @@ impl View<'_> {
             consequences.push(format!(
                 "{device} will be checked again, and stays unused until it reports {host} as on"
             ));
-            records.push(Record::Distrusted {
-                host: host.clone(),
-                device: Some(device.clone()),
-                why: why.clone(),
-            });
+            records.push(DeviceDistrust::Device { device, why }.record(&host));
         }
         if let Some(why) = self.false_report_against_all(&host)
-            && false_reports.iter().any(|(_, own)| *own == why)
+            && !false_reports.is_empty()
         {
-            records.push(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
+            records.push(DeviceDistrust::EveryLevel { why }.record(&host));
         }
 
         Ok(CommandPlan {

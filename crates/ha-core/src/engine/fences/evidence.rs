@@ -9,7 +9,7 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::fencing::Verdict;
-use coordinatool_ha_model::state::{FenceAction, Record, WrongMachine};
+use coordinatool_ha_model::state::{DeviceDistrust, FenceAction, Record, WrongMachine, device_distrust};
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::PowerRun;
@@ -42,7 +42,7 @@ impl Engine {
     pub(super) fn distrust_lying_device(&mut self, now: Now, host: &HostId, name: &str) {
         // A reset has not repaired this device, so a single good report must not be enough later.
         self.fencing.stop_awaiting_on_report(host, name);
-        if self.state.distrusted_devices.get(host).is_some_and(|devices| devices.contains_key(name)) {
+        if self.view().evidence_against(host, name).is_some() {
             return;
         }
 
@@ -50,15 +50,15 @@ impl Engine {
             "fence device {name} reports the host as off although it is running, so the device is no longer \
              used; check its plug or host name setting"
         );
-        let device = Some(name.to_owned());
-        self.state.record(Record::Distrusted { host: host.clone(), device, why: why.clone() });
+        self.state.record(DeviceDistrust::Device { device: name, why: &why }.record(host));
         self.record_host_event(now, EventKind::FenceDevice, host, &why);
 
         if self.view().trusted_fence_levels(host).is_empty() {
-            self.distrust_fence_devices(now, host, &why);
-        } else {
-            self.withdraw_device_reports(now, host, &why);
+            self.state.record(DeviceDistrust::EveryLevel { why: &why }.record(host));
+            self.record_host_event(now, EventKind::FenceFailed, host, &why);
+            self.check_devices_soon(now, host);
         }
+        self.withdraw_device_reports(now, host, &why);
     }
 
     /// Stops using the fence level of a device that has reported the UUID of another machine.
@@ -84,22 +84,18 @@ impl Engine {
             return;
         }
 
-        // The host has a usable level again, which ends a distrust that only said that it had none.
-        let mut others = Vec::new();
-        if self.view().false_report_against_all(host).is_none() {
-            others.extend(self.state.distrusted.get(host).map(|why| (None, why.clone())));
-        }
-        for (key, why) in self.state.distrusted_devices.get(host).into_iter().flatten() {
-            let device = WrongMachine::from_entry(key, why).map_or(key.as_str(), |wrong| wrong.device);
-            if device != name {
-                others.push((Some(key.clone()), why.clone()));
-            }
+        // The host has a usable level again, so the evidence against every level ends too.
+        let against_others = device_distrust(&self.state, host)
+            .filter(|entry| entry.device().is_some_and(|device| device != name));
+        let mut kept: Vec<Record> = against_others.map(|entry| entry.record(host)).collect();
+        if let Some(why) = self.state.distrusted.get(host) {
+            kept.push(Record::Distrusted { host: host.clone(), device: None, why: why.clone() });
         }
 
         self.fencing.stop_awaiting_on_report(host, name);
         self.state.record(Record::Reset { host: host.clone() });
-        for (device, why) in others {
-            self.state.record(Record::Distrusted { host: host.clone(), device, why });
+        for record in kept {
+            self.state.record(record);
         }
         self.record_host_event(now, EventKind::FenceDevice, host, format!("fence device {name} {result}"));
         self.groups.mark_groups_of_host(host);

@@ -40,8 +40,8 @@ use self::off_proofs::OffReport;
 use super::event::Effect;
 use super::machine::Engine;
 use super::parts::fencing::{
-    AttemptProcedure, CallOrigin, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
-    PowerStep, RunActivity, RunConditions, RunNumber,
+    AttemptProcedure, CallOff, CallOrigin, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
+    PowerRun, PowerStep, RunActivity, RunConditions, RunNumber,
 };
 use super::parts::hosts::MustFence;
 use super::parts::resources::DefinitionId;
@@ -173,10 +173,10 @@ impl Engine {
 
     /// Takes the next step of a host's power run, unless the run is waiting for a device.
     pub(in crate::engine) fn continue_power_run(&mut self, now: Now, host: &HostId) {
-        // A retry waits until the fencing is wanted again. To end it would use up `fence_attempts`.
+        // A retry waits until a group can move again. To end it would use up `fence_attempts`.
         if let Some(run) = self.fencing.runs().get(host)
             && run.is_retry_due(now.mono)
-            && self.view().is_fencing_unwanted(now, host, run)
+            && self.view().reason_to_call_off(now, host, run) == Some(CallOff::NoGroupCanMove)
         {
             let at = now.mono + self.config.settings.heartbeat_interval;
             self.fencing.postpone_retry(host, self.plan_power_change(host, Goal::Off, at), at);
@@ -192,10 +192,8 @@ impl Engine {
         let view = self.view();
         let conditions = RunConditions {
             levels: view.trusted_fence_levels(host),
-            is_fencing_unwanted: view.is_fencing_unwanted(now, host, run),
             may_act: view.may_act(),
-            is_in_maintenance: view.in_maintenance(host),
-            needs_no_fencing: view.needs_no_fencing(host),
+            call_off: view.reason_to_call_off(now, host, run),
         };
         match self.fencing.advance(host, answer, conditions, now.mono) {
             None => {}
@@ -310,10 +308,12 @@ impl Engine {
     }
 
     fn is_called_off(&self, now: Now, host: &HostId, run: &PowerRun) -> bool {
-        let view = self.view();
-        view.in_maintenance(host)
-            || view.needs_no_fencing(host)
-            || (!run.has_switched() && view.is_fencing_unwanted(now, host, run))
+        match self.view().reason_to_call_off(now, host, run) {
+            Some(CallOff::Maintenance | CallOff::Reconnected) => true,
+            // The attempt is used up, so only a retry can fence the host when its groups can move again.
+            Some(CallOff::NoGroupCanMove) => !run.has_switched(),
+            None => false,
+        }
     }
 
     /// Schedules a retry of a failed automatic fencing.

@@ -4,6 +4,7 @@
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{BootId, HostId};
 use coordinatool_ha_model::config::Config;
+use coordinatool_ha_model::state::FenceAction;
 
 use super::off_proofs::SignOfLife;
 use crate::engine::machine::Engine;
@@ -54,6 +55,7 @@ impl Engine {
                 "the host was fenced, but it reconnected without having rebooted",
             );
         }
+        self.forget_judged_attempts(now, id, FenceAction::EndBoot);
         self.clear_confirmation(id);
     }
 
@@ -82,6 +84,7 @@ impl Engine {
     /// Handles a host that has registered this manager's epoch.
     pub(in crate::engine) fn admit_host(&mut self, now: Now, id: &HostId) {
         self.fencing.host_registered(id);
+        self.forget_judged_attempts(now, id, FenceAction::UnverifiedOff);
         self.cancel_fence_retry(now, id);
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
@@ -124,14 +127,17 @@ impl Engine {
         self.hosts.lift_any_required_fencing(host);
         self.fencing.forget_unfencing_failure(host);
 
-        self.judge_switch_at_reset(now, host);
+        // The reset has kept the failed `off` calls, which matter only until their bystanders are judged.
+        if self.fencing.unverified_switch(host).is_none() {
+            self.forget_judged_attempts(now, host, FenceAction::UnverifiedOff);
+        }
 
         // The operator may have repaired nothing.
         let false_reports = self.view().false_off_reports(host);
-        self.fencing.devices_reset(host, false_reports.into_iter().map(|(name, _)| name.clone()).collect());
+        self.fencing
+            .devices_reset(host, false_reports.into_iter().map(|(name, _)| name.to_owned()).collect());
         self.check_reset_devices(host);
         self.query_machine_uuids(host);
-        self.check_devices_soon(now, host);
 
         // The reset has removed the stored attempts, including a confirmation that is still valid.
         let proof = self.hosts.get(host).and_then(|entry| entry.off_proof.as_ref());

@@ -221,6 +221,10 @@ impl Engine {
     /// Stores the boot of a fenced host, so that the next manager process notices if the host returns in it.
     pub(super) fn store_ended_boot(&mut self, now: Now, host: &HostId) {
         let Some(agent) = self.hosts.get(host).and_then(|entry| entry.agent.as_ref()) else { return };
+        if self.is_ended_boot(host, &agent.boot) {
+            return;
+        }
+
         let result = agent.boot.to_string();
         self.store_successful_attempt(now, host, FenceAction::EndBoot, String::new(), result);
     }
@@ -248,6 +252,21 @@ impl Engine {
         let attempts =
             self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(FenceAction::EndBoot));
         attempts.filter_map(|attempt| attempt.result.as_ref()).any(|(_, ended)| ended == boot.as_str())
+    }
+
+    /// Removes the attempts of one kind that were only stored as evidence about the fence devices of a host.
+    pub(super) fn forget_judged_attempts(&mut self, now: Now, host: &HostId, action: FenceAction) {
+        let judged = self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(action));
+        for id in judged.map(|attempt| attempt.id).collect::<Vec<_>>() {
+            let result = "no longer needed".to_owned();
+            self.state.record(Record::FenceResult {
+                id,
+                host: host.clone(),
+                success: false,
+                result,
+                at: now.wall.0,
+            });
+        }
     }
 
     /// Records that an operator's `confirm-off` for a host is no longer valid.

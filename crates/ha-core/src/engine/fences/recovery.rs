@@ -11,7 +11,6 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::{DeviceAction, Goal};
-use coordinatool_ha_model::state::record::FenceAttempt;
 use coordinatool_ha_model::state::{FenceAction, Record};
 
 use super::RETRY_DELAYS;
@@ -56,21 +55,16 @@ impl Engine {
 
     /// Demands the verification of the `off` calls that the previous manager process has made without success.
     fn recover_unverified_switch(&mut self, now: Now, host: &HostId) {
-        // Only a call that can switch the power extends the deadline of an attempt. A step of the clock moves it too.
-        let deadline = |attempt: &FenceAttempt| attempt.until.saturating_sub(attempt.shift);
-        let newest_first = self.state.fence_attempts(host).iter().rev();
-        let unsuccessful = newest_first.take_while(|attempt| !attempt.has_succeeded());
-        let calls: Vec<_> =
-            unsuccessful.filter(|it| it.is(FenceAction::Off) && deadline(it) > it.at).collect();
+        let calls: Vec<_> = self.state.unverified_off_calls(host).collect();
         let (Some(first), Some(last)) = (calls.last(), calls.first()) else { return };
 
         let mut events = self.state.events.iter();
         let late_call = events.find(|event| {
             event.kind() == EventKind::FenceSwitch
                 && event.object == host.as_str()
-                && (first.at..=deadline(first)).contains(&event.at)
+                && (first.at..=first.unshifted_deadline()).contains(&event.at)
         });
-        let calls = late_call.map_or(first.at, |event| event.at)..=deadline(last);
+        let calls = late_call.map_or(first.at, |event| event.at)..=last.unshifted_deadline();
 
         let others = self.state.seen.iter().filter(|other| *other != host);
         let bystanders: BTreeSet<_> =

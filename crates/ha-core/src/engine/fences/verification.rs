@@ -129,23 +129,6 @@ impl Engine {
         }
     }
 
-    /// Distrusts the devices of a host if a bystander of their unverified calls is lost. A reset deletes the stored
-    /// calls, so the next manager process could not find this out.
-    pub(super) fn judge_switch_at_reset(&mut self, now: Now, host: &HostId) {
-        let Some(switch) = self.fencing.unverified_switch(host) else { return };
-        let silent = switch.bystanders().into_iter().find(|bystander| {
-            self.hosts.contains_key(*bystander)
-                && !self.is_running(now, bystander)
-                && self.cause_of_silence(bystander) == SilenceCause::Unknown
-        });
-
-        if let Some(silent) = silent {
-            let why = describe_hit(host, silent);
-            self.fencing.switch_judged(host);
-            self.distrust_fence_devices(now, host, &why);
-        }
-    }
-
     fn cause_of_silence(&self, bystander: &HostId) -> SilenceCause {
         let Some(entry) = self.hosts.get(bystander) else { return SilenceCause::Unknown };
         if entry.has_left() {

@@ -94,6 +94,22 @@ fn a_reset_does_not_trust_the_bmc_of_another_machine() {
 }
 
 #[test]
+fn either_record_of_a_wrong_bmc_is_enough_after_the_state_was_damaged() {
+    for lost in [0, 1] {
+        let mut harness = with_wrong_bmc();
+        let mut state = harness.stored.clone();
+        let entries = state.distrusted_devices.get_mut("h1").unwrap();
+        let key = entries.keys().nth(lost).unwrap().clone();
+        entries.remove(&key);
+
+        harness.restart(state, LostState::No);
+        harness.run(MINUTE);
+        assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+        assert!(harness.submit(Command::Fence { host: "h1".into(), force: true }).is_err());
+    }
+}
+
+#[test]
 fn a_corrected_bmc_is_trusted_after_its_next_check() {
     let mut harness = with_wrong_bmc();
     harness.plugs.clear();
@@ -209,10 +225,14 @@ fn the_kernel_of_a_hung_agent_refutes_an_off_report() {
 
 #[test]
 fn a_new_manager_notices_that_a_fenced_host_has_not_rebooted() {
-    for has_rebooted in [false, true] {
+    for (has_rebooted, is_reset) in [(false, false), (true, false), (false, true), (true, true)] {
         let mut harness = Harness::at_home(pair());
         harness.host("h1").silent = true;
         harness.runs_on("h0", "h0");
+        if is_reset {
+            harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+            assert!(harness.submit(Command::Reset { host: "h1".into() }).is_err());
+        }
         harness.restart(harness.stored.clone(), LostState::No);
 
         let boot = harness.host("h1").boot;
@@ -222,6 +242,12 @@ fn a_new_manager_notices_that_a_fenced_host_has_not_rebooted() {
         }
         harness.run(MINUTE);
         assert_eq!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"), !has_rebooted);
+
+        // The evidence is used once, so that a repaired device needs no reboot of its host.
+        harness.submit(Command::Reset { host: "h1".into() }).ok();
+        harness.restart_agent("h1");
+        harness.run(MINUTE);
+        assert!(!harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
     }
 }
 

@@ -2,6 +2,7 @@
 
 mod absent_hosts;
 mod advice;
+mod bystanders;
 mod clocks;
 mod clones;
 mod configs;
@@ -24,6 +25,7 @@ mod planned_work;
 mod proofs;
 mod reloads;
 mod reprobes;
+mod restraint;
 mod same_storage;
 mod shared;
 mod shutdowns;

@@ -160,6 +160,19 @@ fn two_pairs_that_are_renamed_at_once_each_keep_their_own_pool() {
 }
 
 #[test]
+fn a_reload_that_separates_two_pools_again_ends_their_freeze() {
+    let mut harness = two_pairs();
+    reload(&mut harness, &[("c", TANK, "h4 h5")]);
+    harness.run(MINUTE);
+
+    // The old b stays linked to its own pair only, although c had joined the scopes of both pairs.
+    reload(&mut harness, &[("a", TANK, "h0 h1"), ("d", TANK, "h2 h3")]);
+    harness.run(MINUTE);
+    assert!(harness.is_on("a", "h0"), "{:?}", harness.waits("a"));
+    assert!(harness.log.is_empty(), "{:?}", harness.log);
+}
+
+#[test]
 fn the_preview_announces_a_freeze() {
     let mut harness = two_pairs();
     let preview = reload(&mut harness, &[("c", TANK, "h4 h5")]);

@@ -11,8 +11,7 @@ use coordinatool_ha_api::status::{AlertKind, HostState, Isolation, Phase};
 use coordinatool_ha_api::suggestion::SuggestedCommand;
 use coordinatool_ha_model::config::FenceAttempts;
 use coordinatool_ha_model::jobs::plan;
-use coordinatool_ha_model::state::WrongMachine;
-use coordinatool_ha_model::state::record::FenceAttempt;
+use coordinatool_ha_model::state::device_distrust;
 
 use super::View;
 use crate::engine::event::LostState;
@@ -210,6 +209,7 @@ impl View<'_> {
     /// Returns the alert for a host that has not been reset since an attempt to fence it.
     fn fenced_alert(&self, now: Now, id: &HostId, host: &HostEntry) -> DetailedAlert {
         let reset = SuggestedCommand::Reset { host: id.clone() };
+        let mut attempts = self.state.fence_attempts(id).iter();
         let (kind, result, remedy) =
             if !host.is_up() && host.off_proof.is_none() && self.last_fence_error(id).is_some() {
                 (
@@ -217,7 +217,7 @@ impl View<'_> {
                     "fencing the host failed",
                     SuggestedCommand::ConfirmOff { host: id.clone() },
                 )
-            } else if self.state.fence_attempts(id).iter().any(FenceAttempt::has_succeeded) {
+            } else if attempts.any(|attempt| attempt.has_succeeded() && !attempt.is_evidence()) {
                 (AlertKind::HostFenced, "the host was fenced", reset)
             } else {
                 (AlertKind::FencingFailed, "fencing the host was attempted but has not succeeded", reset)
@@ -266,32 +266,32 @@ impl View<'_> {
             );
         }
 
-        let false_reports = self.false_off_reports(id);
-        let with_state_of_reset = |why: &String| {
-            if false_reports
-                .iter()
-                .any(|(device, own)| *own == why && self.fencing.awaits_on_report(id, device))
-            {
-                format!("{why}; after the reset, the manager is waiting for a report that the host is on")
-            } else {
-                why.clone()
+        let distrust = |why: &str, awaits_on_report: bool| {
+            let mut text = why.to_owned();
+            if awaits_on_report {
+                text += "; after the reset, the manager is waiting for a report that the host is on";
             }
+            host_alert(AlertKind::FenceDeviceDistrusted, id, host, text).with_suggestion(remedy.clone())
         };
 
-        let reason_for_all = self.state.distrusted.get(id);
-        if let Some(why) = reason_for_all {
-            alerts.push(
-                host_alert(AlertKind::FenceDeviceDistrusted, id, host, with_state_of_reset(why))
-                    .with_suggestion(remedy.clone()),
-            );
+        // One alert covers all devices if none of them can be used because of a false report.
+        let against_every_level = self.false_report_against_all(id);
+        if let Some(why) = self.state.distrusted.get(id) {
+            alerts.push(distrust(why, false));
+        } else if let Some(why) = against_every_level {
+            let mut levels = self.configured_fence_levels(id).iter();
+            alerts.push(distrust(why, levels.any(|level| self.level_awaits_on_report(id, level))));
         }
-        for (device, why) in self.state.distrusted_devices.get(id).into_iter().flatten() {
-            // When the last trusted device becomes distrusted, the manager also stores the same reason for
-            // the host as a whole. The alert above already shows that reason, so do not repeat it.
-            let is_shared = self.fencing.shared_devices(id).iter().any(|shared| shared.device == *device);
-            if reason_for_all != Some(why) && !is_shared && WrongMachine::from_entry(device, why).is_none() {
-                let alert = host_alert(AlertKind::FenceDeviceDistrusted, id, host, with_state_of_reset(why));
-                alerts.push(alert.with_detail(device).with_suggestion(remedy.clone()));
+
+        let mut devices: BTreeMap<&str, &str> = device_distrust(self.state, id)
+            .filter_map(|entry| Some((entry.device()?, entry.why())))
+            .collect();
+        for shared in self.fencing.shared_devices(id) {
+            devices.remove(shared.device.as_str());
+        }
+        for (device, why) in devices {
+            if against_every_level.is_none() || self.controls_wrong_machine(id, device) {
+                alerts.push(distrust(why, self.fencing.awaits_on_report(id, device)).with_detail(device));
             }
         }
 

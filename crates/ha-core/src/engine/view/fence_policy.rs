@@ -16,7 +16,7 @@ use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::View;
 
-use crate::engine::parts::fencing::PowerRun;
+use crate::engine::parts::fencing::{CallOff, PowerRun};
 use crate::engine::parts::hosts::{HostEntry, LinkStage, OffEvidence};
 
 /// The maximum number of hosts that are fenced concurrently.
@@ -116,10 +116,17 @@ impl View<'_> {
                 wait_until(now, lost_at + delay, FenceWait::JustLost)?;
             }
 
+            // The host may have returned while the manager was stalled.
+            if let Some(resumed_at) = self.hosts.resumed_at() {
+                wait_until(now, resumed_at + settings.heartbeat_interval, FenceWait::Reconnecting)?;
+            }
+
             // The agent has responded on a new connection. Wait until the registration completes or times
             // out.
-            if matches!(host.link, Some((_, LinkStage::Registering))) {
-                wait_until(now, host.connect_began + settings.detection_time, FenceWait::Reconnecting)?;
+            if matches!(host.link, Some((_, LinkStage::Registering)))
+                && let Some(deadline) = self.handshake_deadline(id)
+            {
+                wait_until(now, deadline, FenceWait::Reconnecting)?;
             }
         }
 
@@ -189,16 +196,25 @@ impl View<'_> {
         Err(FenceBlocker::NoFailoverHost { obstacles: obstacles.take(MAX_LISTED).collect() })
     }
 
-    /// Returns true if an automatic fencing that is in progress would not be begun now, because of the groups.
-    pub(crate) fn is_fencing_unwanted(&self, now: Now, id: &HostId, run: &PowerRun) -> bool {
-        let (Some(host), Some(needed_by)) = (self.hosts.get(id), &run.request().needed_by) else {
-            return false;
-        };
+    /// Returns why a run would not be begun now, if it is an automatic fencing.
+    pub(crate) fn reason_to_call_off(&self, now: Now, id: &HostId, run: &PowerRun) -> Option<CallOff> {
+        let needed_by = run.request().needed_by.as_ref()?;
+        if self.in_maintenance(id) {
+            return Some(CallOff::Maintenance);
+        }
+        if self.needs_no_fencing(id) {
+            return Some(CallOff::Reconnected);
+        }
+
+        let host = self.hosts.get(id)?;
         let mut groups =
             self.groups.of_host(id).chain([needed_by]).filter_map(|group| self.config.groups.get(group));
-
-        self.unmanaged_group_on(id).is_some()
-            || !groups.any(|group| self.check_failover_host(now, id, host, group).is_ok())
+        let can_move_any = groups.any(|group| self.check_failover_host(now, id, host, group).is_ok());
+        if can_move_any && self.unmanaged_group_on(id).is_none() {
+            None
+        } else {
+            Some(CallOff::NoGroupCanMove)
+        }
     }
 
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.

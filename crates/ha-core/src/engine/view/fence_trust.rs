@@ -12,7 +12,7 @@
 
 use coordinatool_ha_api::ids::{HostId, ResourceId};
 use coordinatool_ha_model::config::FenceLevel;
-use coordinatool_ha_model::state::{WrongMachine, wrong_machines};
+use coordinatool_ha_model::state::{DeviceDistrust, WrongMachine, device_distrust, wrong_machines};
 
 use super::View;
 use crate::engine::parts::fencing::MachineIdentity;
@@ -42,11 +42,16 @@ impl<'a> View<'a> {
     fn objection_to_level(&self, host: &HostId, level: &FenceLevel) -> Option<String> {
         level.devices.iter().find_map(|device| {
             let shared = self.fencing.shared_devices(host).iter().find(|shared| shared.device == device.name);
-            let stored =
-                self.state.distrusted_devices.get(host).and_then(|devices| devices.get(&device.name));
-            let stored = stored.or(self.false_report_against_all(host));
-            shared.map(ToString::to_string).or_else(|| stored.cloned())
+            let stored = self.evidence_against(host, &device.name).or(self.false_report_against_all(host));
+            shared.map(ToString::to_string).or(stored.map(str::to_owned))
         })
+    }
+
+    /// Returns the reason of the stored evidence that names a device.
+    pub(crate) fn evidence_against(&self, host: &HostId, device: &str) -> Option<&'a str> {
+        device_distrust(self.state, host)
+            .find(|entry| entry.device() == Some(device))
+            .map(DeviceDistrust::why)
     }
 
     /// Returns why none of a host's fence levels is used, if it has any.
@@ -79,26 +84,22 @@ impl<'a> View<'a> {
     ///
     /// If no usable level was left, the devices that a reload has put in their place inherit the evidence. Their
     /// names differ, but nothing has shown that they are right.
-    pub(crate) fn false_off_reports(&self, host: &HostId) -> Vec<(&'a String, &'a String)> {
-        let stored = self.state.distrusted_devices.get(host);
+    pub(crate) fn false_off_reports(&self, host: &HostId) -> Vec<(&'a str, &'a str)> {
         let inherited = self.false_report_against_all(host);
 
         let mut reports = Vec::new();
         for level in self.configured_fence_levels(host) {
-            let names = level.devices.iter().map(|device| &device.name);
+            let names = level.devices.iter().map(|device| device.name.as_str());
             let mut names = names.filter(|name| !self.controls_wrong_machine(host, name));
-            let own = names.clone().find_map(|name| stored?.get_key_value(name));
+            let own = names.clone().find_map(|name| Some((name, self.evidence_against(host, name)?)));
             reports.extend(own.or_else(|| names.next().zip(inherited)));
         }
         reports
     }
 
-    /// Returns the stored distrust of all devices of a host, if its cause is that the last usable level has
-    /// reported the running host as off.
-    pub(crate) fn false_report_against_all(&self, host: &HostId) -> Option<&'a String> {
-        let why = self.state.distrusted.get(host)?;
-        let is_false_report = self.state.distrusted_devices.get(host)?.values().any(|own| own == why);
-        if is_false_report { Some(why) } else { None }
+    /// Returns the stored reason if the last usable level of a host has reported the running host as off.
+    pub(crate) fn false_report_against_all(&self, host: &HostId) -> Option<&'a str> {
+        device_distrust(self.state, host).find(|entry| entry.device().is_none()).map(DeviceDistrust::why)
     }
 
     pub(crate) fn controls_wrong_machine(&self, host: &HostId, device: &str) -> bool {

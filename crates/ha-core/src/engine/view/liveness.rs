@@ -11,7 +11,7 @@ use coordinatool_ha_model::protocol::{CREATES_ZFS, RUNS_TASKS};
 
 use super::View;
 use crate::engine::parts::fencing::PowerRun;
-use crate::engine::parts::hosts::{HostEntry, Liveness};
+use crate::engine::parts::hosts::{HostEntry, LinkStage, Liveness};
 
 /// How long a manager process waits for a host that only an earlier process has seen, before the host counts
 /// as lost. The manager and the host may have been started together, and servers boot slowly.
@@ -57,6 +57,16 @@ impl View<'_> {
         let host = self.hosts.get(id).filter(|host| host.is_up())?;
         let silent = now.since(host.last_message_at.unwrap_or(now));
         if silent >= self.connection_timeout() { Some(silent) } else { None }
+    }
+
+    /// Returns the time by which an established connection must have completed the epoch registration.
+    pub(crate) fn handshake_deadline(&self, id: &HostId) -> Option<Mono> {
+        let host = self.hosts.get(id)?;
+        let Some((_, LinkStage::Greeting | LinkStage::Registering)) = host.link else { return None };
+
+        // After a stall, the agent's answer may be waiting in the socket.
+        let began = self.hosts.resumed_at().map_or(host.connect_began, |at| at.max(host.connect_began));
+        Some(began + self.config.settings.detection_time)
     }
 
     /// Assesses a host. A connection with a [`Self::heartbeat_timeout`] must be dropped first.

@@ -236,6 +236,28 @@ impl PowerRun {
     }
 }
 
+/// Why an automatic fencing that is in progress would not be begun now.
+#[derive(Debug, Clone, Copy, PartialEq, Eq)]
+pub(crate) enum CallOff {
+    Maintenance,
+    /// The host is connected, and has no resource that requires a fencing.
+    Reconnected,
+    /// A power-off would take an unmanaged group down, or would let no group run elsewhere.
+    NoGroupCanMove,
+}
+
+impl fmt::Display for CallOff {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        f.write_str(match self {
+            Self::Maintenance => "a maintenance of the host began during the attempt",
+            Self::Reconnected => "the host reconnected before it was switched off",
+            Self::NoGroupCanMove => {
+                "a group on the host is no longer managed, or no other host can run its groups"
+            }
+        })
+    }
+}
+
 /// The conditions under which a run continues.
 #[derive(Debug)]
 pub(crate) struct RunConditions {
@@ -243,11 +265,7 @@ pub(crate) struct RunConditions {
     pub levels: Vec<FenceLevel>,
     /// Whether the manager may still switch anything.
     pub may_act: bool,
-    pub is_in_maintenance: bool,
-    /// Whether the host is connected, and has no resource that requires a fencing.
-    pub needs_no_fencing: bool,
-    /// Whether a power-off would take an unmanaged group down, or would let no group run elsewhere.
-    pub is_fencing_unwanted: bool,
+    pub call_off: Option<CallOff>,
 }
 
 impl Fencing {
@@ -319,22 +337,14 @@ impl Fencing {
             answer = None;
         }
 
-        let is_automatic = run.request.kind == (PowerKind::Fence { automatic: true });
-        let is_needless = conditions.needs_no_fencing && !run.has_switched;
         // Once an attempt has cut one power supply, it is better completed.
-        let is_unwanted = conditions.is_fencing_unwanted && !change.has_acted();
-        Some(match change.step(now, answer) {
-            Step::Call { action: DeviceAction::Off, .. } if is_automatic && conditions.is_in_maintenance => {
-                PowerStep::failure("a maintenance of the host began during the attempt")
-            }
-            Step::Call { action: DeviceAction::Off, .. } if is_automatic && is_needless => {
-                PowerStep::failure("the host reconnected before it was switched off")
-            }
-            Step::Call { action: DeviceAction::Off, .. } if is_automatic && is_unwanted => {
-                PowerStep::failure(
-                    "a group on the host is no longer managed, or no other host can run its groups",
-                )
-            }
+        let call_off = conditions.call_off.filter(|why| *why == CallOff::Maintenance || !change.has_acted());
+        let step = change.step(now, answer);
+        if let (Step::Call { action: DeviceAction::Off, .. }, Some(why)) = (&step, call_off) {
+            return Some(PowerStep::failure(&why.to_string()));
+        }
+
+        Some(match step {
             Step::Call { level, device, action } => {
                 PowerStep::Call(change.called_device(level, device)?.clone(), action)
             }

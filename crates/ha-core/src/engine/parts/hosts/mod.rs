@@ -34,6 +34,7 @@ pub(crate) struct Hosts {
     last_link: u64,
     departing: BTreeSet<HostId>,
     cut_off_at: Option<Mono>,
+    resumed_at: Option<Mono>,
 }
 
 /// The effect of a configuration on one host.
@@ -54,6 +55,11 @@ impl Deref for Hosts {
 
 /// Read-only accessors.
 impl Hosts {
+    /// Returns when the last stall of the manager ended.
+    pub(crate) fn resumed_at(&self) -> Option<Mono> {
+        self.resumed_at
+    }
+
     /// Returns true if the host is connected and has this manager's epoch registered.
     pub(crate) fn is_up(&self, id: &HostId) -> bool {
         self.entries.get(id).is_some_and(HostEntry::is_up)
@@ -143,5 +149,6 @@ impl Hosts {
         if let Some(at) = &mut self.cut_off_at {
             *at += length;
         }
+        self.resumed_at = Some(now);
     }
 }
