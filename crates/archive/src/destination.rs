@@ -186,8 +186,9 @@ pub trait Destination: Send + Sync {
     /// Duplicates `copy` as the current copy of the FID `new`. The earlier copies of `new` go to the trash.
     fn duplicate(&self, copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
 
-    /// Passes each FID that has copies in the trash to `visit`, and stops at its first error.
-    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
+    /// Passes each FID that has copies in the trash to `visit`, and stops at its first error. May leave out a FID
+    /// whose copies have all entered the trash after `until`.
+    fn visit_trash(&self, until: Option<SystemTime>, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
 
     /// Returns the copies of a file that are in the trash.
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>>;

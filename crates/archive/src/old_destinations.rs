@@ -5,7 +5,7 @@ use std::ffi::OsString;
 use std::fs::File;
 use std::path::PathBuf;
 use std::sync::{Arc, OnceLock};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use rustix::io::Errno;
 
@@ -305,8 +305,8 @@ impl Destination for ReadOnly {
         self.reject()
     }
 
-    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
-        self.inner.visit_trash(visit)
+    fn visit_trash(&self, until: Option<SystemTime>, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        self.inner.visit_trash(until, visit)
     }
 
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {

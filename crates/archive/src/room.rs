@@ -186,7 +186,7 @@ impl Archive {
         let mut entries = BinaryHeap::new();
         let mut total_bytes = 0u64;
 
-        let first_error = visit_each_file(destination, |fid| {
+        let first_error = visit_each_file(destination, None, |fid| {
             for Trashed { copy, since } in destination.trashed(fid)? {
                 total_bytes = total_bytes.saturating_add(copy.attributes.size);
                 entries.push(Entry { since, fid, bytes: copy.attributes.size });

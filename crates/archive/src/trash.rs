@@ -118,11 +118,12 @@ pub(crate) struct Trash<'a> {
 /// such as a locked object or a bad sector, and returns the first such error.
 pub(crate) fn visit_each_file(
     destination: &dyn Destination,
+    until: Option<SystemTime>,
     mut visit: impl FnMut(Fid) -> Result<()>,
 ) -> Result<Option<Error>> {
     let mut first_error = None;
     let mut failures_in_a_row = 0;
-    destination.visit_trash(&mut |fid| {
+    destination.visit_trash(until, &mut |fid| {
         let result = visit(fid);
         let may_be_outage = matches!(result, Err(Error::Unavailable(_)));
         failures_in_a_row = if may_be_outage { failures_in_a_row + 1 } else { 0 };
@@ -151,7 +152,10 @@ impl Trash<'_> {
     pub(crate) fn empty(&mut self) -> Result<()> {
         check_not_handed_over(self.destination)?;
 
-        let first_error = visit_each_file(self.destination, |fid| self.empty_file(fid))?;
+        // Without a period, even a copy with a time in the future has expired.
+        let until =
+            if self.trash_period.is_zero() { None } else { (self.clock)().checked_sub(self.trash_period) };
+        let first_error = visit_each_file(self.destination, until, |fid| self.empty_file(fid))?;
         first_error.map_or(Ok(()), Err)
     }
 

@@ -192,3 +192,18 @@ pub fn a_small_file_needs_one_request_in_each_direction(site: &Site) {
     site.restore_expecting(FID, &expected).unwrap();
     assert_eq!(requests(), 1);
 }
+
+pub fn a_trash_pass_in_which_nothing_expires_needs_no_request_per_copy(site: &Site) {
+    let requests_of_pass = || {
+        site.proxy.take_requests();
+        site.archive.empty_trash(0, std::time::Duration::from_secs(3600)).1.unwrap();
+        site.proxy.take_requests().len()
+    };
+    let with_empty_trash = requests_of_pass();
+
+    for fid in (1..=5).map(|oid| Fid { oid, ..FID }) {
+        site.store(fid, b"removed").unwrap();
+        site.archive.remove(fid).unwrap();
+    }
+    assert!(requests_of_pass() <= with_empty_trash);
+}

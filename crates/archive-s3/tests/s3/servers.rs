@@ -66,6 +66,7 @@ on_each_server! {
     objects::long_paths_wide_layouts_and_holes_are_kept,
     objects::damage_is_detected_even_without_metadata,
     objects::a_small_file_needs_one_request_in_each_direction,
+    objects::a_trash_pass_in_which_nothing_expires_needs_no_request_per_copy,
     sparse::holes_take_no_space_and_survive_a_rebind,
     sparse::a_packed_object_is_verified_even_without_metadata,
     sparse::the_stored_sample_is_restored,

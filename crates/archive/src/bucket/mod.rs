@@ -10,7 +10,7 @@ use std::collections::{BTreeMap, BTreeSet};
 use std::fs::File;
 use std::ops::Range;
 use std::path::PathBuf;
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use parking_lot::Mutex;
 
@@ -352,12 +352,13 @@ impl<O: Objects> Destination for Bucket<O> {
         self.objects.duplicate(source, source.for_duplicate(new, self.objects.random()), control)
     }
 
-    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+    fn visit_trash(&self, until: Option<SystemTime>, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
         let mut last_fid = None;
         for entry in trash::entries_after(&self.objects, None) {
-            let fid = entry?.key.fid;
-            if last_fid.replace(fid) != Some(fid) {
-                visit(fid)?;
+            // The listing has the times, and each visit costs further requests.
+            let trash::Entry { key, since } = entry?;
+            if until.is_none_or(|until| since <= until) && last_fid.replace(key.fid) != Some(key.fid) {
+                visit(key.fid)?;
             }
         }
         Ok(())

@@ -547,7 +547,11 @@ impl<V: Volume> Destination for Posix<V> {
         if is_linked { Ok(()) } else { self.copy_data_to_other_fid(copy, new, control) }
     }
 
-    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+    fn visit_trash(
+        &self,
+        _until: Option<SystemTime>,
+        visit: &mut dyn FnMut(Fid) -> Result<()>,
+    ) -> Result<()> {
         self.visit_trashed_files(visit)
     }
 

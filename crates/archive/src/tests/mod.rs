@@ -28,7 +28,7 @@ macro_rules! forward_common_methods {
             read(copy: &CopyInfo, target: Option<&File>, control: &Control) -> Result<Checksum>;
             list(after: Option<Fid>, limit: usize) -> Result<Vec<Fid>>;
             duplicate(copy: &CopyInfo, new: Fid, control: &Control) -> Result<()>;
-            visit_trash(visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
+            visit_trash(until: Option<std::time::SystemTime>, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()>;
             trashed(fid: Fid) -> Result<Vec<Trashed>>;
             reinstate(trashed: &Trashed) -> Result<()>;
             clean(min_age: Duration) -> Result<u64>;

@@ -6,7 +6,7 @@ use std::fs::File;
 use std::path::PathBuf;
 use std::sync::Arc;
 use std::thread::{self, ThreadId};
-use std::time::Duration;
+use std::time::{Duration, SystemTime};
 
 use coordinatool_archive::{
     Adopt, Checksum, Control, CopyInfo, Destination, DirectoryId, Error, Fid, FileSystemId, Generation,
@@ -153,8 +153,8 @@ impl Destination for Watched {
         self.call(|inner| inner.duplicate(copy, new, control))
     }
 
-    fn visit_trash(&self, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
-        self.call(|inner| inner.visit_trash(visit))
+    fn visit_trash(&self, until: Option<SystemTime>, visit: &mut dyn FnMut(Fid) -> Result<()>) -> Result<()> {
+        self.call(|inner| inner.visit_trash(until, visit))
     }
 
     fn trashed(&self, fid: Fid) -> Result<Vec<Trashed>> {
