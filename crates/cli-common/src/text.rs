@@ -64,7 +64,7 @@ pub fn lasting(now: i64, since: i64) -> String {
 /// A path for a message: in quotes and with escapes if it has characters that would be invisible.
 pub fn shown(path: &Path) -> String {
     match path.to_str() {
-        Some(text) if text.trim() == text && !text.contains(char::is_control) => text.to_owned(),
+        Some(text) if text.trim() == text && !text.contains(controls_terminal) => text.to_owned(),
         _ => format!("{path:?}"),
     }
 }
@@ -75,7 +75,7 @@ pub fn json(value: &impl serde::Serialize) -> String {
     let text = serde_json::to_string(value).unwrap_or_default();
     let mut escaped = String::with_capacity(text.len());
     for character in text.chars() {
-        if character.is_control() {
+        if controls_terminal(character) {
             escaped += &format!("\\u{:04x}", u32::from(character));
         } else {
             escaped.push(character);
@@ -84,12 +84,18 @@ pub fn json(value: &impl serde::Serialize) -> String {
     escaped
 }
 
+/// The marks for the direction of text are included, because they can make one name look like another.
+fn controls_terminal(character: char) -> bool {
+    character.is_control() || matches!(character, '\u{202a}'..='\u{202e}' | '\u{2066}'..='\u{2069}')
+}
+
 #[cfg(test)]
 mod tests {
     use super::*;
 
     #[test]
     fn invisible_characters_of_a_path_are_shown() {
+        assert_eq!(shown(Path::new("a\u{202e}b")), r#""a\u{202e}b""#);
         assert_eq!(shown(Path::new("run 7/\u{e4}")), "run 7/\u{e4}");
         assert_eq!(shown(Path::new("a ")), r#""a ""#);
         assert_eq!(shown(Path::new("a\rb")), r#""a\rb""#);
