@@ -1,5 +1,7 @@
 //! The state of a purge rule.
 
+use std::collections::BTreeSet;
+
 use schemars::JsonSchema;
 use serde::{Deserialize, Serialize};
 
@@ -22,6 +24,11 @@ pub struct PurgeState {
     pub unpurgeable: Amount,
     /// The FID of one of them.
     pub unpurgeable_example: Option<String>,
+    /// The current exemptions that no file matched in the last search. At most 20 are listed.
+    pub unmatched_exemptions: Vec<String>,
+    /// The owners of listed files whom the name service did not know. Their lists have no paths, and they get no
+    /// mail.
+    pub unknown_owners: BTreeSet<u32>,
     /// The sum over all runs.
     pub removed_directories: u64,
     /// The directories that were old and empty according to the index, if the last run was a dry run.

@@ -32,6 +32,10 @@ pub struct RuleState {
     pub unfreed: Vec<UnfreedSpace>,
     pub blocked: Option<Blocked>,
     pub current: Option<RunReport>,
+    /// What the current or interrupted run may have taken so far, including the files of its next step. The run
+    /// that continues an interrupted one gets only the rest of the rule's limits.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub used_limits: Option<Amount>,
     pub last: Option<RunReport>,
     /// The latest runs that found a file, newest first.
     pub history: Vec<RunReport>,
@@ -97,12 +101,24 @@ pub struct RunReport {
     pub end: Option<RunEnd>,
     /// The files that the run took from the index, within its caps and watermarks.
     pub selected: Amount,
+    /// The files that were due, but that the rule's limits or the start of the next run have left out.
+    #[serde(skip_serializing_if = "Option::is_none")]
+    pub overdue: Option<Overdue>,
     pub done: Amount,
     /// Files that did not pass the checks before the action.
     pub skipped: u64,
     pub failed: u64,
     pub last_skip: Option<String>,
     pub last_error: Option<String>,
+}
+
+#[derive(Debug, Clone, Copy, Default, PartialEq, Eq, Serialize, Deserialize, JsonSchema)]
+#[schemars(rename = "OverdueFiles")]
+pub struct Overdue {
+    #[serde(flatten)]
+    pub amount: Amount,
+    /// Since when the oldest of these files has been unused or without a copy.
+    pub oldest: Timestamp,
 }
 
 #[derive(Debug, Clone, Copy, PartialEq, Eq, Serialize, Deserialize, JsonSchema, thiserror::Error)]

@@ -81,6 +81,12 @@ pub enum Reason {
     #[error("the directory is not empty")]
     NotEmpty,
     #[error(
+        "a directory above it has a file that is in use, so it may be part of a tree that is still needed"
+    )]
+    TreeInUse,
+    #[error("the owner of the directory could not create it again")]
+    OwnerCannotRecreate,
+    #[error(
         "the file must be removed as its owner, because it belongs to root or is in a user's sticky \
          directory; but the owner lacks write permission on the file or on the directory"
     )]
@@ -103,6 +109,12 @@ impl Decider<'_> {
             return Ok(verdict);
         }
         Ok(self.under_indexed_name(entry, paths.of(entry, index)?))
+    }
+
+    /// Returns whether the rule may take a file whose waiting time has not ended. Unlike
+    /// [`Self::decide_from_index`], this looks up the path of such a file.
+    pub(crate) fn may_take_later(&self, entry: &Entry, paths: &mut Paths, index: &dyn Index) -> Result<bool> {
+        Ok(!matches!(self.under_indexed_name(entry, paths.of(entry, index)?), Verdict::Ineligible(_)))
     }
 
     /// Decides for the one name that the index has. A file can have further names, which are unknown here. As

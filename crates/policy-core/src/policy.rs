@@ -98,7 +98,11 @@ pub struct Watermark {
 /// The limits of one run.
 #[derive(Debug, Clone, PartialEq)]
 pub struct Limits {
+    /// `usize::MAX` if the rule has no such limit.
     pub max_files: usize,
+    /// The candidates that a run keeps in memory. A run that may take more reads the index again for each further
+    /// *round*.
+    pub round_files: usize,
     /// A run takes no further file once the files that it has taken add up to this size.
     pub max_bytes: u64,
     /// The percentage of files that a run may take. It is relative to all files in the index, including the
@@ -179,7 +183,7 @@ impl Policy {
 
     pub fn conditions(&self) -> impl Iterator<Item = &Condition> {
         let of_rules = self.rules.iter().flat_map(|rule| [&rule.when, &rule.unless]);
-        let exemptions = self.purge_rules().flat_map(|(_, purge)| &purge.exemptions);
+        let exemptions = self.purge_rules().flat_map(|(_, purge)| purge.exemptions.iter());
         of_rules.chain(exemptions.map(|exemption| &exemption.when)).chain([&self.exclude])
     }
 
@@ -193,6 +197,13 @@ impl Policy {
         names.sort();
         names.dedup();
         names
+    }
+
+    /// Returns whether two results of [`Self::definition`] cover the same files with the same periods.
+    pub(crate) fn differ_only_in_watermarks(one: &str, other: &str) -> bool {
+        let is_watermark =
+            |line: &&str| line.starts_with("watermark ") || line.starts_with("inode_watermark ");
+        one.lines().filter(|line| !is_watermark(line)).eq(other.lines().filter(|line| !is_watermark(line)))
     }
 
     /// Describes everything that determines which files a rule takes. An approval is valid for one such text,

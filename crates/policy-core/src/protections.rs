@@ -29,7 +29,7 @@ fn protections(policy: &Policy) -> Vec<(Option<&str>, &Predicate)> {
     for rule in &policy.rules {
         let mut leaves = leaves_that_favor(&rule.unless, true);
         leaves.extend(leaves_that_favor(&rule.when, false));
-        for exemption in rule.action.purge().iter().flat_map(|purge| &purge.exemptions) {
+        for exemption in rule.action.purge().iter().flat_map(|purge| purge.exemptions.iter()) {
             leaves.extend(leaves_that_favor(&exemption.when, true));
         }
 

@@ -96,7 +96,6 @@ impl Coordinator for DaemonClient {
             dispatching: workload.dispatching,
             paused_archives: workload.paused_archives.into_iter().map(ArchiveId).collect(),
             background_requests: queued.archive + queued.remove + running.archive + running.remove,
-            queued_restores: queued.restore,
             // The daemon may have read the settings of only some MDTs.
             mdt_limit: workload.max_requests.into_iter().chain(self.configured_mdt_limit).min(),
         })

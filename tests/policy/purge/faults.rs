@@ -192,3 +192,45 @@ fn a_file_that_joins_an_exempt_group_during_its_batch_stays() {
     });
     assert_eq!(existing(&bed, &["local", "remote/old"]), ["local"]);
 }
+
+#[test]
+fn a_restart_continues_a_run_within_the_rest_of_its_limits() {
+    // The stop comes after the first batch, which has 256 files.
+    for (limits, files_left) in [("max_share: 100%", 0..=0), ("max_share: 100%, max_files: 280", 20..=44)] {
+        let bed = Testbed::start("purge-continues");
+        bed.lustre().make_directory("remote", 1);
+        let names: Vec<_> =
+            (0..150).flat_map(|number| [format!("{number}"), format!("remote/{number}")]).collect();
+        let names: Vec<_> = names.iter().map(String::as_str).collect();
+        create_old(&bed, &names);
+
+        let gate = bed.directory().join("gate");
+        let script = format!("touch {0}; while [ -e {0} ]; do sleep 0.1; done", gate.display());
+        let mut engine = start_with_lfs_script(&bed, &policy("").replace("max_share: 100%", limits), &script);
+        engine.enable(RULE);
+
+        // No request may be pending at the stop, because it would start a new run.
+        let mut requests = engine.rule(RULE)["run_requests"].as_u64().unwrap();
+        bed.wait("a batch starts", || {
+            let rule = engine.rule(RULE);
+            if rule["current"].is_null() && rule["run_requests"].as_u64() >= Some(requests) {
+                assert!(engine.ctool(&["policy", "run", RULE]).status.success());
+                requests = rule["run_requests"].as_u64().unwrap() + 1;
+            }
+            gate.exists()
+        });
+        engine.process().signal(Signal::TERM);
+        bed.wait("the engine waits", || engine.process().log().contains("stop=\"waiting\""));
+        fs::remove_file(&gate).unwrap();
+        assert!(engine.process().wait(wait_limit()).unwrap().success());
+        assert_eq!(existing(&bed, &names).len(), 44);
+
+        engine.spawn();
+        engine.wait_scanned();
+        bed.wait("a run ends by itself", || {
+            let rule = engine.rule(RULE);
+            rule["current"].is_null() && rule["last"]["end"] != "interrupted"
+        });
+        assert!(files_left.contains(&existing(&bed, &names).len()), "{limits}");
+    }
+}

@@ -7,7 +7,8 @@ use harness::policy::Engine;
 
 use super::super::tiers;
 use super::{
-    RULE, create_old, existing, listed, logged, make_old, policy, run_until_gone, start_and_publish,
+    RULE, create_old, existing, list_path, listed, logged, make_old, policy, run_until_gone,
+    start_and_publish,
 };
 
 const WATERMARK: &str = "watermark: {high: 85%, low: 75%, per_ost: true}";
@@ -93,4 +94,37 @@ fn the_runs_of_one_day_have_one_share_even_across_a_restart() {
     engine.wait_scanned();
     assert_eq!(engine.run(RULE)["end"], "capped");
     assert_eq!(existing(&bed, &names).len(), 10);
+}
+
+#[test]
+fn a_purge_that_its_limit_keeps_behind_raises_an_alert() {
+    let bed = Testbed::start("purge-behind");
+    let names = ["a", "b", "c", "d", "e"];
+    create_old(&bed, &names);
+    let engine = start_and_publish(&bed, &policy("").replace("max_share: 100%", "max_files: 1"));
+
+    bed.wait("the rule is behind", || {
+        engine.run(RULE);
+        engine.has_alert("rule_behind")
+    });
+    assert_eq!(existing(&bed, &names).len(), 2);
+    assert_eq!(engine.rule(RULE)["last"]["overdue"]["files"], 2);
+
+    bed.wait("the rule has caught up", || engine.run(RULE)["end"] == "completed");
+    assert!(!engine.has_alert("rule_behind"));
+}
+
+#[test]
+fn a_lower_watermark_keeps_the_notices() {
+    let bed = Testbed::start("purge-lower-watermark");
+    create_old(&bed, &["old"]);
+    let rule = |high: u32| policy(&format!("notice: 7d, inode_watermark: {{high: {high}%, low: 50%}}"));
+    let mut engine = start_and_publish(&bed, &rule(99));
+    let list = list_path(&bed, rustix::process::geteuid().as_raw());
+    let published = fs::read_to_string(&list).unwrap();
+
+    engine.reload(&rule(90));
+    bed.wait("the rule is a dry run again", || engine.rule(RULE)["last"]["end"] == "dry_run");
+    assert_eq!(engine.rule(RULE)["purge"]["listed"]["files"], 1);
+    assert_eq!(fs::read_to_string(&list).unwrap(), published);
 }

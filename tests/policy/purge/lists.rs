@@ -134,3 +134,22 @@ fn a_directory_of_a_user_in_the_place_of_the_lists_is_moved_aside() {
     assert!(existing(&bed, &[".coordinatool-purge/scratch/planted"]).is_empty());
     run_until_gone(&bed, &engine, "old");
 }
+
+#[test]
+fn an_owner_without_an_account_and_an_exemption_without_a_file_are_reported() {
+    const UNKNOWN_UID: u32 = 4_123_456;
+    let bed = Testbed::start("purge-account");
+    create_old(&bed, &["orphan", "run[2024]/mesh"]);
+    std::os::unix::fs::chown(bed.mount(0).join("orphan"), Some(UNKNOWN_UID), None).unwrap();
+    let exemptions = r#"exemptions: [{when: 'path under "run[2024]"'}, {when: 'path under "r*"'}]"#;
+    let engine = start_and_publish(&bed, &policy(exemptions));
+
+    assert!(engine.has_alert("purge_owner_unknown"));
+    assert_eq!(
+        engine.rule(RULE)["purge"]["unmatched_exemptions"],
+        serde_json::json!([r#"path under "run[2024]""#])
+    );
+
+    super::run_until_gone(&bed, &engine, "orphan");
+    assert!(!engine.has_alert("purge_owner_unknown"));
+}

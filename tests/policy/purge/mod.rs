@@ -227,6 +227,36 @@ fn old_empty_directories_go_with_their_old_parents_but_not_the_top_levels() {
 }
 
 #[test]
+fn the_empty_directories_of_a_tree_in_use_and_an_empty_home_stay() {
+    let bed = Testbed::start("purge-needed-directories");
+    let names = ["top/.git/refs/tags", "top/home", "top/unused"];
+    for name in names {
+        fs::create_dir_all(bed.mount(0).join(name)).unwrap();
+    }
+    fs::write(bed.mount(0).join("top/.git/HEAD"), "new").unwrap();
+    fs::write(bed.mount(0).join("top/README"), "new").unwrap();
+    fs::set_permissions(bed.mount(0).join("top"), Permissions::from_mode(0o755)).unwrap();
+    chown(bed.mount(0).join("top/home"), Some(1000), None).unwrap();
+
+    let engine = start_and_publish(&bed, &policy("empty_directories: 1s, keep_levels: 1"));
+    run_until_gone(&bed, &engine, "top/unused");
+    assert_eq!(existing(&bed, &names), ["top/.git/refs/tags", "top/home"]);
+    assert_eq!(explanation(&bed, &engine, "top/.git/refs/tags")["reason"], "tree_in_use");
+    assert_eq!(explanation(&bed, &engine, "top/home")["reason"], "owner_cannot_recreate");
+}
+
+#[test]
+fn a_preview_counts_only_the_young_files_that_the_rule_will_take() {
+    let bed = Testbed::start("purge-preview-waiting");
+    for directory in ["scratch", "home"] {
+        fs::create_dir(bed.mount(0).join(directory)).unwrap();
+        fs::write(bed.mount(0).join(directory).join("new"), "new").unwrap();
+    }
+    let engine = Engine::start(&bed, &policy(r#"when: 'path under "scratch"'"#));
+    assert_eq!(json_lines(&engine, &["policy", "preview"])[0]["waiting"]["files"], 1);
+}
+
+#[test]
 fn files_in_sticky_directories_go_unless_only_root_could_remove_them() {
     if !rustix::process::geteuid().is_root() {
         return;

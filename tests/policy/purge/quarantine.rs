@@ -192,3 +192,22 @@ fn an_exemption_by_an_hsm_flag_is_tested_on_the_file_in_the_quarantine() {
     });
     assert_eq!(existing(&bed, &["marked", "plain"]), ["marked"]);
 }
+
+#[test]
+fn undelete_prefers_a_purged_file_to_the_empty_one_that_has_replaced_it() {
+    let bed = Testbed::start("quarantine-empty-successor");
+    create_old(&bed, &["run/input"]);
+    let path = bed.mount(0).join("run/input");
+    let engine = start_and_publish(&bed, &policy("quarantine: 7d"));
+    run_until_gone(&bed, &engine, "run/input");
+
+    let versions = || json_lines(&engine, &["undelete", "--list", path.to_str().unwrap()]).len();
+    assert_eq!(versions(), 1);
+    fs::write(&path, "").unwrap();
+    bed.wait("the new file is indexed", || engine.ctool(&["find", path.to_str().unwrap()]).status.success());
+    fs::remove_file(&path).unwrap();
+    assert_eq!(versions(), 2);
+
+    engine.ctool(&["undelete", bed.mount(0).join("run").to_str().unwrap()]);
+    assert_eq!(fs::read_to_string(&path).unwrap(), "run/input");
+}

@@ -40,6 +40,8 @@ alert_kinds! {
         QuarantineFailed = "quarantine_failed";
         QuarantineNotEmptied = "quarantine_not_emptied";
         UnpurgeableFiles = "unpurgeable_files";
+        RuleBehind = "rule_behind";
+        PurgeOwnerUnknown = "purge_owner_unknown";
     }
     /// An alert kind that only a newer version knows.
     else Unknown = "unknown";

@@ -17,6 +17,7 @@ use coordinatool_policy_api::status::{
     CatalogStatus, ChangelogStatus, EngineStatus, IndexStatus, Problem, RuleStatus, Status,
 };
 use coordinatool_policy_api::survey::usage::Headline;
+use coordinatool_policy_api::time::Timestamp;
 
 use crate::runner::MAX_DEFERRAL;
 use crate::status::MAX_INDEX_LAG;
@@ -27,6 +28,9 @@ use crate::status::MAX_INDEX_LAG;
 const MAX_READER_LAG: Duration = Duration::from_secs(900);
 /// How long an engine waits after its start for the first changelog record of an MDT, before it warns.
 const MAX_SILENCE: Duration = Duration::from_secs(900);
+
+/// How many runs in a row must leave due files before that is an alert. One run does so after any burst of files.
+const RUNS_BEHIND: usize = 3;
 
 /// Remembers when each current alert was first seen, in milliseconds since the Unix epoch.
 #[derive(Debug, Default)]
@@ -63,6 +67,7 @@ pub fn find(status: &Status) -> Vec<StatusAlert> {
     for rule in &status.rules {
         alerts.extend(blocked(rule));
         alerts.extend(failed_run(rule));
+        alerts.extend(behind(rule, status.time));
         alerts.extend(watermark_alert(rule, status.paused));
         alerts.extend(purge_alerts(rule));
     }
@@ -317,6 +322,28 @@ fn failed_run(rule: &RuleStatus) -> Option<PolicyAlert> {
     Some(AlertKind::RunFailed.critical(name, text, Some(SuggestedAction::RunRule { rule: name.clone() })))
 }
 
+/// Returns an alert if a rule does not keep up with its due files.
+fn behind(rule: &RuleStatus, now: Timestamp) -> Option<PolicyAlert> {
+    let overdue = rule.state.last.as_ref()?.overdue?;
+    let whole_runs = rule.state.history.iter().filter(|run| run.end != Some(RunEnd::Interrupted));
+    let earliest = whole_runs.map_while(|run| run.overdue).nth(RUNS_BEHIND - 1)?;
+
+    // A shrinking backlog is normal for a new rule. But a purge has announced a date for each of its files.
+    let is_catching_up = overdue.amount.files < earliest.amount.files && rule.state.purge.is_none();
+    if rule.mode != Mode::Active || is_catching_up {
+        return None;
+    }
+
+    let name = &rule.name;
+    let text = format!(
+        "rule {name} does not keep up: its last run has left {}, of which the oldest has an age of {}; check \
+         with `ctool policy preview --rule {name}` that the rule is right, then raise its `limits`",
+        count(overdue.amount.files, "due file"),
+        span(now.since(overdue.oldest))
+    );
+    Some(AlertKind::RuleBehind.warning(name, text, Some(SuggestedAction::PreviewPolicy)))
+}
+
 fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
     let name = &rule.name;
     let mut alerts = Vec::new();
@@ -330,6 +357,15 @@ fn purge_alerts(rule: &RuleStatus) -> Vec<PolicyAlert> {
         );
         let action = SuggestedAction::RunRule { rule: name.clone() };
         alerts.push(AlertKind::PurgeListFailed.warning(name, text, Some(action)));
+    }
+    if let Some(example) = purge.unknown_owners.first() {
+        let text = format!(
+            "rule {name} will purge the files of {} without an account, such as uid {example}; they get no mail, \
+             and their lists have no paths; if `getent passwd {example}` should succeed on the engine's host, \
+             fix the name service and run `ctool policy run {name}`",
+            count(purge.unknown_owners.len() as u64, "owner")
+        );
+        alerts.push(AlertKind::PurgeOwnerUnknown.warning(name, text, None));
     }
     if let Some(problem) = &purge.quarantine_problem {
         let text = format!(

@@ -1,6 +1,6 @@
 use coordinatool_policy_api::file::{Amount, OstIndex};
 use coordinatool_policy_api::index::{Gap, MdtIndex};
-use coordinatool_policy_api::rule::{RuleState, RunReport, UnfreedSpace};
+use coordinatool_policy_api::rule::{Overdue, RuleState, RunReport, UnfreedSpace};
 use coordinatool_policy_api::survey::usage::{Oldest, Unarchived};
 use coordinatool_policy_api::time::Timestamp;
 
@@ -251,4 +251,27 @@ fn the_alerts_of_older_and_newer_engines_are_read() {
     json["suggested_action"] = serde_json::json!({ "kind": "of_a_newer_version", "pool": "flash" });
     let new: StatusAlert = serde_json::from_value(json).unwrap();
     assert_eq!(new.common.suggested_action, Some(SuggestedAction::ShowPolicyStatus));
+}
+
+#[test]
+fn a_rule_is_behind_if_three_runs_have_not_reduced_its_overdue_files() {
+    // The files that the runs have left, newest first.
+    for (left, is_purge, expected) in [
+        (&[9, 7, 5][..], false, "rule_behind: 9 due files"),
+        (&[9, 7], false, ""),
+        (&[9, 0, 5, 4], false, ""),
+        (&[0, 9, 7, 5], false, ""),
+        (&[5, 7, 9], false, ""),
+        (&[5, 7, 9], true, "rule_behind: 5 due files"),
+    ] {
+        let mut status = healthy();
+        let state = &mut status.rules[0].state;
+        for &files in left {
+            let overdue = Overdue { amount: Amount { files, bytes: 0 }, oldest: Timestamp(0) };
+            state.history.push(RunReport { overdue: (files > 0).then_some(overdue), ..RunReport::default() });
+        }
+        state.last = state.history.first().cloned();
+        state.purge = is_purge.then(Default::default);
+        assert_alert(&status, expected);
+    }
 }

@@ -231,6 +231,27 @@ impl PathGlob {
         path
     }
 
+    /// Returns whether a name has brackets that look like a part of it, such as `run[2024]`.
+    pub(crate) fn has_suspicious_class(&self) -> bool {
+        self.names().flat_map(|name| &name.elements).any(|element| match element {
+            Element::One(ByteSet::Class { negated: false, ranges }) => {
+                ranges.len() > 2 && ranges.iter().all(|range| range.start() == range.end())
+            }
+            _ => false,
+        })
+    }
+
+    pub(crate) fn has_space_around_a_name(&self) -> bool {
+        self.names().any(|name| name.text.trim() != name.text)
+    }
+
+    fn names(&self) -> impl Iterator<Item = &Glob> {
+        self.0.iter().filter_map(|element| match element {
+            Element::One(name) => Some(name),
+            Element::Star => None,
+        })
+    }
+
     /// Returns whether the user probably meant the pattern to match a whole tree, although it matches no
     /// files at deeper levels. Examples are `scratch` and `*.tmp`.
     pub(crate) fn is_suspiciously_shallow(&self) -> bool {

@@ -20,7 +20,7 @@ pub use self::parser::ambiguous_ages;
 pub(crate) use self::parser::ost_index;
 use self::predicate::FileTime;
 pub use self::predicate::Predicate;
-pub(crate) use self::predicate::Quantity;
+pub(crate) use self::predicate::{Comparison, Quantity};
 use crate::deleted::Accuracy;
 use crate::file::{Attributes, Xattr};
 

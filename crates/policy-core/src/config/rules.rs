@@ -20,7 +20,7 @@ use crate::units::{DAY, HOUR, MINUTE, parse_duration, parse_number, parse_percen
 /// The number of rules is limited, because each rule has a thread and reads the whole index in each run.
 pub(crate) const MAX_RULES: usize = 100;
 pub(super) const MAX_NAME_BYTES: usize = 64;
-/// A run keeps its candidates in memory: 40 bytes each while it selects them, and about 13 afterwards.
+/// A round keeps its candidates in memory: 40 bytes each while it selects them, and about 13 afterwards.
 pub(crate) const MAX_FILES: usize = 2_000_000;
 pub(crate) const DEFAULT_MAX_FILES: usize = 100_000;
 const MAX_PARALLEL_REQUESTS: usize = 100_000;
@@ -75,8 +75,13 @@ const KINDS: Keywords<Kind> = Keywords {
 impl Kind {
     fn default_limits(self) -> Limits {
         Limits {
-            // A purge rule gets the highest limit, because by default it runs only once a day.
-            max_files: if self == Self::Purge { MAX_FILES } else { DEFAULT_MAX_FILES },
+            // A removed copy or a dropped mirror is gone, and no notice precedes that.
+            max_files: if matches!(self, Self::Remove | Self::Mirror) {
+                DEFAULT_MAX_FILES
+            } else {
+                usize::MAX
+            },
+            round_files: MAX_FILES,
             max_bytes: u64::MAX,
             max_share_percent: match self {
                 Self::Remove | Self::Purge => 10.0,
@@ -328,6 +333,7 @@ fn limits(reader: &mut Reader, rule: &Field<'_>, kind: Kind) -> Limits {
 
     Limits {
         max_files: max_files.unwrap_or(default.max_files),
+        round_files: default.round_files,
         max_bytes: max_bytes.unwrap_or(default.max_bytes),
         max_share_percent: max_share.unwrap_or(default.max_share_percent),
         min_errors: min_errors.unwrap_or(default.min_errors),

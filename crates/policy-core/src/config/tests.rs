@@ -79,6 +79,7 @@ fn explicit_values_replace_the_defaults() {
     );
     let limits = Limits {
         max_files: 1,
+        round_files: MAX_FILES,
         max_bytes: 2048,
         max_share_percent: 3.0,
         min_errors: 4,

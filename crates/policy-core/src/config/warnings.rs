@@ -69,7 +69,7 @@ fn ambiguous_ages(rule: &Rule, node: &Node) -> Vec<String> {
 
 fn setting_warning(config: &Config, key: &str) -> Option<String> {
     let message = match key {
-        "exclude" => return shallow_path(&config.policy.exclude, true),
+        "exclude" => return doubtful_path(&config.policy.exclude, true),
         "scan_interval" if config.scan_interval.is_none() && config.changelog_user == ChangelogUser::None => {
             "without a changelog, new files are found only when you run `ctool policy scan`"
         }
@@ -84,8 +84,8 @@ fn setting_warning(config: &Config, key: &str) -> Option<String> {
 
 fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
     let policy = &config.policy;
-    let mut messages = Vec::from_iter(shallow_path(&rule.unless, true));
-    messages.extend(shallow_path(&rule.when, false));
+    let mut messages = Vec::from_iter(doubtful_path(&rule.unless, true));
+    messages.extend(doubtful_path(&rule.when, false));
 
     if let Some(earlier) = policy.rules_ahead_of(rule).find(|earlier| shadows(earlier, rule)) {
         messages.push(format!(
@@ -108,7 +108,7 @@ fn rule_warnings(config: &Config, rule: &Rule) -> Vec<String> {
         Action::Remove { grace } => messages.extend(remove_rule_warnings(config, rule, grace)),
         Action::Purge(ref purge) => {
             messages
-                .extend(purge.exemptions.iter().filter_map(|exemption| shallow_path(&exemption.when, true)));
+                .extend(purge.exemptions.iter().filter_map(|exemption| doubtful_path(&exemption.when, true)));
             messages.extend(super::purge::warnings(config, purge));
         }
         _ => {}
@@ -178,17 +178,23 @@ fn shadows(earlier: &Rule, later: &Rule) -> bool {
 }
 
 /// `protects` is true if a file that matches `condition` is left alone.
-fn shallow_path(condition: &Condition, protects: bool) -> Option<String> {
+fn doubtful_path(condition: &Condition, protects: bool) -> Option<String> {
     match condition {
         Condition::Leaf(Predicate::Path(glob)) if protects && glob.is_suspiciously_shallow() => {
             Some(format!(
                 "`{condition}` does not protect files at deeper levels; for that, use `path under` or `name`"
             ))
         }
+        Condition::Leaf(Predicate::Path(glob)) if protects && glob.has_suspicious_class() => Some(format!(
+            "in `{condition}`, the brackets match one character; if they are part of the name, write `\\[`"
+        )),
+        Condition::Leaf(Predicate::Path(glob)) if protects && glob.has_space_around_a_name() => {
+            Some(format!("`{condition}` protects only names that begin or end with a space"))
+        }
         Condition::Leaf(_) | Condition::Constant(_) => None,
-        Condition::Not(operand) => shallow_path(operand, !protects),
+        Condition::Not(operand) => doubtful_path(operand, !protects),
         Condition::And(operands) | Condition::Or(operands) => {
-            operands.iter().find_map(|operand| shallow_path(operand, protects))
+            operands.iter().find_map(|operand| doubtful_path(operand, protects))
         }
     }
 }

@@ -19,7 +19,6 @@ pub struct Load {
     pub paused_archives: Vec<ArchiveId>,
     /// Queued and running archive and remove requests, whoever submitted them.
     pub background_requests: u64,
-    pub queued_restores: u64,
     /// The lowest `hsm.max_requests` of the MDTs, if known. An MDT at this limit delays restores.
     pub mdt_limit: Option<u64>,
 }

@@ -220,6 +220,8 @@ pub struct Draft {
     pub owner: u32,
     /// Differs between all drafts, also those of other engines.
     pub id: u64,
+    /// False if the name service has no account for the owner. The list then shows no paths.
+    pub is_owner_known: bool,
 }
 
 pub trait PurgeLog {

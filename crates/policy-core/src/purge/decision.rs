@@ -13,7 +13,7 @@ impl Decider<'_> {
             return Verdict::Ineligible(Reason::NotAFile);
         }
 
-        let verdict = self.selects(file).min(self.unless_exempt(purge, file));
+        let verdict = self.selects(file).min(purge.exemptions.verdict(file, self.now));
         self.delayed(verdict, purge.last_use(file.attributes).plus(age))
     }
 
@@ -30,14 +30,15 @@ impl Decider<'_> {
             Some(path) if level(path) <= purge.keep_levels => Verdict::Ineligible(Reason::TopLevel),
             Some(_) => Verdict::Eligible,
         };
-        let verdict = by_level.min(self.selects(directory)).min(self.unless_exempt(purge, directory));
+        let verdict =
+            by_level.min(self.selects(directory)).min(purge.exemptions.verdict(directory, self.now));
         // The atime does not count, because each `find` or `du` sets it.
         self.delayed(verdict, attributes.mtime.max(attributes.ctime).plus(age))
     }
 
     /// Returns whether `exclude`, `unless` or an exemption applies to a file.
     pub(crate) fn protects(&self, purge: &Purge, file: &FileView<'_>) -> Truth {
-        let is_exempt = match self.unless_exempt(purge, file) {
+        let is_exempt = match purge.exemptions.verdict(file, self.now) {
             Verdict::Eligible => Truth::False,
             Verdict::Unknown => Truth::Unknown,
             Verdict::Ineligible(_) | Verdict::NotBefore(_) => Truth::True,
@@ -72,17 +73,6 @@ impl Decider<'_> {
                 self.rule.when.leaves().contains(&&Predicate::Type(file_type))
             }
         }
-    }
-
-    fn unless_exempt(&self, purge: &Purge, file: &FileView<'_>) -> Verdict {
-        let current =
-            purge.exemptions.iter().filter(|exemption| exemption.end.is_none_or(|end| end > self.now));
-        let verdicts = current.map(|exemption| match exemption.when.evaluate(file, self.now) {
-            Truth::True => exemption.end.map_or(Verdict::Ineligible(Reason::Exempt), Verdict::NotBefore),
-            Truth::Unknown => Verdict::Unknown,
-            Truth::False => Verdict::Eligible,
-        });
-        verdicts.min().unwrap_or(Verdict::Eligible)
     }
 }
 

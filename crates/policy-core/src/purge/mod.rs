@@ -16,6 +16,7 @@ pub mod batch;
 mod credentials;
 mod decision;
 mod empty_directories;
+mod exemptions;
 mod notice;
 pub mod notifications;
 mod rescue;
@@ -27,11 +28,12 @@ use std::time::Duration;
 
 use coordinatool_policy_api::time::Timestamp;
 
-pub use self::empty_directories::EmptyDirectories;
+pub(crate) use self::empty_directories::owner_can_recreate;
+pub use self::empty_directories::{EmptyDirectories, TreesInUse};
+pub use self::exemptions::{Exemption, Exemptions};
 pub use self::notice::{ListedFile, Notice, Publication, listed, withdraw_lists_of_other_rules};
 pub use self::rescue::return_used_files;
 pub(crate) use self::state::PurgeBookkeeping;
-use crate::condition::Condition;
 use crate::file::Attributes;
 use crate::policy::{Action, Policy, Rule, Watermark};
 
@@ -51,7 +53,7 @@ pub struct Purge {
     pub keep_levels: usize,
     pub watermark: Option<Watermark>,
     pub inode_watermark: Option<InodeWatermark>,
-    pub exemptions: Vec<Exemption>,
+    pub exemptions: Exemptions,
     pub notify: Option<Notify>,
 }
 
@@ -65,13 +67,6 @@ pub struct InodeWatermark {
 pub enum InodeLevel {
     Percent(f64),
     Count(u64),
-}
-
-#[derive(Debug, Clone, PartialEq)]
-pub struct Exemption {
-    pub when: Condition,
-    /// The first second in which the exemption no longer applies.
-    pub end: Option<Timestamp>,
 }
 
 /// How owners are told of their lists.

@@ -190,16 +190,15 @@ fn lower_cap(
     Ok(caps.into_iter().flatten().filter(|cap| *cap > 0).min())
 }
 
-/// Returns the entry `max_files`. Our runs always have a cap, so a note explains where it differs from
-/// robinhood's.
+/// Returns the entry `max_files`. A note explains where our cap differs from robinhood's.
 fn max_files_entry(cap: Option<u64>, kind: Kind, notes: &mut Notes) -> Option<String> {
     let Some(files) = cap else {
-        let is_purge = matches!(kind, Kind::PurgeFiles | Kind::PurgeDirectories);
-        let default = if is_purge { MAX_FILES } else { DEFAULT_MAX_FILES };
-        notes.insert(format!(
-            "robinhood had no limit, but a run now handles at most {default} files; if you need more, \
-             raise `max_files` in `limits`, or shorten `every`"
-        ));
+        if matches!(kind, Kind::Remove) {
+            notes.insert(format!(
+                "robinhood had no limit, but a run now handles at most {DEFAULT_MAX_FILES} files; if you need \
+                 more, raise `max_files` in `limits`, or shorten `every`"
+            ));
+        }
         return None;
     };
 

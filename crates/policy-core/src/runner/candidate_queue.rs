@@ -1,6 +1,7 @@
 //! The candidates that a run has yet to process. A run can last for days, and many rules can run at the same
 //! time. The candidates are therefore packed into about a third of their size.
 
+use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::time::Timestamp;
 
 use super::selection::Candidate;
@@ -14,6 +15,7 @@ pub struct CandidateQueue {
     offset: usize,
     /// The candidate before `offset`.
     previous: Candidate,
+    removed: Amount,
 }
 
 impl CandidateQueue {
@@ -25,7 +27,7 @@ impl CandidateQueue {
             pack(candidate, previous, &mut packed);
             previous = candidate;
         }
-        Self { packed: packed.into(), offset: 0, previous: origin }
+        Self { packed: packed.into(), offset: 0, previous: origin, removed: Amount::default() }
     }
 
     pub(super) fn is_empty(&self) -> bool {
@@ -41,6 +43,14 @@ impl CandidateQueue {
         let (removed, next_offset) = self.read(count);
         self.offset = next_offset;
         self.previous = removed.last().copied().unwrap_or(self.previous);
+        removed.iter().for_each(|candidate| self.removed.add_file(candidate.size));
+    }
+
+    /// Returns the sum of the removed candidates and the next `count`.
+    pub(super) fn amount_up_to(&self, count: usize) -> Amount {
+        let mut amount = self.removed;
+        self.first(count).iter().for_each(|candidate| amount.add_file(candidate.size));
+        amount
     }
 
     /// Returns the next `count` candidates, and the offset after them.

@@ -21,6 +21,7 @@ mod submitted;
 use std::time::Duration;
 
 use coordinatool_base::time::{Mono, Now};
+use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::index::MdtIndex;
 use coordinatool_policy_api::purge::PurgeState;
 use coordinatool_policy_api::rule::{Blocked, Mode, RuleState, RunEnd, RunReport};
@@ -106,6 +107,14 @@ enum Phase {
     AwaitingFreedSpace(FreedSpaceWait),
 }
 
+/// How much of the rule's limits a run may use.
+#[derive(Debug, Clone, Copy)]
+enum RunLimits {
+    Whole,
+    /// The run continues an interrupted one, which has used this much.
+    RestAfter(Amount),
+}
+
 #[derive(Debug)]
 pub struct Runner {
     /// The MDTs that have a changelog reader.
@@ -125,7 +134,7 @@ pub struct Runner {
 
 impl Runner {
     /// Continues from the rule's stored state, and commits the updated state. A run that was in progress ends
-    /// as `Interrupted`. If the rule's definition has changed, its next run is due at once, and the deferrals
+    /// as `Interrupted`, and another continues its work. If the rule's definition has changed, its next run is due at once, and the deferrals
     /// of its files are cleared.
     pub fn new(policy: &Policy, rule: &Rule, mdts: Vec<MdtIndex>, ports: Ports<'_>) -> Result<Self> {
         let key = RuleState::key(&rule.name);
@@ -156,8 +165,8 @@ impl Runner {
             runner.clock_jump_wait_end = now.mono + CLOCK_JUMP_WAIT;
         }
 
-        // The candidates of an interrupted run were only in memory. A rule that deletes nothing selects them
-        // again now.
+        // The candidates of an interrupted run were only in memory. A rule that deletes nothing starts a whole
+        // new run. The others get only what the interrupted run has left of their limits.
         let was_interrupted = runner.state.current.is_some();
         if was_interrupted && !rule.action.is_destructive() {
             runner.next_run = now.mono;
@@ -168,12 +177,14 @@ impl Runner {
         let mut transaction = Transaction::default();
         let definition = policy.definition(rule);
         if runner.state.definition != definition {
+            if !Policy::differ_only_in_watermarks(&runner.state.definition, &definition) {
+                runner.reset_purge_state(rule, &mut transaction);
+            }
             runner.state.definition = definition;
             runner.state.full_osts.clear();
             runner.state.unfreed.clear();
             runner.next_run = now.mono;
             transaction.clear_deferrals.push(rule.name.clone());
-            runner.reset_purge_state(rule, &mut transaction);
         }
 
         documents::commit(ports.index, &key, &runner.state, transaction)?;
@@ -254,6 +265,14 @@ impl Runner {
             }
         }
 
+        // The next step may act and then crash, so its files are counted now.
+        let used_limits = match &self.phase {
+            Phase::Acting(run) => Some(run.used_limits(rule)),
+            Phase::Purging(run) => run.used_limits(),
+            Phase::Idle | Phase::Selecting(_) | Phase::AwaitingFreedSpace(_) => None,
+        };
+        self.state.used_limits = used_limits.or(self.state.used_limits);
+
         let mut has_changes = self.state != stored_state || transaction != Transaction::default();
         if let Some(purge) = &mut self.state.purge {
             let uptime = self.rule_clock.uptime(ports.clock.now().mono);
@@ -327,15 +346,17 @@ impl Runner {
         }
         let context = &Context { decider, ports: context.ports };
 
+        let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Scheduled };
         if !matches!(self.phase, Phase::Idle) {
             self.continue_run(context, mode, now, transaction)
         } else if is_requested {
             self.start_requested_run(context, mode, run_requests, now, transaction)
         } else if now.mono >= self.next_run {
-            let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Scheduled };
-            self.start_run(context, kind, now, transaction)
+            self.start_run(context, kind, RunLimits::Whole, now, transaction)
+        } else if let Some(used) = self.state.used_limits {
+            self.start_run(context, kind, RunLimits::RestAfter(used), now, transaction)
         } else if self.state.purge.is_some() && mode == Mode::Active && now.mono >= self.next_sweep {
-            self.start_purge(context, RunKind::Sweep, None, now)
+            self.start_purge(context, self.purge_setup(RunKind::Sweep, now), None, now)
         } else {
             Ok(Progress::Waiting)
         }
@@ -372,10 +393,16 @@ impl Runner {
 
                 // The whole index has been read. A dry run only reports the amount that it has selected.
                 let selected = std::mem::take(selection).finish(&rule.limits, index)?;
-                self.state.current.get_or_insert_default().selected = selected.amount;
+                let report = self.state.current.get_or_insert_default();
                 if mode == Mode::DryRun {
+                    report.selected = selected.amount_of_all_rounds;
                     return Ok(Progress::Ended(RunEnd::DryRun));
                 }
+
+                // A watermark rule is meant to leave files.
+                let overdue = if selected.space_to_free.is_none() { selected.overdue } else { None };
+                StepResults::new(rule, now.into(), report, transaction)
+                    .add_selected(selected.amount, overdue);
                 self.phase = Phase::Acting(Run::new(selected));
                 Ok(Progress::Busy)
             }
@@ -385,6 +412,15 @@ impl Runner {
                 let progress = run.advance(context, &mut results);
                 // Even a step that fails can have changed files, which the indexer must read again.
                 results.queue_changed_files();
+
+                // When the next run is due, it takes the place of a further round.
+                let is_round_over = matches!(progress, Ok(Progress::Ended(RunEnd::Capped)));
+                if is_round_over && run.allows_further_round && now.mono < self.next_run {
+                    let mut selection = Selection::new(None);
+                    selection.used_limits = run.used_limits(rule);
+                    self.phase = Phase::Selecting(selection);
+                    return Ok(Progress::Busy);
+                }
                 progress
             }
             Phase::Purging(run) => {
@@ -473,7 +509,7 @@ impl Runner {
     ) -> Result<Progress> {
         self.state.unfreed.clear();
         let kind = if mode == Mode::DryRun { RunKind::Dry } else { RunKind::Requested };
-        let progress = self.start_run(context, kind, now, transaction)?;
+        let progress = self.start_run(context, kind, RunLimits::Whole, now, transaction)?;
 
         // After an error, the request stays pending for the next step.
         self.state.run_requests = run_requests;
@@ -482,13 +518,14 @@ impl Runner {
         Ok(progress)
     }
 
-    /// Starts a run, and schedules the next one for `every` after this start. A watermark run ends at once if
-    /// it has no space to free. A release rule first checks the files that it has released earlier, which can
-    /// restore some of them. Only a purge rule uses `kind`.
+    /// Starts a run. Unless it continues an interrupted one, the next is scheduled for `every` after this start. A
+    /// watermark run ends at once if it has no space to free. A release rule first checks the files that it has
+    /// released earlier, which can restore some of them. Only a purge rule uses `kind`.
     fn start_run(
         &mut self,
         context: &Context<'_>,
         kind: RunKind,
+        limits: RunLimits,
         now: Now,
         transaction: &mut Transaction,
     ) -> Result<Progress> {
@@ -500,12 +537,20 @@ impl Runner {
         }
 
         let space_to_free = self.measure_osts(context)?;
+        let (used_limits, next_run) = match limits {
+            RunLimits::Whole => (Amount::default(), now.mono + rule.every),
+            RunLimits::RestAfter(used) => (used, self.next_run),
+        };
         let is_purge = rule.action.purge().is_some();
         if is_purge {
-            self.start_purge(context, kind, space_to_free.clone(), now)?;
+            let setup = purge::Setup { used_limits, next_run, ..self.purge_setup(kind, now) };
+            self.start_purge(context, setup, space_to_free.clone(), now)?;
         }
-        self.next_run = now.mono + rule.every;
-        self.state.next_run = context.decider.now.plus(rule.every);
+        self.next_run = next_run;
+        if let RunLimits::Whole = limits {
+            self.state.next_run = context.decider.now.plus(rule.every);
+        }
+        self.state.used_limits = Some(used_limits);
         self.state.current = Some(RunReport { started: context.decider.now, ..RunReport::default() });
 
         // A purge rule runs even below its watermark, because it must still publish its lists.
@@ -521,20 +566,30 @@ impl Runner {
             return Ok(Progress::Ended(end));
         }
 
-        self.phase = Phase::Selecting(Selection::new(space_to_free));
+        let mut selection = Selection::new(space_to_free);
+        selection.used_limits = used_limits;
+        self.phase = Phase::Selecting(selection);
         Ok(Progress::Busy)
+    }
+
+    fn purge_setup(&self, kind: RunKind, now: Now) -> purge::Setup {
+        purge::Setup {
+            kind,
+            clock: self.rule_clock,
+            started: self.rule_clock.uptime(now.mono),
+            is_scan_only: self.mdts.is_empty(),
+            used_limits: Amount::default(),
+            next_run: self.next_run,
+        }
     }
 
     fn start_purge(
         &mut self,
         context: &Context<'_>,
-        kind: RunKind,
+        setup: purge::Setup,
         space_to_free: Option<SpaceToFree>,
         now: Now,
     ) -> Result<Progress> {
-        let clock = self.rule_clock;
-        let started = clock.uptime(now.mono);
-        let setup = purge::Setup { kind, clock, started, is_scan_only: self.mdts.is_empty() };
         let run = PurgeRun::new(context, setup, self.state.purge.get_or_insert_default(), space_to_free)?;
         self.phase = Phase::Purging(Box::new(run));
         self.next_sweep = now.mono + context.decider.rule.every.min(SWEEP_INTERVAL);
@@ -547,6 +602,9 @@ impl Runner {
         let Some(mut report) = self.state.current.take() else { return };
         report.end = Some(end);
         report.ended = Some(now);
+        if end != RunEnd::Interrupted {
+            self.state.used_limits = None;
+        }
 
         // After a long run, the next one would be due at once. Wait a full interval, so that the fault can
         // pass.

@@ -21,10 +21,7 @@ use crate::policy::Action;
 use crate::ports::{Load, Lookup, Request, RequestKind, Result};
 
 /// The number of requests that one step submits.
-const BATCH_FILES: usize = 200;
-/// The limit on a rule's unfinished requests while restores are queued. Zero would leave new data without a
-/// copy on a site that always has restores.
-const PARALLEL_DURING_RESTORES: usize = 10;
+pub(super) const BATCH_FILES: usize = 200;
 
 /// The unfinished requests of a run.
 #[derive(Debug, Default)]
@@ -79,12 +76,8 @@ impl Requests {
             return Err(Blocked::Undelivered);
         }
 
-        // The rule has its own limit on unfinished requests. It is lower while users wait for restores.
-        let mut parallel = rule.limits.parallel;
-        if load.queued_restores > 0 {
-            parallel = parallel.min(PARALLEL_DURING_RESTORES);
-        }
-        let capacity = parallel.saturating_sub(self.unfinished.len()).min(BATCH_FILES);
+        // Queued restores need no lower limit, because the daemon dispatches them first.
+        let capacity = rule.limits.parallel.saturating_sub(self.unfinished.len()).min(BATCH_FILES);
 
         match load.mdt_limit {
             Some(mdt_limit) => Ok(capacity.min(self.free_mdt_slots(context, load, mdt_limit)?)),

@@ -4,7 +4,7 @@ use std::fmt::Display;
 use std::time::Duration;
 
 use coordinatool_policy_api::file::Amount;
-use coordinatool_policy_api::rule::RunReport;
+use coordinatool_policy_api::rule::{Overdue, RunReport};
 use coordinatool_policy_api::time::Timestamp;
 
 use super::selection::Candidate;
@@ -35,8 +35,10 @@ impl<'a> StepResults<'a> {
         Self { rule, now, report, transaction, changed: Vec::new() }
     }
 
-    pub(super) fn set_selected(&mut self, amount: Amount) {
-        self.report.selected = amount;
+    /// Adds a round to the report.
+    pub(super) fn add_selected(&mut self, amount: Amount, overdue: Option<Overdue>) {
+        self.report.selected.add(amount);
+        self.report.overdue = overdue;
     }
 
     /// Makes the indexer read a file again, without counting it in the report.

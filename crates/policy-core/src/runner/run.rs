@@ -1,18 +1,19 @@
-//! Works through the candidates of one run.
+//! Works through the candidates of one round of a run.
 
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::file::Amount;
 use coordinatool_policy_api::rule::RunEnd;
 
 use super::candidate_queue::CandidateQueue;
 use super::freed_space_wait::FreedSpaceWait;
-use super::requests::Requests;
+use super::requests::{BATCH_FILES, Requests};
 use super::results::StepResults;
 use super::selection::{Candidate, Selected, fids_of};
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress, recheck, release, relocate};
-use crate::policy::Action;
+use crate::policy::{Action, Rule};
 use crate::ports::Result;
 
 /// The time between two queries of the OSTs during a watermark run.
@@ -23,6 +24,8 @@ pub(super) struct Run {
     candidates: CandidateQueue,
     /// How the run ends if it processes all candidates.
     end_if_exhausted: RunEnd,
+    pub allows_further_round: bool,
+    used_by_earlier_rounds: Amount,
     space_to_free: Option<SpaceToFree>,
     next_measurement: Mono,
     requests: Requests,
@@ -43,11 +46,22 @@ impl Run {
         Self {
             candidates: CandidateQueue::new(&selected.candidates),
             end_if_exhausted: selected.end_if_exhausted,
+            allows_further_round: selected.allows_further_round,
+            used_by_earlier_rounds: selected.used_limits,
             space_to_free: selected.space_to_free,
             next_measurement: Mono::default(),
             requests: Requests::default(),
             exhausted_at: None,
         }
+    }
+
+    /// Returns what the run will have used of its limits after the next step, at most.
+    pub(super) fn used_limits(&self, rule: &Rule) -> Amount {
+        let parallel = rule.limits.parallel;
+        let step_files = if rule.action.needs_mover() { parallel.min(BATCH_FILES) } else { parallel };
+        let mut used = self.used_by_earlier_rounds;
+        used.add(self.candidates.amount_up_to(step_files));
+        used
     }
 
     /// After an error, the candidates of this step stay in the run.

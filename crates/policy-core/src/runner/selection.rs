@@ -1,10 +1,11 @@
-//! Selects the candidates of a run in one pass over the index. Memory is bounded by the rule's `max_files`.
+//! Selects the candidates of one round of a run, in one pass over the index. Memory is bounded by
+//! [`Limits::round_files`].
 //!
 //! The *quiet time* of a rule is the time for which a file must have been unchanged. `max_share` limits a run
 //! to a percentage of all regular files.
 
 use coordinatool_policy_api::file::Amount;
-use coordinatool_policy_api::rule::RunEnd;
+use coordinatool_policy_api::rule::{Overdue, RunEnd};
 use coordinatool_policy_api::time::{Timestamp, Uptime};
 
 use super::results::MAX_DEFERRAL;
@@ -72,8 +73,11 @@ pub struct Selection {
     expired_deferrals: Vec<Fid>,
     /// If present, only the files whose notice periods have ended by this uptime of the rule are candidates.
     pub(super) notices_ended_by: Option<Uptime>,
-    /// The number of files that earlier runs have taken, and that count against this run's `max_share`.
-    pub(super) taken_from_share: u64,
+    /// What earlier rounds have used of the run's limits.
+    pub(super) used_limits: Amount,
+    /// Present for a purge, whose `max_share` is per day: the files that it has taken in that time.
+    pub(super) purged_today: Option<u64>,
+    counts_waiting_files: bool,
 }
 
 /// The result of a [`Selection`].
@@ -83,14 +87,27 @@ pub struct Selected {
     /// In the order in which the run takes them.
     pub candidates: Vec<Candidate>,
     pub amount: Amount,
-    /// How the run ends if it processes all candidates.
+    /// An upper bound of `amount` together with that of all further rounds.
+    pub amount_of_all_rounds: Amount,
+    /// How the run ends if it processes all candidates, and has no further round.
     pub end_if_exhausted: RunEnd,
+    /// The files that this round leaves out.
+    pub(super) overdue: Option<Overdue>,
+    /// The rule's limits allow more of these files.
+    pub(super) allows_further_round: bool,
+    /// What earlier rounds have used of the run's limits.
+    pub(super) used_limits: Amount,
     pub(super) space_to_free: Option<SpaceToFree>,
 }
 
 impl Selection {
     pub fn new(space_to_free: Option<SpaceToFree>) -> Self {
         Self { space_to_free, ..Self::default() }
+    }
+
+    /// Makes [`Nominated::waiting`] exact, for which the pass needs the paths of young files too.
+    pub fn counting_waiting_files(self) -> Self {
+        Self { counts_waiting_files: true, ..self }
     }
 
     /// Reads one page of the index, and collects its candidates. Returns `Step::Idle` at the end.
@@ -187,7 +204,11 @@ impl Selection {
             match verdict {
                 Verdict::Eligible | Verdict::Unknown => {}
                 Verdict::NotBefore(_) => {
-                    self.nominated.waiting.add_file(file.size);
+                    if self.counts_waiting_files
+                        && decider.may_take_later(&row.entry, &mut self.paths, index)?
+                    {
+                        self.nominated.waiting.add_file(file.size);
+                    }
                     continue;
                 }
                 Verdict::Ineligible(_) => continue,
@@ -259,11 +280,17 @@ impl Selection {
             Verdict::Eligible => self.nominated.eligible.add_file(candidate.size),
             _ => self.nominated.uncertain.add_file(candidate.size),
         }
-        self.oldest.offer(candidate, decider.rule.limits.max_files);
+        self.oldest.offer(candidate, kept_candidates(&decider.rule.limits));
     }
 
+    /// Returns how many files this round and all further ones may take.
     fn file_limit(&self, limits: &Limits) -> usize {
-        file_limit(self.indexed_files, self.taken_from_share, limits)
+        let used = self.used_limits.files as usize;
+        let by_share = match self.purged_today {
+            Some(purged) => rest_of_daily_share(self.indexed_files, purged, limits),
+            None => share_of(self.indexed_files, limits).saturating_sub(used),
+        };
+        by_share.min(limits.max_files.saturating_sub(used))
     }
 
     /// Keeps the oldest candidates that fit the rule's limits on files and bytes.
@@ -272,23 +299,35 @@ impl Selection {
     /// `MIN_SHARE_FILES`. Files that will probably be skipped come after all others.
     pub fn finish(self, limits: &Limits, index: &dyn Index) -> Result<Selected> {
         // `max_share` depends on the total number of files, which is known only now. The pass has therefore
-        // collected up to `max_files` candidates.
+        // collected as many candidates as any share could allow.
         let file_limit = self.file_limit(limits);
-        let mut candidates = self.oldest.into_sorted(limits.max_files);
+        let byte_limit = limits.max_bytes.saturating_sub(self.used_limits.bytes);
+        let mut candidates = self.oldest.into_sorted(kept_candidates(limits));
 
         // The file that reaches `max_bytes` is included. Otherwise a larger file than that would never be
         // taken.
         let mut amount = Amount::default();
-        for candidate in candidates.iter().take(file_limit) {
-            amount.add_file(candidate.size);
-            if amount.bytes >= limits.max_bytes {
+        for candidate in candidates.iter().take(file_limit.min(limits.round_files)) {
+            if amount.bytes >= byte_limit {
                 break;
             }
+            amount.add_file(candidate.size);
         }
+
+        let mut nominated = self.nominated.eligible;
+        nominated.add(self.nominated.uncertain);
+        let overdue = candidates.get(amount.files as usize).map(|oldest| Overdue {
+            amount: Amount {
+                files: nominated.files - amount.files,
+                bytes: nominated.bytes.saturating_sub(amount.bytes),
+            },
+            oldest: oldest.since,
+        });
         candidates.truncate(amount.files as usize);
 
-        let nominated_files = self.nominated.eligible.files + self.nominated.uncertain.files;
-        let end_if_exhausted = if amount.files < nominated_files {
+        let allows_further_round =
+            overdue.is_some() && candidates.len() < file_limit && amount.bytes < byte_limit;
+        let end_if_exhausted = if overdue.is_some() {
             RunEnd::Capped
         } else if self.space_to_free.is_some() {
             // A watermark run stops when it has freed enough space. If it reaches the end of its candidates,
@@ -307,10 +346,19 @@ impl Selection {
             })?;
         }
 
+        let amount_of_all_rounds = if allows_further_round && self.space_to_free.is_none() {
+            Amount { files: nominated.files.min(file_limit as u64), bytes: nominated.bytes.min(byte_limit) }
+        } else {
+            amount
+        };
         Ok(Selected {
             nominated: self.nominated,
             candidates,
             amount,
+            amount_of_all_rounds,
+            overdue,
+            allows_further_round,
+            used_limits: self.used_limits,
             end_if_exhausted,
             space_to_free: self.space_to_free,
         })
@@ -352,11 +400,18 @@ fn take_needed_candidates(
     Ok(())
 }
 
-/// Returns how many of `indexed_files` one run may act on. `taken` is the number of files that earlier runs
-/// have acted on and that have left the index. These files count against `max_share` too.
-pub(super) fn file_limit(indexed_files: u64, taken: u64, limits: &Limits) -> usize {
-    let share = (indexed_files.saturating_add(taken) as f64 * limits.max_share_percent / 100.0) as usize;
-    limits.max_files.min(share.max(MIN_SHARE_FILES).saturating_sub(taken as usize))
+/// The one candidate beyond a round is the oldest of those that it leaves out.
+fn kept_candidates(limits: &Limits) -> usize {
+    limits.max_files.min(limits.round_files) + 1
+}
+
+fn share_of(files: u64, limits: &Limits) -> usize {
+    ((files as f64 * limits.max_share_percent / 100.0) as usize).max(MIN_SHARE_FILES)
+}
+
+/// Returns how many of `indexed_files` a purge may still take today. The `purged` files have left the index.
+pub(super) fn rest_of_daily_share(indexed_files: u64, purged: u64, limits: &Limits) -> usize {
+    share_of(indexed_files.saturating_add(purged), limits).saturating_sub(purged as usize)
 }
 
 pub(super) fn fids_of(candidates: &[Candidate]) -> Vec<Fid> {

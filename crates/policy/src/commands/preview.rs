@@ -106,7 +106,7 @@ fn selected_rules<'a>(site: &'a Site, name: Option<&str>) -> Result<Vec<&'a Rule
 
 fn select(site: &Site, rule: &Rule, space_to_free: Option<SpaceToFree>) -> Result<Selected> {
     let decider = Decider { policy: &site.config.policy, rule, now: site.now };
-    let mut selection = Selection::new(space_to_free);
+    let mut selection = Selection::new(space_to_free).counting_waiting_files();
     while selection.read_next_page(&decider, &site.index)? == Step::Busy {}
     Ok(selection.finish(&rule.limits, &site.index)?)
 }
@@ -156,7 +156,9 @@ impl<'a> Preview<'a> {
         // `capped` means that the rule's `limits` leave files to later runs. A watermark run is not capped if
         // it needs only some of its candidates.
         let needs_all_candidates = selected.amount.files == selected.candidates.len() as u64;
-        let capped = selected.end_if_exhausted == RunEnd::Capped && needs_all_candidates;
+        let amount = selected.amount_of_all_rounds;
+        let takes_all_files = amount.files == eligible.files + uncertain.files;
+        let capped = selected.end_if_exhausted == RunEnd::Capped && needs_all_candidates && !takes_all_files;
 
         let directories = empty_directories(site, rule)?;
         let takes_directories = rule.action.purge().is_some_and(|purge| purge.empty_directories.is_some());
@@ -170,10 +172,10 @@ impl<'a> Preview<'a> {
             uncertain,
             waiting,
             deferred,
-            next_run: if would_act_now { selected.amount } else { Amount::default() },
+            next_run: if would_act_now { amount } else { Amount::default() },
             capped,
             watermark,
-            at_watermark: if would_act_now { None } else { Some(selected.amount) },
+            at_watermark: if would_act_now { None } else { Some(amount) },
             notice: rule.action.purge().filter(|purge| purge.age.is_some()).map(|purge| purge.notice),
             directory_count: if takes_directories { Some(directories.len()) } else { None },
             directories,

@@ -122,6 +122,13 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
             parts.push(format!("directories removed so far: {}", purge.removed_directories));
         }
         table.line(format!("    {}", parts.join("; ")));
+        for condition in &purge.unmatched_exemptions {
+            table.line(format!("    no file matches the exemption `{}`", one_line(condition)));
+        }
+    }
+    if let Some(overdue) = state.last.as_ref().and_then(|run| run.overdue) {
+        let age = span(now.since(overdue.oldest));
+        table.line(format!("    overdue: {}; the oldest has an age of {age}", amount(overdue.amount)));
     }
     if let Some(reason) = &state.blocked {
         table.line(format!("    waiting: {}", one_line(&reason.to_string())));

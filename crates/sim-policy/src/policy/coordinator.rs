@@ -31,7 +31,6 @@ pub struct Daemon {
     pub started_ms: u64,
     pub is_locked: bool,
     pub paused_archive: Option<ArchiveId>,
-    pub has_restores: bool,
     pub has_broken_movers: bool,
     copies_in_doubt: BTreeSet<Fid>,
     last_cookie: u64,
@@ -150,7 +149,6 @@ impl Coordinator for Thread<'_> {
                 paused_archives: daemon.paused_archive.into_iter().collect(),
                 background_requests: daemon.pending.iter().filter(|request| request.is_delivered).count()
                     as u64,
-                queued_restores: daemon.has_restores.into(),
                 mdt_limit: site.scenario.mdt_limit,
             };
             watch.step.load = Some(load.clone());

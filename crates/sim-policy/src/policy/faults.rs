@@ -104,8 +104,7 @@ impl Site {
             0 => self.jump_clock(),
             1 => self.daemon.is_locked ^= true,
             2 | 3 => self.daemon.paused_archive = Some(ArchiveId(self.rng.between(1, 2) as u32)),
-            4 | 5 => self.daemon.has_restores ^= true,
-            6 => self.daemon.has_broken_movers ^= true,
+            4..=6 => self.daemon.has_broken_movers ^= true,
             7 => {
                 // The daemon loses its history of requests, either because it restarts or because newer
                 // requests fill the history.

@@ -134,6 +134,11 @@ impl Rules {
             migrate_hsm_allowed: rng.one_in(2),
             limits: Limits {
                 max_files: if is_capped { rng.between(1, 5) as usize } else { 1000 },
+                round_files: if rng.one_in(4) && !scenario.is_large() {
+                    rng.between(1, 3) as usize
+                } else {
+                    1000
+                },
                 max_bytes: if is_capped { rng.between(300, 3000) } else { u64::MAX },
                 max_share_percent: 10.0,
                 min_errors: rng.between(1, 4),

@@ -77,7 +77,7 @@ impl PurgeLists for Thread<'_> {
 
     fn start_draft(&self, rule: &policy::Rule, owner: u32) -> Result<Draft> {
         self.call("start_draft", Error::Lustre, |site, _| {
-            let draft = Draft { rule: rule.name.clone(), owner, id: site.report.calls };
+            let draft = Draft { rule: rule.name.clone(), owner, id: site.report.calls, is_owner_known: true };
             site.lists.entry(rule.name.clone()).or_default().drafts.insert(draft.id, Vec::new());
             Ok(draft)
         })

@@ -132,12 +132,14 @@ impl Rule {
 pub struct Safeguards {
     pub has_temporary_exemption: bool,
     pub max_files: u64,
+    pub round_files: usize,
 }
 
 impl Safeguards {
     pub fn generate(rng: &mut Rng) -> Self {
         let max_files = if rng.one_in(6) { rng.between(1, 3) } else { NO_CAP };
-        Self { has_temporary_exemption: rng.one_in(4), max_files }
+        let round_files = if rng.one_in(4) { rng.between(1, 2) } else { NO_CAP } as usize;
+        Self { has_temporary_exemption: rng.one_in(4), max_files, round_files }
     }
 
     pub fn exempts(&self, file: &Attributes, now: Timestamp) -> bool {
@@ -173,7 +175,11 @@ impl PolicyFile {
             text += &format!("  - {{{}}}\n", self.keys_of(rule).join(", "));
         }
         let parsed = config::parse(&text, &NoAccounts).map_err(|error| format!("{text}: {error:?}"))?;
-        Ok(parsed.config.policy)
+        let mut policy = parsed.config.policy;
+        for rule in &mut policy.rules {
+            rule.limits.round_files = self.safeguards.round_files;
+        }
+        Ok(policy)
     }
 
     fn keys_of(&self, rule: &Rule) -> Vec<String> {

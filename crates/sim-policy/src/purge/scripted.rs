@@ -95,7 +95,8 @@ impl Site {
 impl World {
     /// Creates a site with approved rules and an empty root directory.
     fn scripted(scenario: Scenario, rules: &[Rule]) -> Self {
-        let safeguards = Safeguards { has_temporary_exemption: false, max_files: NO_CAP };
+        let safeguards =
+            Safeguards { has_temporary_exemption: false, max_files: NO_CAP, round_files: NO_CAP as usize };
         let policy_file = PolicyFile { rules: rules.to_vec(), safeguards, watermark: scenario.watermark };
         let world = Self::new(Site::without_files(1, scenario, policy_file, false));
         world.before_calls(|_, _, _| Ok(()));

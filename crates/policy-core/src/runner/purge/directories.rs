@@ -12,9 +12,9 @@ use super::{PurgeContext, RunKind, with_names};
 use crate::condition::FileView;
 use crate::decision::Verdict;
 use crate::ports::{Credentials, Examined, Lookup, PurgeEvent, Removal, Result};
-use crate::purge::EmptyDirectories;
 use crate::purge::batch::PurgedFile;
-use crate::runner::selection::{Candidate, file_limit};
+use crate::purge::{EmptyDirectories, owner_can_recreate};
+use crate::runner::selection::{Candidate, rest_of_daily_share};
 use crate::{Fid, Step};
 
 const BATCH_DIRECTORIES: usize = 128;
@@ -67,7 +67,9 @@ impl Directories {
         }
 
         let taken = run.bookkeeping.removed_directories.total(run.setup.started);
-        self.allowance = Some(file_limit(selection.indexed_directories, taken, &decider.rule.limits));
+        let limits = &decider.rule.limits;
+        self.allowance =
+            Some(rest_of_daily_share(selection.indexed_directories, taken, limits).min(limits.max_files));
         self.candidates = std::mem::take(&mut selection.found).into();
         self.selection = None;
         Ok(())
@@ -112,11 +114,18 @@ impl Directories {
         for lookup in run.examine(&parents)? {
             let Ok(Lookup::Found(parent)) = lookup else { continue };
             self.changed_by_run.insert(parent.details.fid, parent.details.attributes.ctime);
-            if parent.is_empty_directory {
+            if parent.is_empty_directory && !self.is_kept_for_its_owner(&parent, run)? {
                 self.candidates.push_back(parent.details.fid);
             }
         }
         Ok(())
+    }
+
+    /// A parent needs only this check of [`EmptyDirectories`], because its ancestors have passed the other one.
+    fn is_kept_for_its_owner(&self, directory: &Examined, run: &PurgeContext<'_, '_>) -> Result<bool> {
+        let index = run.context.ports.index;
+        let Some(row) = index.row(directory.details.fid)? else { return Ok(true) };
+        Ok(!owner_can_recreate(&row.entry, index)?)
     }
 
     /// Reads directories from Lustre, and returns those that the rule would remove if they were empty.

@@ -1,9 +1,10 @@
 //! The stage that purges the files whose notice periods have ended.
 
-use std::collections::{BTreeMap, BTreeSet, VecDeque};
+use std::collections::{BTreeMap, BTreeSet};
 use std::time::Duration;
 
 use coordinatool_base::time::Mono;
+use coordinatool_policy_api::file::Amount;
 
 use super::goal::Goal;
 use super::survivors::{FileOutcome, Removals};
@@ -14,6 +15,7 @@ use crate::ports::{
 };
 use crate::purge::Notice;
 use crate::purge::batch::{self, BatchState, PurgedFile, QuarantineBatch};
+use crate::runner::candidate_queue::CandidateQueue;
 use crate::runner::selection::{Candidate, Selection, fids_of};
 use crate::{Fid, Step};
 
@@ -30,9 +32,16 @@ const MAX_BATCH_GROWTH: f64 = 4.0;
 pub(super) struct Files {
     /// Present while the stage reads the index.
     selection: Option<Selection>,
-    /// `None` until the selection has ended.
-    candidates: Option<VecDeque<Candidate>>,
+    /// `None` until the first selection has ended.
+    round: Option<Round>,
     batch_files: usize,
+}
+
+#[derive(Debug)]
+struct Round {
+    candidates: CandidateQueue,
+    used_by_earlier_rounds: Amount,
+    allows_further_round: bool,
 }
 
 /// A file that has passed the last check.
@@ -90,21 +99,27 @@ impl Files {
         self.selection.is_some()
     }
 
+    /// Returns what the run will have used of its limits after the next batch, at most.
+    pub(super) fn used_limits(&self) -> Option<Amount> {
+        let round = self.round.as_ref()?;
+        let mut used = round.used_by_earlier_rounds;
+        used.add(round.candidates.amount_up_to(self.batch_files));
+        Some(used)
+    }
+
     pub(super) fn step(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
         if run.purge.age.is_none() || goal.is_reached() {
             return Ok(Step::Idle);
         }
-        let Some(candidates) = &mut self.candidates else {
-            self.select(run, goal)?;
-            let has_no_files = self.candidates.as_ref().is_some_and(VecDeque::is_empty);
-            return Ok(if has_no_files { Step::Idle } else { Step::Busy });
-        };
-        if candidates.is_empty() || run.setup.kind == RunKind::Dry {
-            return Ok(Step::Idle);
+        if self.selection.is_some() {
+            return self.select(run, goal);
         }
+        let Some(round) = self.round.as_mut().filter(|round| !round.candidates.is_empty()) else {
+            return Ok(self.start_round(run, goal));
+        };
 
         goal.update(run)?;
-        let next = take_candidates(candidates, self.batch_files, run, goal)?;
+        let next = take_candidates(&mut round.candidates, self.batch_files, run, goal)?;
         let checked = run.now();
         let due = check(&next, run)?;
         if !due.is_empty() {
@@ -114,13 +129,25 @@ impl Files {
         Ok(Step::Busy)
     }
 
-    /// Reads one page of the index. The first call only starts the pass, which may have to wait for others.
-    fn select(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<()> {
-        let Some(mut selection) = self.selection.take() else {
-            let selection = self.selection.insert(Selection::new(goal.space_filter()));
-            selection.taken_from_share = run.bookkeeping.purged_files.total(run.setup.started);
-            return Ok(());
-        };
+    /// Only starts the pass over the index, because it may have to wait for those of other rules. Returns
+    /// `Step::Idle` after the last round.
+    fn start_round(&mut self, run: &PurgeContext<'_, '_>, goal: &Goal) -> Step {
+        // The next run takes the place of a further round, because it also updates the lists.
+        let is_next_run_due = run.now() >= run.setup.next_run;
+        if self.round.as_ref().is_some_and(|round| !round.allows_further_round || is_next_run_due) {
+            return Step::Idle;
+        }
+
+        let mut selection = Selection::new(goal.space_filter());
+        selection.used_limits = self.used_limits().unwrap_or(run.setup.used_limits);
+        selection.purged_today = Some(run.bookkeeping.purged_files.total(run.setup.started));
+        self.selection = Some(selection);
+        Step::Busy
+    }
+
+    /// Reads one page of the index. Returns `Step::Idle` if the pass has ended without work.
+    fn select(&mut self, run: &mut PurgeContext<'_, '_>, goal: &mut Goal) -> Result<Step> {
+        let Some(mut selection) = self.selection.take() else { return Ok(Step::Busy) };
 
         // A dry run has no notices, and counts all files that are old enough.
         if run.setup.kind != RunKind::Dry {
@@ -132,15 +159,25 @@ impl Files {
         selection.drop_old_deferrals(decider.rule, run.results.transaction);
         if step == Step::Busy {
             self.selection = Some(selection);
-            return Ok(());
+            return Ok(Step::Busy);
         }
 
         let selected = selection.finish(&decider.rule.limits, index)?;
-        run.results.set_selected(selected.amount);
         goal.end_if_exhausted = Some(selected.end_if_exhausted);
-        self.candidates = Some(selected.candidates.into());
-        self.batch_files = FIRST_BATCH_FILES;
-        Ok(())
+        if run.setup.kind == RunKind::Dry {
+            run.results.add_selected(selected.amount_of_all_rounds, None);
+            return Ok(Step::Idle);
+        }
+
+        // A watermark rule is meant to leave files.
+        run.results.add_selected(selected.amount, if goal.has_watermark() { None } else { selected.overdue });
+        self.round = Some(Round {
+            candidates: CandidateQueue::new(&selected.candidates),
+            used_by_earlier_rounds: selected.used_limits,
+            allows_further_round: selected.allows_further_round,
+        });
+        self.batch_files = self.batch_files.max(FIRST_BATCH_FILES);
+        Ok(if selected.candidates.is_empty() { Step::Idle } else { Step::Busy })
     }
 }
 
@@ -154,12 +191,12 @@ fn next_batch_size(size: usize, files: usize, duration: Duration) -> usize {
 
 /// Takes up to `count` candidates, and no more than the goal needs.
 fn take_candidates(
-    candidates: &mut VecDeque<Candidate>,
+    candidates: &mut CandidateQueue,
     count: usize,
     run: &PurgeContext<'_, '_>,
     goal: &Goal,
 ) -> Result<Vec<Candidate>> {
-    let next: Vec<_> = candidates.iter().take(count).copied().collect();
+    let next = candidates.first(count);
     let rows = run.context.ports.index.rows(&fids_of(&next))?;
 
     let mut after_batch = goal.clone();
@@ -173,7 +210,7 @@ fn take_candidates(
             after_batch.count_as_freed(&file, file.size);
             taken.push(candidate);
         }
-        candidates.pop_front();
+        candidates.remove_first(1);
     }
     Ok(taken)
 }

@@ -85,7 +85,7 @@ impl Goal {
         Ok(())
     }
 
-    fn has_watermark(&self) -> bool {
+    pub(super) fn has_watermark(&self) -> bool {
         self.space.is_some() || self.inodes.is_some()
     }
 

@@ -124,6 +124,12 @@ impl Publishing {
         run.ports.lists.publish(&list.draft)?;
 
         let owner = list.draft.owner;
+        if list.draft.is_owner_known || list.total.files == 0 {
+            run.state.unknown_owners.remove(&owner);
+        } else {
+            run.state.unknown_owners.insert(owner);
+        }
+
         if list.new.files == 0 {
             run.bookkeeping.changed_owners.remove(&owner);
             return Ok(());

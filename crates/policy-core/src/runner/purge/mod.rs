@@ -57,6 +57,10 @@ pub(super) struct Setup {
     pub clock: RuleClock,
     pub started: Uptime,
     pub is_scan_only: bool,
+    /// What an interrupted run has used of this run's limits.
+    pub used_limits: Amount,
+    /// The run starts no round after this time.
+    pub next_run: Mono,
 }
 
 #[derive(Debug)]
@@ -137,6 +141,14 @@ impl PurgeRun {
 
     pub(super) fn kind(&self) -> RunKind {
         self.setup.kind
+    }
+
+    /// Returns what the run will have used of its limits after the next step, if that step can purge files.
+    pub(super) fn used_limits(&self) -> Option<Amount> {
+        match self.stages.front() {
+            Some(Stage::Files(files)) => files.used_limits(),
+            _ => None,
+        }
     }
 
     /// Returns whether the next step is part of a pass over the index.

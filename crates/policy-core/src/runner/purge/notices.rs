@@ -1,10 +1,12 @@
 //! The stages that drop outdated notices, and add those of newly found files.
 
+use std::collections::BTreeSet;
 use std::time::Duration;
 
 use coordinatool_policy_api::file::Amount;
 
 use super::{PurgeContext, RunKind};
+use crate::condition::{FileView, Truth};
 use crate::decision::Verdict;
 use crate::file::Row;
 use crate::paths::Paths;
@@ -14,6 +16,8 @@ use crate::runner::selection::Candidate;
 use crate::time::MAX_CLOCK_STEP;
 use crate::units::DAY;
 use crate::{Fid, Step};
+
+const MAX_LISTED_EXEMPTIONS: usize = 20;
 
 /// Compares all notices with the index.
 #[derive(Debug, Default)]
@@ -29,6 +33,8 @@ impl Review {
         let mut notices = index.notices_after(None, self.after)?;
         let Some(last_fid) = notices.last().map(|notice| notice.fid) else {
             run.state.listed = self.listed;
+            // The name service may know these owners by now, so their lists are written again.
+            run.bookkeeping.changed_owners.extend(&run.state.unknown_owners);
             return Ok(Step::Idle);
         };
         notices.retain(|notice| notice.rule == run.rule());
@@ -71,6 +77,8 @@ pub(super) struct Addition {
     has_started: bool,
     unpurgeable: Amount,
     unpurgeable_example: Option<Fid>,
+    /// The positions of the current exemptions that no row has matched yet.
+    unmatched_exemptions: BTreeSet<usize>,
     after: Fid,
     page: Vec<Row>,
     paths: Paths,
@@ -85,6 +93,9 @@ impl Addition {
         // The pass gets steps of its own, because it may have to wait for those of other rules.
         if !self.has_started {
             self.has_started = run.purge.age.is_some() && !is_too_early(run);
+            let exemptions = run.purge.exemptions.iter().enumerate();
+            let current = exemptions.filter(|(_, exemption)| !exemption.has_ended(run.context.decider.now));
+            self.unmatched_exemptions = current.map(|(position, _)| position).collect();
             return Ok(if self.has_started { Step::Busy } else { Step::Idle });
         }
 
@@ -93,8 +104,12 @@ impl Addition {
             run.bookkeeping.last_addition = Some(run.setup.started);
             run.state.unpurgeable = self.unpurgeable;
             run.state.unpurgeable_example = self.unpurgeable_example.map(|fid| fid.to_string());
+            let unmatched = self.unmatched_exemptions.iter().take(MAX_LISTED_EXEMPTIONS);
+            run.state.unmatched_exemptions =
+                unmatched.map(|position| run.purge.exemptions[*position].when.to_string()).collect();
             return Ok(Step::Idle);
         };
+        self.note_matched_exemptions(run)?;
 
         // Reads leave no changelog record, so the index also nominates files that are in daily use.
         let fids = self.nominated_files_without_notice(run)?;
@@ -108,6 +123,26 @@ impl Addition {
         }
         self.after = last_fid;
         Ok(Step::Busy)
+    }
+
+    /// An exemption that tests something that the index lacks counts as matched.
+    fn note_matched_exemptions(&mut self, run: &PurgeContext<'_, '_>) -> Result<()> {
+        let exemptions = &run.purge.exemptions;
+        for Row { entry, .. } in &self.page {
+            if self.unmatched_exemptions.is_empty() {
+                break;
+            }
+
+            let file = FileView::at(self.paths.of(entry, run.context.ports.index)?, &entry.attributes, None);
+            for position in exemptions.possible_matches(&file) {
+                if self.unmatched_exemptions.contains(&position)
+                    && exemptions[position].when.evaluate(&file, run.context.decider.now) != Truth::False
+                {
+                    self.unmatched_exemptions.remove(&position);
+                }
+            }
+        }
+        Ok(())
     }
 
     fn nominated_files_without_notice(&mut self, run: &PurgeContext<'_, '_>) -> Result<Vec<Fid>> {

@@ -8,6 +8,7 @@ use coordinatool_policy_core::decision::{Decider, Reason, Verdict};
 use coordinatool_policy_core::file::{Details, FileType};
 use coordinatool_policy_core::policy::Rule;
 use coordinatool_policy_core::ports::{Index, Lookup, Needs, PurgeFiles, Result};
+use coordinatool_policy_core::purge::TreesInUse;
 
 use crate::commands::output::time;
 use crate::commands::site::Site;
@@ -47,7 +48,10 @@ pub(super) fn complete_verdict(
         return Ok((Verdict::Ineligible(reason), None));
     }
     if file.attributes.file_type == FileType::Directory {
-        return Ok((verdict, None));
+        let Some(row) = site.index.row(file.fid)? else { return Ok((verdict, None)) };
+        let decider = Decider { policy: &site.config.policy, rule, now: site.now };
+        let reason = TreesInUse::default().reason_to_keep(&row.entry, purge, &decider, &site.index)?;
+        return Ok((reason.map_or(verdict, Verdict::Ineligible), None));
     }
 
     let notice = site.index.notices(&[file.fid])?.pop().flatten().filter(|notice| {

@@ -7,7 +7,7 @@ use coordinatool_policy_core::deleted::{Accuracy, CopyState, Deleted};
 use coordinatool_policy_core::file::FileType;
 use coordinatool_policy_core::policy::MdtSetting;
 use coordinatool_policy_core::ports::{FileSystem, Index, Lookup, Result, StoredCopy};
-use coordinatool_policy_core::purge::undelete::FromQuarantine;
+use coordinatool_policy_core::purge::undelete::{FromQuarantine, is_in_quarantine};
 use coordinatool_policy_core::undelete::{LinkedFile, Refusal, Undeleted, Undeleter, safe_attributes};
 
 use super::report::{Outcome, Recreated, Shortcoming};
@@ -34,7 +34,11 @@ impl FileRecreator<'_> {
     /// Recreates the newest deleted file of a path. If that one has no copy, this tries the earlier versions
     /// of the path, newest first. A refusal is returned as `Outcome::Failed`.
     pub(super) fn recreate(&self, item: &PathToRecreate) -> Result<Outcome> {
-        let mut outcome = self.try_version(&item.file, &item.target)?;
+        let purged = self.purged_version_behind_empty_file(item)?;
+        let mut outcome = self.try_version(purged.unwrap_or(&item.file), &item.target)?;
+        if let (Some(_), VersionOutcome::Done(recreated)) = (purged, &mut outcome) {
+            recreated.shortcomings.insert(Shortcoming::OlderVersion);
+        }
 
         // Editors save a file by replacing it with a new file. The last version that has a copy is then an
         // older deleted file at the same path.
@@ -61,6 +65,23 @@ impl FileRecreator<'_> {
             }
             VersionOutcome::Refused(refusal) => Outcome::Failed(refusal.to_string()),
         })
+    }
+
+    /// A job that misses a purged file often creates an empty one in its place. That file would take the name,
+    /// while the data expires in the quarantine.
+    fn purged_version_behind_empty_file<'i>(&self, item: &'i PathToRecreate) -> Result<Option<&'i Deleted>> {
+        let newest = &item.file.attributes;
+        let is_empty = newest.file_type == FileType::File && newest.size == 0;
+        if !is_empty || item.file.copy != CopyState::Absent {
+            return Ok(None);
+        }
+
+        for older in item.older.iter().filter(|older| is_version_of(older, &item.file)) {
+            if older.attributes.size > 0 && is_in_quarantine(older, &self.site.lustre)? {
+                return Ok(Some(older));
+            }
+        }
+        Ok(None)
     }
 
     fn undeleter(&self) -> Undeleter<'_> {

@@ -80,10 +80,13 @@ impl PurgeLists for Lists<'_> {
     }
 
     fn start_draft(&self, rule: &Rule, owner: u32) -> Result<Draft> {
-        self.visible_paths.replace(self.paths_visible_to(owner)?);
+        let visible_paths = self.paths_visible_to(owner)?;
+        let is_owner_known = !matches!(visible_paths, VisiblePaths::None);
+        self.visible_paths.replace(visible_paths);
+
         let id = coordinatool_system::random()
             .map_err(|error| Error::Lustre(format!("cannot name a list: {error}")))?;
-        let draft = Draft { rule: rule.name.clone(), owner, id };
+        let draft = Draft { rule: rule.name.clone(), owner, id, is_owner_known };
         self.files().create_draft(&draft, &rule.action.purge().map(header).unwrap_or_default())?;
         Ok(draft)
     }

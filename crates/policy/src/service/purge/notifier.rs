@@ -1,6 +1,6 @@
 //! Tells owners of their lists, once for each list that has new files. A notification has no file names.
 
-use std::time::Duration;
+use std::time::{Duration, Instant};
 
 use coordinatool_alert::receiver::{NotifyWay, Parameter};
 use coordinatool_cli_common::text::{count, size};
@@ -18,6 +18,14 @@ use crate::service::engine::Engine;
 use crate::service::term::Term;
 
 const POLL_INTERVAL: Duration = Duration::from_secs(2);
+/// The time between two searches for the accounts of unknown owners.
+const ACCOUNT_RETRY_INTERVAL: Duration = Duration::from_secs(60);
+
+enum Delivery {
+    Done,
+    /// The name service has no account for the owner. It answers the same while LDAP is down.
+    OwnerUnknown,
+}
 
 pub(in crate::service) struct Notifier<'a> {
     engine: &'a Engine,
@@ -28,6 +36,8 @@ pub(in crate::service) struct Notifier<'a> {
     unsent: Unsent,
     queue: Vec<Announcement>,
     error: Option<Error>,
+    /// When to try the unknown owners again.
+    retry_at: Option<Instant>,
 }
 
 impl<'a> Notifier<'a> {
@@ -48,6 +58,7 @@ impl<'a> Notifier<'a> {
             unsent: Unsent::default(),
             queue: Vec::new(),
             error: None,
+            retry_at: None,
         })
     }
 
@@ -56,13 +67,22 @@ impl<'a> Notifier<'a> {
     pub(in crate::service) fn step(&mut self) -> Result<Duration> {
         let Some(announcement) = self.queue.pop() else {
             self.error.take().map_or(Ok(()), Err)?;
+            if self.retry_at.take_if(|at| *at <= Instant::now()).is_some() {
+                self.unsent = Unsent::default();
+            }
             self.queue = self.unsent.find(self.rule, &self.term.index, self.engine.clock.now().into())?;
             return Ok(if self.queue.is_empty() { POLL_INTERVAL } else { Duration::ZERO });
         };
 
         self.term.claim.confirm_still_active()?;
         match self.deliver(&announcement) {
-            Ok(()) => announcement.mark_as_sent(self.rule, &self.term.index)?,
+            // An account that stays unknown for the whole notice period is taken to be gone.
+            Ok(Delivery::OwnerUnknown) if announcement.due > self.engine.clock.now().into() => {
+                self.retry_at.get_or_insert_with(|| Instant::now() + ACCOUNT_RETRY_INTERVAL);
+            }
+            Ok(Delivery::Done | Delivery::OwnerUnknown) => {
+                announcement.mark_as_sent(self.rule, &self.term.index)?
+            }
             Err(error) => {
                 self.error =
                     Some(Error::Lustre(format!("cannot notify the user {}: {error}", announcement.owner)));
@@ -71,7 +91,7 @@ impl<'a> Notifier<'a> {
         Ok(Duration::ZERO)
     }
 
-    fn deliver(&self, announcement: &Announcement) -> coordinatool_base::error::Result<()> {
+    fn deliver(&self, announcement: &Announcement) -> coordinatool_base::error::Result<Delivery> {
         let user =
             User::from_uid(announcement.owner.into()).map_err(std::io::Error::from)?.map(|user| user.name);
         let way = match self.notify {
@@ -80,21 +100,23 @@ impl<'a> Notifier<'a> {
             }
             Notify::Program { path } => NotifyWay::Program { words: vec![path.clone()] },
             Notify::Mail { to, from, sendmail } => {
-                let Some(user) = user.as_deref().filter(|user| is_mailbox(user)) else {
+                let Some(user) = user.as_deref() else { return Ok(Delivery::OwnerUnknown) };
+                if !is_mailbox(user) {
                     tracing::warn!(
                         rule = self.rule,
-                        "the owner {} has no account for a mail",
+                        "the name of the user {} is no mailbox",
                         announcement.owner
                     );
-                    return Ok(());
-                };
+                    return Ok(Delivery::Done);
+                }
                 let to = vec![to.replace(Notify::USER, user)];
                 NotifyWay::Mail { to, from: from.clone(), sendmail: sendmail.clone() }
             }
         };
 
         let letter = self.letter(announcement, user.as_deref());
-        Ok(self.runtime.block_on(letter.send(way)).map_err(|error| error.to_string())?)
+        self.runtime.block_on(letter.send(way)).map_err(|error| error.to_string())?;
+        Ok(Delivery::Done)
     }
 
     fn letter(&self, announcement: &Announcement, user: Option<&str>) -> Letter {

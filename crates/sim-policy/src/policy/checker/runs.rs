@@ -1,6 +1,7 @@
 //! The rules for whole runs: dry runs, pauses, caps, clock jumps, back-pressure and watermarks.
 
 use coordinatool_policy_api::rule::{RuleState, RunEnd};
+use coordinatool_policy_api::time::Timestamp;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::file::Row;
 use coordinatool_policy_core::policy::{Action, Limits, Watermark};
@@ -21,7 +22,6 @@ const DELIVERY_TIMEOUT_AFTER_RESTART_MS: u64 = 30_000;
 /// One run of a rule may act on only a limited fraction of all files. At a site with fewer than 1000 files,
 /// the limit is this number of files instead.
 const SHARE_FILES: usize = 100;
-const MAX_REQUESTS_DURING_RESTORES: usize = 10;
 
 #[derive(Debug, Clone, Copy)]
 pub struct ClockHold {
@@ -54,6 +54,8 @@ impl Prohibition {
 #[derive(Debug, Default)]
 pub struct RunWatch {
     started_ms: u64,
+    /// The stored start of the run, and its value of the counter of requested runs.
+    identity: Option<(Timestamp, u64)>,
     files: usize,
     bytes: u64,
     releases: u64,
@@ -99,18 +101,30 @@ impl Watch {
 
 impl Site {
     /// Observes a page of index rows that a worker has read. The worker of a rule reads all rows at the start
-    /// of each run. The indexer reads all rows at the end of each scan.
+    /// of each round of a run. The indexer reads all rows at the end of each scan.
     pub fn observe_page(&mut self, watch: &mut Watch, after: Fid, page: &[Row]) {
         if after.is_zero() {
             let first_used_bytes = watch.measured_bytes;
             watch.used_bytes = first_used_bytes.unwrap_or(watch.used_bytes);
-            watch.run = RunWatch { started_ms: self.now_ms, first_used_bytes, ..RunWatch::default() };
+
+            // All rounds of a run share its limits.
+            let state = watch.intent.as_ref().map(|intent| self.stored_state(&intent.rule));
+            let identity = state.and_then(|state| Some((state.current?.started, state.run_requests)));
+            if identity.is_none() || identity != watch.run.identity {
+                watch.run =
+                    RunWatch { started_ms: self.now_ms, identity, first_used_bytes, ..RunWatch::default() };
+            }
             watch.dropped_mirrors.clear();
         }
         if watch.intent.is_none() && !watch.is_catalog_writer && page.is_empty() {
             self.report.scans += 1;
             self.ledger.swept_at_call = self.report.calls;
         }
+    }
+
+    fn stored_state(&self, rule: &str) -> RuleState {
+        let text = self.database.documents.get(&RuleState::key(rule));
+        text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }
 
     pub fn observe_osts(&mut self, watch: &mut Watch) {
@@ -138,8 +152,7 @@ impl Site {
             return;
         }
 
-        let text = self.database.documents.get(&RuleState::key(&intent.rule));
-        let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
+        let state = self.stored_state(&intent.rule);
         if state.current.is_some() {
             return;
         }
@@ -280,8 +293,7 @@ impl Site {
             .count();
         self.require(
             Check::RequestsAreWithinLimit,
-            unfinished < limits.parallel
-                && (load.queued_restores == 0 || unfinished < MAX_REQUESTS_DURING_RESTORES),
+            unfinished < limits.parallel,
             format_args!("a request is submitted although {unfinished} are unfinished"),
         );
 
