@@ -66,11 +66,11 @@ impl Engine {
         if self.leadership.hear_from(id) {
             self.groups.mark_all_for_reconcile();
         }
-        if !self.view().uses_etcd() {
-            return;
-        }
         let Some(agent) = self.hosts.get(id).and_then(|host| host.agent.as_ref()) else { return };
         let boot = agent.boot.clone();
+        if !self.view().uses_etcd() {
+            return self.record_joined(id, Some(boot));
+        }
 
         // If this host is in the same boot as under the previous manager, the site has kept its power, and
         // the other expected hosts must respond too. Otherwise they may be booting, and are no longer

@@ -14,10 +14,13 @@ pub enum FenceAction {
     Unfence,
     /// No device is called: an operator confirms that the host is off.
     Confirm,
-    /// No device is called: the preceding fencing has ended the boot whose id is the result of this attempt.
+    /// No device is called: by the report of the fence devices, the boot has ended whose id is the result of this
+    /// attempt. A second result removes the attempt.
     EndBoot,
     /// A failed fencing that an operator has reset. It may have powered off another machine.
     UnverifiedOff,
+    /// No device is called: the preceding failed fencings need no verification any more.
+    Judged,
 }
 
 impl FenceAction {
@@ -30,12 +33,13 @@ impl FenceAction {
             Self::Confirm => "confirm",
             Self::EndBoot => "end_boot",
             Self::UnverifiedOff => "unverified_off",
+            Self::Judged => "judged",
         }
     }
 
     /// Parses a stored name. Returns `None` for an action that only a newer release has.
     pub fn from_name(name: &str) -> Option<Self> {
-        [Self::Off, Self::On, Self::Unfence, Self::Confirm, Self::EndBoot, Self::UnverifiedOff]
+        [Self::Off, Self::On, Self::Unfence, Self::Confirm, Self::EndBoot, Self::UnverifiedOff, Self::Judged]
             .into_iter()
             .find(|action| action.as_str() == name)
     }
@@ -55,10 +59,9 @@ impl FenceAttempt {
         matches!(self.result, Some((true, _)))
     }
 
-    /// Returns true if the attempt is only stored so that its fence devices can still be judged. A reset keeps such
-    /// an attempt, and a second result removes it.
+    /// Returns true if the attempt is only stored to judge the fence devices.
     pub fn is_evidence(&self) -> bool {
-        self.is(FenceAction::EndBoot) || self.is(FenceAction::UnverifiedOff)
+        self.is(FenceAction::EndBoot) || self.is(FenceAction::UnverifiedOff) || self.is(FenceAction::Judged)
     }
 
     /// Returns the deadline of the attempt's last call, by the clock of its beginning.
@@ -100,7 +103,8 @@ impl State {
 
     pub(super) fn end_fence_attempt(&mut self, host: &HostId, id: FenceId, result: (bool, String)) {
         self.change_fence_attempts(host, |attempts| {
-            attempts.retain(|attempt| attempt.id != id || attempt.is_open() || !attempt.is_evidence());
+            attempts
+                .retain(|attempt| attempt.id != id || attempt.is_open() || !attempt.is(FenceAction::EndBoot));
             if let Some(attempt) = attempts.iter_mut().find(|attempt| attempt.id == id) {
                 attempt.result = Some(result);
             }

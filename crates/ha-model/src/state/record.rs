@@ -331,7 +331,7 @@ pub struct State {
     pub configuration: Option<Arc<str>>,
     /// The goals of running commands. Stored only with etcd.
     pub goals: BTreeMap<CommandId, Goal>,
-    /// The hosts that were last known to be running, each with its boot id. Stored only with etcd.
+    /// The hosts that were last known to be running, each with its boot id.
     pub joined: BTreeMap<HostId, BootId>,
     /// The armed watchdog of each host. Stored only with etcd.
     pub watchdogs: BTreeMap<HostId, Watchdog>,

@@ -129,7 +129,7 @@ impl World {
         match record {
             Record::FenceIntent { id, host, action, until, automatic, reason, .. } => {
                 let action = match FenceAction::from_name(action) {
-                    Some(FenceAction::Confirm | FenceAction::EndBoot) => return,
+                    Some(FenceAction::Confirm | FenceAction::EndBoot | FenceAction::Judged) => return,
                     Some(action) => action,
                     None => {
                         return self.fail(

@@ -86,8 +86,12 @@ impl View<'_> {
     /// `plan_fence` it checks neither the host's partners nor earlier fencings.
     pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<CommandPlan, Denial> {
         self.require_host(host)?;
-        // The command may replace a running power query, but not a power change.
-        if self.fencing.runs().get(host).is_some_and(|run| run.kind() != PowerKind::Query) {
+        // The command may replace a running power query, but not a power change. A switch by the operator also
+        // replaces the retry of a fencing, which can wait for a long time.
+        if let Some(run) = self.fencing.runs().get(host)
+            && run.kind() != PowerKind::Query
+            && !(run.awaits_retry() && action != PowerCommand::Status)
+        {
             return conflict(format!(
                 "A power operation on '{host}' is already in progress. Wait for it to finish."
             ));

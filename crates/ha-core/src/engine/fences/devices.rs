@@ -185,7 +185,12 @@ impl Engine {
             return;
         }
         match answer {
-            DeviceAnswer::On => self.fencing.note_on_report(host, now.wall),
+            DeviceAnswer::On => {
+                self.fencing.note_on_report(host, now.wall);
+                if self.fencing.switched_device_checked_on(host, &name) {
+                    self.close_unverified_switch(now, host);
+                }
+            }
             // The host may have just lost power. Only a later message from the host shows that the device is
             // wrong. `OffWithoutWord` is the exit code for "off" without the usual output.
             DeviceAnswer::Off | DeviceAnswer::OffWithoutWord => {

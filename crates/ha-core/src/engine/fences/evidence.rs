@@ -33,6 +33,7 @@ impl Engine {
         self.state.record(Record::Distrusted { host: host.clone(), device: None, why: why.to_owned() });
         self.record_host_event(now, EventKind::FenceFailed, host, why);
         self.withdraw_device_reports(now, host, why);
+        self.forget_ended_boots(now, host);
 
         // A check can show which device is wrong. That evidence outlasts a reset.
         self.check_devices_soon(now, host);

@@ -359,7 +359,6 @@ impl Engine {
         self.end_attempt(now, host, run, Ok(result));
         self.record_host_event(now, EventKind::Fence, host, format!("{result} ({})", request.reason));
         self.add_reason_to_last_event(&request.reason);
-        self.store_ended_boot(now, host);
 
         if run.kind() == (PowerKind::Fence { automatic: true }) && self.config.settings.power_on_after_fence {
             self.fencing.schedule_power_on(host.clone());

@@ -4,7 +4,6 @@
 use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::ids::{BootId, HostId};
 use coordinatool_ha_model::config::Config;
-use coordinatool_ha_model::state::FenceAction;
 
 use super::off_proofs::SignOfLife;
 use crate::engine::machine::Engine;
@@ -55,7 +54,7 @@ impl Engine {
                 "the host was fenced, but it reconnected without having rebooted",
             );
         }
-        self.forget_judged_attempts(now, id, FenceAction::EndBoot);
+        self.forget_ended_boots(now, id);
         self.clear_confirmation(id);
     }
 
@@ -83,8 +82,13 @@ impl Engine {
 
     /// Handles a host that has registered this manager's epoch.
     pub(in crate::engine) fn admit_host(&mut self, now: Now, id: &HostId) {
+        // If a device is still off although the host runs, it controls another machine.
+        if self.fencing.unverified_switch(id).is_some() {
+            self.check_devices_soon(now, id);
+        }
+        self.close_unverified_switch(now, id);
+
         self.fencing.host_registered(id);
-        self.forget_judged_attempts(now, id, FenceAction::UnverifiedOff);
         self.cancel_fence_retry(now, id);
         self.assess_host(now, id);
         self.unfence_if_needed(now, id);
@@ -129,7 +133,11 @@ impl Engine {
 
         // The reset has kept the failed `off` calls, which matter only until their bystanders are judged.
         if self.fencing.unverified_switch(host).is_none() {
-            self.forget_judged_attempts(now, host, FenceAction::UnverifiedOff);
+            self.close_unverified_switch(now, host);
+        }
+        // The connection of this boot has already refuted the fencing.
+        if self.hosts.is_up(host) && self.fencing.of(host).awaited_silence.is_none() {
+            self.forget_ended_boots(now, host);
         }
 
         // The operator may have repaired nothing.
@@ -138,6 +146,7 @@ impl Engine {
             .devices_reset(host, false_reports.into_iter().map(|(name, _)| name.to_owned()).collect());
         self.check_reset_devices(host);
         self.query_machine_uuids(host);
+        self.check_devices_soon(now, host);
 
         // The reset has removed the stored attempts, including a confirmation that is still valid.
         let proof = self.hosts.get(host).and_then(|entry| entry.off_proof.as_ref());

@@ -48,10 +48,12 @@ impl Engine {
         if self.view().is_distrusted(host) {
             return OffReport::Ignored;
         }
+        let is_responding = entry.has_connection() || entry.refused_since.is_some();
+        self.store_ended_boot(now, host);
 
         // The host is still connected, or its kernel has refused the last connection, so wait. If the host
         // responds again, the fence devices were wrong to report it as off.
-        if entry.has_connection() || entry.refused_since.is_some() {
+        if is_responding {
             let heartbeat = self.config.settings.heartbeat_interval;
             self.fencing.await_silence(host, command, now.mono, heartbeat);
             self.request_response(now, host);
@@ -218,19 +220,21 @@ impl Engine {
         self.store_successful_attempt(now, host, FenceAction::Confirm, by.to_owned(), result);
     }
 
-    /// Stores the boot of a fenced host, so that the next manager process notices if the host returns in it.
-    pub(super) fn store_ended_boot(&mut self, now: Now, host: &HostId) {
-        let Some(agent) = self.hosts.get(host).and_then(|entry| entry.agent.as_ref()) else { return };
-        if self.is_ended_boot(host, &agent.boot) {
+    /// Stores the boot of a host that is reported as off, so that any manager process notices if the host returns
+    /// in it.
+    fn store_ended_boot(&mut self, now: Now, host: &HostId) {
+        let agent = self.hosts.get(host).and_then(|entry| entry.agent.as_ref());
+        let Some(boot) = agent.map(|agent| &agent.boot).or(self.state.joined.get(host)) else { return };
+        if self.is_ended_boot(host, boot) {
             return;
         }
 
-        let result = agent.boot.to_string();
+        let result = boot.to_string();
         self.store_successful_attempt(now, host, FenceAction::EndBoot, String::new(), result);
     }
 
     /// Stores an attempt that calls no device, together with its result.
-    fn store_successful_attempt(
+    pub(super) fn store_successful_attempt(
         &mut self,
         now: Now,
         host: &HostId,
@@ -254,10 +258,10 @@ impl Engine {
         attempts.filter_map(|attempt| attempt.result.as_ref()).any(|(_, ended)| ended == boot.as_str())
     }
 
-    /// Removes the attempts of one kind that were only stored as evidence about the fence devices of a host.
-    pub(super) fn forget_judged_attempts(&mut self, now: Now, host: &HostId, action: FenceAction) {
-        let judged = self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(action));
-        for id in judged.map(|attempt| attempt.id).collect::<Vec<_>>() {
+    /// Removes the ended boots of a host, once they can show nothing new about its fence devices.
+    pub(super) fn forget_ended_boots(&mut self, now: Now, host: &HostId) {
+        let ended = self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(FenceAction::EndBoot));
+        for id in ended.map(|attempt| attempt.id).collect::<Vec<_>>() {
             let result = "no longer needed".to_owned();
             self.state.record(Record::FenceResult {
                 id,

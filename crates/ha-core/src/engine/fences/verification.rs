@@ -9,6 +9,7 @@ use coordinatool_base::time::{Mono, Now};
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::Verdict;
+use coordinatool_ha_model::state::FenceAction;
 
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{AttemptProcedure, OffCall, PowerRun};
@@ -126,6 +127,14 @@ impl Engine {
                 }
             }
             _ => self.timers.set(Timer::Power(host.clone()), now.mono + settings.heartbeat_interval / 4),
+        }
+    }
+
+    /// Ends the verification of a host's failed `off` calls, also for later manager processes.
+    pub(super) fn close_unverified_switch(&mut self, now: Now, host: &HostId) {
+        self.fencing.switch_judged(host);
+        if self.state.unverified_off_calls(host).next().is_some() {
+            self.store_successful_attempt(now, host, FenceAction::Judged, String::new(), String::new());
         }
     }
 

@@ -303,3 +303,39 @@ fn a_reset_does_not_blame_a_device_for_a_host_that_has_its_own_fencing() {
     harness.submit(Command::Reset { host: "h1".into() }).unwrap();
     assert!(!has_distrust(&harness));
 }
+
+#[test]
+fn a_wrong_plug_is_found_if_its_host_reconnects_before_the_retry() {
+    let mut harness = with_switched_wrong_plug();
+    harness.answer(DeviceAnswer::TimedOut);
+    harness.host("h1").silent = false;
+    harness.hold.insert(DeviceAction::Status);
+    harness.until("h1 is connected", |harness| harness.host_status("h1").state == HostState::Connected);
+    harness.hold.clear();
+    while !harness.held.is_empty() {
+        harness.answer(DeviceAnswer::TimedOut);
+    }
+
+    harness.run(Duration::from_secs(10));
+    assert!(has_distrust(&harness));
+}
+
+#[test]
+fn a_rejected_call_for_a_running_host_is_no_evidence_after_a_later_outage() {
+    for is_reset in [false, true] {
+        let mut harness = four_at_home();
+        harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+        harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+        harness.run(MINUTE);
+        harness.device_answers.clear();
+        if is_reset {
+            harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        }
+        harness.run(6 * MINUTE);
+
+        harness.crash("h1");
+        harness.crash("h3");
+        harness.restart(harness.stored.clone(), LostState::No);
+        harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
+    }
+}

@@ -252,6 +252,44 @@ fn a_new_manager_notices_that_a_fenced_host_has_not_rebooted() {
 }
 
 #[test]
+fn a_manager_that_has_never_reached_a_host_notices_that_its_fencing_has_not_rebooted_it() {
+    let mut harness = Harness::at_home(pair());
+    harness.host("h1").silent = true;
+    harness.restart(harness.stored.clone(), LostState::No);
+    harness.run(5 * MINUTE);
+    harness.runs_on("h0", "h0");
+
+    let boot = harness.host("h1").boot;
+    harness.boot("h1");
+    harness.host("h1").boot = boot;
+    harness.run(MINUTE);
+    assert!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"));
+}
+
+#[test]
+fn a_reset_after_a_failed_fencing_test_checks_the_device_and_forgets_the_test() {
+    for is_repaired in [false, true] {
+        let mut harness = Harness::at_home(pair());
+        harness.run(MINUTE);
+        harness.lying_devices.insert("h1".into());
+        harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+        harness.until("the device is distrusted", |harness| {
+            harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1")
+        });
+        harness.run(Duration::from_secs(10));
+
+        if is_repaired {
+            harness.lying_devices.clear();
+        }
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.run(Duration::from_secs(5));
+        harness.restart_agent("h1");
+        harness.run(Duration::from_secs(5));
+        assert_eq!(harness.has_alert(AlertKind::FenceDeviceDistrusted, "h1"), !is_repaired);
+    }
+}
+
+#[test]
 fn one_outlet_that_is_off_has_an_alert() {
     let mut config = pair();
     let level = &mut Arc::make_mut(config.hosts.get_mut("h1").unwrap()).fencing[0];

@@ -4,8 +4,8 @@ use std::time::Duration;
 
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::reasons::{FenceBlocker, FenceWait};
-use coordinatool_ha_api::status::HostState;
-use coordinatool_ha_model::command::Command;
+use coordinatool_ha_api::status::{AlertKind, HostState};
+use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::fencing::{DeviceAction, DeviceAnswer};
 
 use super::harness::{Harness, pair};
@@ -182,4 +182,17 @@ fn a_stall_of_the_manager_does_not_end_the_handshake_of_a_lost_host() {
     harness.run(Duration::from_secs(2));
     assert_eq!(harness.fence_wait("pool1"), Some(FenceWait::Reconnecting));
     assert_eq!(count(&harness.calls, "off h1"), 0);
+}
+
+#[test]
+fn a_retry_that_waits_for_the_partner_has_an_alert_and_yields_to_the_operator() {
+    let mut harness = Harness::at_home(pair());
+    harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    harness.host("h1").silent = true;
+    harness.until("the first retry has failed", |harness| count(&harness.calls, "off h1") > 1);
+    harness.crash("h0");
+    harness.run(5 * MINUTE);
+
+    assert!(harness.has_alert(AlertKind::FencingFailed, "h1"));
+    harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).unwrap();
 }

@@ -107,7 +107,6 @@ impl Fencing {
         host.power.take_if(|(outcome, _)| *outcome == PowerOutcome::Off);
         host.was_switched_while_running = false;
         host.reported_off_by = None;
-        self.unverified_switches.remove(id);
 
         // Probes now show which disks the host uses.
         self.doubts.forget_refusals_of(id);

@@ -424,7 +424,7 @@ impl Fencing {
         if let Some(run) = self.runs.get_mut(host)
             && let AttemptProcedure::Verify { unheard, .. } = &mut run.attempt.procedure
             && let Some(switch) = self.unverified_switches.get_mut(host)
-            && switch.device_identified(device)
+            && switch.clear_device(device)
         {
             unheard.clear();
         }

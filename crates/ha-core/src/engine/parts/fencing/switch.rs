@@ -47,8 +47,9 @@ impl UnverifiedSwitch {
         self.devices.contains_key(device)
     }
 
-    /// Records that a device reports the UUID of the fenced host. Returns true if all switched devices now have.
-    pub(super) fn device_identified(&mut self, device: &str) -> bool {
+    /// Records that a device has powered off no other host. Returns true if that is now known of all switched
+    /// devices.
+    pub(super) fn clear_device(&mut self, device: &str) -> bool {
         self.devices.remove(device).is_some() && self.devices.is_empty()
     }
 
@@ -98,6 +99,13 @@ impl Fencing {
         if let Some(device) = switch.and_then(|switch| switch.devices.get_mut(device)) {
             device.checked_off_at.get_or_insert(now);
         }
+    }
+
+    /// Records that a regular check has reported a device and its connected host as on, so that a failed fencing
+    /// has not switched it. Returns true if no switched device remains.
+    pub(crate) fn switched_device_checked_on(&mut self, host: &HostId, device: &str) -> bool {
+        !self.runs.contains_key(host)
+            && self.unverified_switches.get_mut(host).is_some_and(|switch| switch.clear_device(device))
     }
 
     /// Records that a fence level has reported its host as off. The proof rests on this level alone, so it no
