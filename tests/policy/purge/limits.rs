@@ -124,7 +124,8 @@ fn a_lower_watermark_keeps_the_notices() {
     let published = fs::read_to_string(&list).unwrap();
 
     engine.reload(&rule(90));
-    bed.wait("the rule is a dry run again", || engine.rule(RULE)["last"]["end"] == "dry_run");
+    bed.wait("the rule is a dry run again", || engine.rule(RULE)["mode"] == "dry_run");
+    engine.run(RULE);
     assert_eq!(engine.rule(RULE)["purge"]["listed"]["files"], 1);
     assert_eq!(fs::read_to_string(&list).unwrap(), published);
 }

@@ -4,6 +4,7 @@ use rustc_hash::FxHashMap;
 
 use super::Purge;
 use crate::condition::FileView;
+use crate::config::MAX_FILES;
 use crate::decision::{Decider, Reason, Verdict};
 use crate::file::{Entry, FileType, ROOT_UID, Row};
 use crate::paths::{MAX_DEPTH, Paths};
@@ -16,7 +17,7 @@ const SHARED_WRITE: u16 = 0o022;
 
 #[derive(Debug, Default)]
 pub struct EmptyDirectories {
-    /// At most one round of the rule.
+    /// At most the rule's `max_files`, and never more than the largest value of that key.
     pub found: Vec<Fid>,
     pub(crate) indexed_directories: u64,
     after: Fid,
@@ -36,14 +37,13 @@ impl EmptyDirectories {
         let Some(last) = self.page.last() else { return Ok(Step::Idle) };
         self.after = last.entry.fid;
 
-        let limits = &decider.rule.limits;
         let mut children = Vec::new();
         for Row { entry, .. } in &self.page {
             if entry.attributes.file_type != FileType::Directory {
                 continue;
             }
             self.indexed_directories += 1;
-            let is_full = self.found.len() >= limits.max_files.min(limits.round_files);
+            let is_full = self.found.len() >= decider.rule.limits.max_files.min(MAX_FILES);
             if is_full || decider.purges_directory(purge, &FileView::indexed(entry)) < Verdict::Unknown {
                 continue;
             }

@@ -92,6 +92,8 @@ enum Progress {
     Blocked(Blocked),
     /// A watermark run has taken its last file.
     LastFileTaken(FreedSpaceWait),
+    /// The candidates are used up, and the run may take more.
+    FurtherRound(Box<Selection>),
     Ended(RunEnd),
 }
 
@@ -248,7 +250,7 @@ impl Runner {
         };
 
         let step = match progress {
-            Progress::Busy | Progress::LastFileTaken(_) => Step::Busy,
+            Progress::Busy | Progress::LastFileTaken(_) | Progress::FurtherRound(_) => Step::Busy,
             Progress::Waiting | Progress::Blocked(_) | Progress::Ended(_) => Step::Idle,
         };
 
@@ -256,6 +258,7 @@ impl Runner {
         match progress {
             Progress::Busy | Progress::Waiting => {}
             Progress::LastFileTaken(wait) => self.phase = Phase::AwaitingFreedSpace(wait),
+            Progress::FurtherRound(selection) => self.phase = Phase::Selecting(*selection),
             Progress::Ended(end) => self.end_run(rule, end, now.into()),
             Progress::Blocked(reason) => {
                 if stored_state.blocked.as_ref() != Some(&reason) {
@@ -409,18 +412,9 @@ impl Runner {
             Phase::Acting(run) => {
                 let report = self.state.current.get_or_insert_default();
                 let mut results = StepResults::new(rule, now.into(), report, transaction);
-                let progress = run.advance(context, &mut results);
+                let progress = run.advance(context, &mut results, self.next_run);
                 // Even a step that fails can have changed files, which the indexer must read again.
                 results.queue_changed_files();
-
-                // When the next run is due, it takes the place of a further round.
-                let is_round_over = matches!(progress, Ok(Progress::Ended(RunEnd::Capped)));
-                if is_round_over && run.allows_further_round && now.mono < self.next_run {
-                    let mut selection = Selection::new(None);
-                    selection.used_limits = run.used_limits(rule);
-                    self.phase = Phase::Selecting(selection);
-                    return Ok(Progress::Busy);
-                }
                 progress
             }
             Phase::Purging(run) => {

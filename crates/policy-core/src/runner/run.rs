@@ -10,7 +10,7 @@ use super::candidate_queue::CandidateQueue;
 use super::freed_space_wait::FreedSpaceWait;
 use super::requests::{BATCH_FILES, Requests};
 use super::results::StepResults;
-use super::selection::{Candidate, Selected, fids_of};
+use super::selection::{Candidate, Selected, Selection, fids_of};
 use super::space_to_free::SpaceToFree;
 use super::{Context, Progress, recheck, release, relocate};
 use crate::policy::{Action, Rule};
@@ -24,7 +24,7 @@ pub(super) struct Run {
     candidates: CandidateQueue,
     /// How the run ends if it processes all candidates.
     end_if_exhausted: RunEnd,
-    pub allows_further_round: bool,
+    allows_further_round: bool,
     used_by_earlier_rounds: Amount,
     space_to_free: Option<SpaceToFree>,
     next_measurement: Mono,
@@ -64,17 +64,23 @@ impl Run {
         used
     }
 
-    /// After an error, the candidates of this step stay in the run.
+    /// After an error, the candidates of this step stay in the run. From the time `next_run`, the next run takes the
+    /// place of a further round.
     pub(super) fn advance(
         &mut self,
         context: &Context<'_>,
         results: &mut StepResults<'_>,
+        next_run: Mono,
     ) -> Result<Progress> {
         self.requests.poll(context, results)?;
         self.measure(context)?;
 
         if results.has_too_many_errors() {
             Ok(Progress::Ended(RunEnd::TooManyErrors))
+        } else if self.needs_further_round() && context.ports.clock.now().mono < next_run {
+            let mut selection = Selection::new(self.space_to_free.take());
+            selection.used_limits = self.used_limits(context.decider.rule);
+            Ok(Progress::FurtherRound(Box::new(selection)))
         } else if let Some(wait) = self.start_waiting_for_space(context) {
             Ok(Progress::LastFileTaken(wait))
         } else if self.candidates.is_empty() {
@@ -84,6 +90,13 @@ impl Run {
         } else {
             self.release_or_relocate(context, results)
         }
+    }
+
+    fn needs_further_round(&self) -> bool {
+        self.allows_further_round
+            && self.candidates.is_empty()
+            && self.requests.is_empty()
+            && !self.space_to_free.as_ref().is_some_and(SpaceToFree::needs_no_more_files)
     }
 
     /// Returns `None` unless this is a watermark run that takes no further file.
