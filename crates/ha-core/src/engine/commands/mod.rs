@@ -213,7 +213,7 @@ impl View<'_> {
 
             Command::Fence { host, force } => self.plan_fence(&host, force),
             Command::Reset { host } => self.plan_reset(host),
-            Command::Power { host, action } => self.plan_power(&host, action),
+            Command::Power { host, action } => self.plan_power(now, &host, action),
             Command::ConfirmOff { host } => self.plan_confirm_off(host),
 
             Command::Takeover => Ok(self.plan_takeover()),

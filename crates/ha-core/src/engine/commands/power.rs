@@ -4,6 +4,7 @@
 //! *off-proof* is the evidence that a host is off: a report of its fence devices, an operator's confirmation,
 //! or the expiry of its watchdog.
 
+use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::EventKind;
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::command::{Denial, DeniedOperation, Goal, PowerCommand};
@@ -84,13 +85,18 @@ impl View<'_> {
 
     /// Plans a power-on, a power-off or a query of the power state. A power-off is a fencing, but unlike
     /// `plan_fence` it checks neither the host's partners nor earlier fencings.
-    pub(super) fn plan_power(&self, host: &HostId, action: PowerCommand) -> Result<CommandPlan, Denial> {
+    pub(super) fn plan_power(
+        &self,
+        now: Now,
+        host: &HostId,
+        action: PowerCommand,
+    ) -> Result<CommandPlan, Denial> {
         self.require_host(host)?;
         // The command may replace a running power query, but not a power change. A switch by the operator also
-        // replaces the retry of a fencing, which can wait for a long time.
+        // replaces a postponed retry, which could otherwise block it for a long time.
         if let Some(run) = self.fencing.runs().get(host)
             && run.kind() != PowerKind::Query
-            && !(run.awaits_retry() && action != PowerCommand::Status)
+            && !(self.is_retry_postponed(now, host, run) && action != PowerCommand::Status)
         {
             return conflict(format!(
                 "A power operation on '{host}' is already in progress. Wait for it to finish."

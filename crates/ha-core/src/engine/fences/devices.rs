@@ -187,9 +187,7 @@ impl Engine {
         match answer {
             DeviceAnswer::On => {
                 self.fencing.note_on_report(host, now.wall);
-                if self.fencing.switched_device_checked_on(host, &name) {
-                    self.close_unverified_switch(now, host);
-                }
+                self.fencing.switched_device_checked_on(host, &name, |other| self.hosts.is_up(other));
             }
             // The host may have just lost power. Only a later message from the host shows that the device is
             // wrong. `OffWithoutWord` is the exit code for "off" without the usual output.

@@ -176,7 +176,7 @@ impl Engine {
         // A retry waits until a group can move again. To end it would use up `fence_attempts`.
         if let Some(run) = self.fencing.runs().get(host)
             && run.is_retry_due(now.mono)
-            && self.view().reason_to_call_off(now, host, run) == Some(CallOff::NoGroupCanMove)
+            && self.view().is_retry_postponed(now, host, run)
         {
             let at = now.mono + self.config.settings.heartbeat_interval;
             self.fencing.postpone_retry(host, self.plan_power_change(host, Goal::Off, at), at);

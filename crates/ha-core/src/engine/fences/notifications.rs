@@ -86,7 +86,6 @@ impl Engine {
         if self.fencing.unverified_switch(id).is_some() {
             self.check_devices_soon(now, id);
         }
-        self.close_unverified_switch(now, id);
 
         self.fencing.host_registered(id);
         self.cancel_fence_retry(now, id);

@@ -168,6 +168,9 @@ impl Engine {
         for host in self.fencing.bystander_heard(bystander, running_at) {
             self.await_bystanders(now, &host);
         }
+        for host in self.fencing.harmless_switches() {
+            self.close_unverified_switch(now, &host);
+        }
     }
 }
 

@@ -339,3 +339,29 @@ fn a_rejected_call_for_a_running_host_is_no_evidence_after_a_later_outage() {
         harness.until("pool1 has failed over", |harness| harness.is_on("pool1", "h2"));
     }
 }
+
+/// The harness panics if pool1 is started on h2.
+#[test]
+fn a_failed_call_stays_evidence_while_its_host_is_connected() {
+    for check_result in [DeviceAnswer::On, DeviceAnswer::TimedOut] {
+        let mut harness = four_at_home();
+        harness.run(MINUTE);
+        harness.plugs.insert("h1".into(), "h3".into());
+        harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+        harness.submit(Command::Fence { host: "h1".into(), force: false }).unwrap();
+        harness.run(Duration::from_secs(5));
+
+        harness.device_answers.insert("h1".into(), check_result);
+        harness.submit(Command::Reset { host: "h1".into() }).unwrap();
+        harness.restart_agent("h1");
+        harness.run(Duration::from_secs(5));
+
+        // The device switches only now.
+        harness.device_answers.clear();
+        harness.crash("h3");
+        harness.run(Duration::from_secs(20));
+        harness.host("h1").silent = true;
+        harness.run(MINUTE);
+        assert!(has_distrust(&harness));
+    }
+}

@@ -16,7 +16,6 @@ use coordinatool_ha_model::state::device_distrust;
 use super::View;
 use crate::engine::event::LostState;
 use crate::engine::parts::commands::InterruptedMove;
-use crate::engine::parts::fencing::{CallOff, PowerRun};
 use crate::engine::parts::groups::GroupEntry;
 use crate::engine::parts::hosts::HostEntry;
 
@@ -195,10 +194,11 @@ impl View<'_> {
 
         // While a fencing is running, the host needs no alert of its own, because the alerts of its groups
         // report the fencing. But a retry can wait for a long time until a group can move.
-        let is_postponed = |run: &PowerRun| {
-            run.awaits_retry() && self.reason_to_call_off(now, id, run) == Some(CallOff::NoGroupCanMove)
-        };
-        let is_fencing = self.fencing.runs().get(id).is_some_and(|run| run.is_fence() && !is_postponed(run));
+        let is_fencing = self
+            .fencing
+            .runs()
+            .get(id)
+            .is_some_and(|run| run.is_fence() && !self.is_retry_postponed(now, id, run));
         if self.is_fenced(id) && !is_fencing {
             alerts.push(self.fenced_alert(now, id, host));
         }

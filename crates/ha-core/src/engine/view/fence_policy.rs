@@ -217,6 +217,11 @@ impl View<'_> {
         }
     }
 
+    /// Returns true if the retry of a failed fencing waits, without a time limit, until a group can move.
+    pub(crate) fn is_retry_postponed(&self, now: Now, id: &HostId, run: &PowerRun) -> bool {
+        run.awaits_retry() && self.reason_to_call_off(now, id, run) == Some(CallOff::NoGroupCanMove)
+    }
+
     /// Enforces `fence_attempts`. An attempt that a previous manager process did not finish may be repeated.
     fn check_attempts(&self, now: Now, id: &HostId) -> Result<(), FenceBlocker> {
         if self.fencing.of(id).has_interrupted_fencing {

@@ -12,8 +12,8 @@ use super::Fencing;
 /// How long after an `off` call a device may still switch. A bystander that responds later was not hit.
 pub(crate) const MAX_SWITCH_DELAY: Duration = Duration::from_secs(300);
 
-/// The `off` calls for a host that have not been verified yet. They outlast their power run, because a device
-/// can switch although its call fails. Only a retry or a later query then reports the host as off.
+/// The `off` calls for a host that have not been verified yet. They outlast their power run and the return of
+/// the host, because a device can switch although its call fails. Only a retry or a later query then reports the host as off.
 #[derive(Debug)]
 pub(crate) struct UnverifiedSwitch {
     last_call_at: Mono,
@@ -101,11 +101,27 @@ impl Fencing {
         }
     }
 
-    /// Records that a regular check has reported a device and its connected host as on, so that a failed fencing
-    /// has not switched it. Returns true if no switched device remains.
-    pub(crate) fn switched_device_checked_on(&mut self, host: &HostId, device: &str) -> bool {
-        !self.runs.contains_key(host)
-            && self.unverified_switches.get_mut(host).is_some_and(|switch| switch.clear_device(device))
+    /// Records that a regular check has reported a device and its connected host as on. The device has then not
+    /// powered off the bystanders that are absent now. It can still switch late, and hit one of the others.
+    pub(crate) fn switched_device_checked_on(
+        &mut self,
+        host: &HostId,
+        device: &str,
+        is_connected: impl Fn(&HostId) -> bool,
+    ) {
+        let switch = self.unverified_switches.get_mut(host);
+        if let Some(device) = switch.and_then(|switch| switch.devices.get_mut(device)) {
+            device.bystanders.retain(is_connected);
+        }
+    }
+
+    /// Returns the hosts whose failed `off` calls have hit none of their bystanders.
+    pub(crate) fn harmless_switches(&self) -> Vec<HostId> {
+        let harmless = self.unverified_switches.iter().filter(|(host, switch)| {
+            !self.runs.contains_key(*host)
+                && switch.devices.values().all(|device| device.bystanders.is_empty())
+        });
+        harmless.map(|(host, _)| host.clone()).collect()
     }
 
     /// Records that a fence level has reported its host as off. The proof rests on this level alone, so it no
