@@ -10,7 +10,7 @@ from typing import Any
 
 import examples
 from difference import Difference
-from lab import ARCHIVE, MOUNT, PATIENCE_SECONDS, Lab
+from lab import ARCHIVE, MOUNT, PATIENCE_SECONDS, Lab, wait
 
 # A command of a release that runs this long counts as one that never ends, such as a service or `top`.
 ENDLESS_SECONDS = 5
@@ -111,17 +111,31 @@ def observe_apis(lab: Lab, services: list[str], observations: Observations) -> N
             observations[f"metric {name}"] = kind
 
 
+def wait_for_survey(lab: Lab, services: list[str]) -> None:
+    """The survey has one field for each state that a file had during its last pass."""
+
+    def has_all_states() -> bool:
+        states = lab.response("policy", "profiles").get("by_state")
+        return states is None or {"new", "archived", "released"} == set(states)
+
+    if "policy" in services:
+        wait("the survey has the states of the files", has_all_states)
+
+
 def observe_site(release: Path, services: Path, clients: Path, today: Path, before: Observations) -> Observations:
     """Runs the commands of a release's manual. `clients` also provides the movers and the policy engine."""
     programs = release / "programs"
     lab = Lab(today)
     lab.configure(programs, [str(ARCHIVE)])
-    names = lab.start_services(services, clients, programs)
 
+    # The files come first, so that the engine's first catalog has them.
     Path("data").symlink_to(MOUNT / "data")
     (MOUNT / "data").mkdir()
-    for name in ("new", "released"):
+    for name in ("new", "archived", "released"):
         (MOUNT / "data" / name).write_text(name)
+
+    names = lab.start_services(services, clients, programs)
+    lab.archive(MOUNT / "data/archived")
     lab.archive(MOUNT / "data/released")
     lab.output("lfs", "hsm_release", MOUNT / "data/released")
 
@@ -129,6 +143,7 @@ def observe_site(release: Path, services: Path, clients: Path, today: Path, befo
     own = [["coordinatool-client", *line.split()] for line in FILE_COMMANDS.strip().splitlines()]
     for index, words in enumerate(own + examples.commands(release / "source")):
         if index == len(own):
+            wait_for_survey(lab, names)
             observe_apis(lab, names, observations)
         if not (programs / words[0]).exists():
             continue
