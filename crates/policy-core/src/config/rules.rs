@@ -75,11 +75,10 @@ const KINDS: Keywords<Kind> = Keywords {
 impl Kind {
     fn default_limits(self) -> Limits {
         Limits {
-            // A removed copy or a dropped mirror is gone, and no notice precedes that.
-            max_files: if matches!(self, Self::Remove | Self::Mirror) {
-                DEFAULT_MAX_FILES
-            } else {
-                usize::MAX
+            // These three must keep up with all files that users write. A share limits the two that delete data.
+            max_files: match self {
+                Self::Archive | Self::Release | Self::Purge => usize::MAX,
+                Self::Remove | Self::Mirror | Self::Resync | Self::Migrate => DEFAULT_MAX_FILES,
             },
             round_files: MAX_FILES,
             max_bytes: u64::MAX,

@@ -1,5 +1,6 @@
 //! The exemptions of a purge rule. A large site has thousands, so they are indexed by what they require of a file.
 
+use std::fmt;
 use std::ops::Deref;
 
 use coordinatool_policy_api::time::Timestamp;
@@ -16,7 +17,7 @@ pub struct Exemption {
 }
 
 /// Dereferences to the exemptions in the order of the policy file. The other fields hold positions in that list.
-#[derive(Debug, Clone, Default, PartialEq)]
+#[derive(Clone, Default, PartialEq)]
 pub struct Exemptions {
     all: Vec<Exemption>,
     by_owner: FxHashMap<u64, Vec<usize>>,
@@ -78,6 +79,12 @@ impl FromIterator<Exemption> for Exemptions {
             exemptions.all.push(exemption);
         }
         exemptions
+    }
+}
+
+impl fmt::Debug for Exemptions {
+    fn fmt(&self, f: &mut fmt::Formatter<'_>) -> fmt::Result {
+        self.all.fmt(f)
     }
 }
 
