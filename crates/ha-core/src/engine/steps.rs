@@ -267,9 +267,10 @@ impl Engine {
             MemberState::Changing
         };
         // The retry delay is for starts. It must not postpone the fencing of a host whose stops keep failing.
+        // The status shows the failure in either case.
         let cannot_be_stopped = must_be_stopped_first
             && self.resources.state_of(member, host).is_some_and(|it| it.failed_stops >= MAX_FAILED_STOPS);
-        if !cannot_be_stopped && self.wait_for_retry(pass, member, host) {
+        if self.wait_for_retry(pass, member, host) && !cannot_be_stopped {
             return state;
         }
         if must_be_stopped_first {

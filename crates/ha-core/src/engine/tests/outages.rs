@@ -3,7 +3,8 @@
 use std::sync::Arc;
 use std::time::Duration;
 
-use coordinatool_ha_api::reasons::FenceWait;
+use coordinatool_ha_api::events::EventKind;
+use coordinatool_ha_api::reasons::{FenceWait, WaitReason};
 use coordinatool_ha_api::status::{AlertKind, HostState, Phase};
 use coordinatool_ha_model::command::{Command, PowerCommand};
 use coordinatool_ha_model::config::Resource;
@@ -328,4 +329,28 @@ fn a_standby_that_lacks_a_program_has_an_alert() {
     let mut harness = Harness::at_home(pair());
     harness.host("h1").codes.insert(("monitor", "ost0".into()), 5);
     harness.until("the alert", |harness| harness.has_alert(AlertKind::NoFailoverHost, "h0"));
+}
+
+#[test]
+fn a_member_that_has_failed_everywhere_and_cannot_be_stopped_shows_its_failure() {
+    let mut harness = Harness::new(pair());
+    for host in ["h0", "h1"] {
+        harness.host(host).codes.insert(("start", "ost0".into()), 1);
+    }
+    harness.until("the group has failed", |harness| harness.group("pool0").phase == Phase::Failed);
+    suspend(&mut harness, "ost0", "h1");
+    harness.host("h1").started.insert("ost0".into());
+
+    harness.hold.insert(DeviceAction::Off);
+    for _ in 0..600 {
+        harness.run(Duration::from_secs(1));
+        let shows_failure =
+            harness.waits("pool0").iter().any(|wait| matches!(wait, WaitReason::Retrying { .. }));
+        assert!(
+            shows_failure || harness.group("pool0").phase != Phase::Failed,
+            "{:?}",
+            harness.waits("pool0")
+        );
+    }
+    assert!(harness.stored.events.iter().any(|event| event.kind() == EventKind::MustFence));
 }

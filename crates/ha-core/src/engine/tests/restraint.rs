@@ -196,3 +196,17 @@ fn a_retry_that_waits_for_the_partner_has_an_alert_and_yields_to_the_operator() 
     assert!(harness.has_alert(AlertKind::FencingFailed, "h1"));
     harness.submit(Command::Power { host: "h1".into(), action: PowerCommand::Off }).unwrap();
 }
+
+#[test]
+fn a_failed_call_is_not_repeated_for_a_host_that_has_reconnected() {
+    let mut harness = Harness::at_home(pair());
+    harness.hold.insert(DeviceAction::Off);
+    harness.host("h1").silent = true;
+    harness.until("the device was called", |harness| !harness.held.is_empty());
+    harness.host("h1").silent = false;
+    harness.run(Duration::from_secs(4));
+    harness.answer(DeviceAnswer::Failed("busy".to_owned()));
+
+    harness.run(MINUTE);
+    assert_eq!(count(&harness.calls, "off h1"), 1);
+}

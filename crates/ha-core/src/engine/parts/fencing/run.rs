@@ -337,8 +337,9 @@ impl Fencing {
             answer = None;
         }
 
-        // Once an attempt has cut one power supply, it is better completed.
-        let call_off = conditions.call_off.filter(|why| *why == CallOff::Maintenance || !change.has_acted());
+        // If the host still needs a fencing, an attempt that has cut one power supply is better completed.
+        let call_off =
+            conditions.call_off.filter(|why| *why != CallOff::NoGroupCanMove || !change.has_acted());
         let step = change.step(now, answer);
         if let (Step::Call { action: DeviceAction::Off, .. }, Some(why)) = (&step, call_off) {
             return Some(PowerStep::failure(&why.to_string()));
