@@ -242,6 +242,11 @@ def reinstall_packages(site: Site) -> None:
 
     links = "find /etc/systemd/system -type l -name 'coordinatool@*'"
     for action, keeps_links in (("--remove", True), ("--purge", False)):
+        # Setup opens the ports by number if firewalld has not noticed the package yet. Only a name can get lost.
+        site.run("hsm1", "firewall-cmd --reload && firewall-cmd --permanent --add-service=coordinatool-hsm")
+        for port in site.run("hsm1", "firewall-cmd --permanent --service=coordinatool-hsm --get-ports").split():
+            site.run("hsm1", f"firewall-cmd --permanent --remove-port={port}")
+
         with site.under_load():
             site.run("hsm1", f"dpkg {action} coordinatool")
             require(not site.is_active("hsm1", DAEMON_UNIT), f"the daemon still runs after {action}")
