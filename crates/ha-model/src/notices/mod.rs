@@ -11,7 +11,7 @@ use coordinatool_ha_api::alert::DetailedAlert;
 use coordinatool_ha_api::detailed_status::DetailedStatus;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::GroupId;
-use coordinatool_ha_api::status::{GroupStatus, Phase};
+use coordinatool_ha_api::status::{AlertKind, GroupStatus, Phase};
 
 use self::planned_work::{LastHosts, PlannedWork, Relation};
 pub use self::released::{Message, Notices};
@@ -21,6 +21,8 @@ pub use self::released::{Message, Notices};
 pub struct ClusterWatch {
     last_hosts: LastHosts,
     planned_work: PlannedWork,
+    /// The alerts of the last poll that were about a group.
+    group_alerts: Vec<DetailedAlert>,
 }
 
 impl ClusterWatch {
@@ -68,8 +70,35 @@ impl ClusterWatch {
             });
         }
 
+        self.keep_alerts_of_starting_groups(&mut alerts, queue, status);
+
         self.planned_work.forget_completed(status, events, &self.last_hosts);
         queue.poll(now, &status.cluster, &open_alerts(&alerts))
+    }
+
+    /// A group loses its alert when its start begins. The receiver must not hear that the outage is over before the
+    /// group runs.
+    fn keep_alerts_of_starting_groups(
+        &mut self,
+        alerts: &mut Vec<DetailedAlert>,
+        queue: &NoticeQueue,
+        status: &DetailedStatus,
+    ) {
+        for earlier in std::mem::take(&mut self.group_alerts) {
+            let group = status.groups.iter().find(|group| group.id.as_str() == earlier.object);
+            if group.is_some_and(|group| matches!(group.phase, Phase::Planned | Phase::Starting))
+                && queue.was_delivered(&earlier.id)
+                && alerts.iter().all(|alert| alert.id != earlier.id)
+            {
+                alerts.push(earlier);
+            }
+        }
+
+        let is_outage = |alert: &&DetailedAlert| {
+            use AlertKind::{GroupDown, GroupFailed, GroupFrozen, GroupWaiting};
+            matches!(alert.kind, GroupDown | GroupFailed | GroupFrozen | GroupWaiting)
+        };
+        self.group_alerts = alerts.iter().filter(is_outage).cloned().collect();
     }
 
     /// Records where the groups are running. Returns a failover for each group that is on another host than

@@ -259,3 +259,19 @@ fn a_reboot_beside_a_deactivated_host_notifies_that_the_groups_are_down() {
     let expected = ["pool0", "pool1"].map(|group| raised(AlertKind::GroupDown, group));
     site.assert_sent_within(MINUTE, &expected);
 }
+
+#[test]
+fn an_outage_is_not_reported_as_over_while_its_group_is_still_starting() {
+    let mut site = Site::new(pair(), &[]);
+    site.harness.device_answers.insert("h1".into(), DeviceAnswer::TimedOut);
+    site.harness.crash("h1");
+    assert!(site.sent_within(3 * MINUTE).contains(&raised(AlertKind::GroupDown, "pool1")));
+
+    let cleared = Item::Cleared(AlertKind::GroupDown, "pool1".to_owned());
+    site.harness.host("h0").hung.insert(("start", "ost1".into()));
+    site.submit(Command::ConfirmOff { host: "h1".into() });
+    assert!(!site.sent_within(Duration::from_secs(20)).contains(&cleared));
+
+    site.harness.end("h0", 0);
+    assert!(site.sent_within(MINUTE).contains(&cleared));
+}
