@@ -5,6 +5,7 @@ use std::collections::{BTreeMap, BTreeSet};
 
 use coordinatool_ha_api::ids::GroupId;
 use coordinatool_ha_model::config::Group;
+use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::warning::WarningFacts;
 use crate::clock::{SECOND, nanoseconds};
@@ -307,7 +308,7 @@ impl World {
                 .state()
                 .fence_attempts(&self.hosts[host].id)
                 .iter()
-                .any(|attempt| attempt.has_succeeded() && !attempt.is_evidence())
+                .any(FenceAttempt::has_succeeded)
         });
         let is_interrupted = power_off.incarnation != manager.incarnation && !has_stored_success;
         let has_used_outlets = self.hosts[host].devices.iter().skip(1).any(|outlet| !outlet.on);
