@@ -70,7 +70,7 @@ impl FenceAttempt {
     }
 
     /// Returns true if the attempt has called `off`. Only a call that can switch the power extends the deadline.
-    pub fn has_called_off(&self) -> bool {
+    fn has_called_off(&self) -> bool {
         (self.is(FenceAction::Off) || self.is(FenceAction::UnverifiedOff))
             && self.unshifted_deadline() > self.at
     }

@@ -110,6 +110,7 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
         format!("{} ago, {}", span(now.since(run.started)), describe_run(run))
     });
     table.row([&rule.name, &rule.action, mode_name(rule.mode), &next_run, &latest].map(one_line).into());
+
     if let Some(purge) = &state.purge {
         let mut parts = vec![format!("listed: {}", amount(purge.listed))];
         if purge.quarantined.files > 0 {
@@ -126,6 +127,7 @@ fn add_rule(rule: &RuleStatus, now: Timestamp, table: &mut Table) {
             table.line(format!("    no file matches the exemption `{}`", one_line(condition)));
         }
     }
+
     if let Some(overdue) = state.last.as_ref().and_then(|run| run.overdue) {
         let age = span(now.since(overdue.oldest));
         table.line(format!("    overdue: {}; the oldest has an age of {age}", amount(overdue.amount)));

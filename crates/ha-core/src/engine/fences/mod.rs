@@ -153,6 +153,18 @@ impl Engine {
         id
     }
 
+    /// Stores the result of an attempt. Both a success and a failure have a text.
+    fn record_result(&mut self, now: Now, host: &HostId, id: FenceId, result: Result<&str, &str>) {
+        let (Ok(text) | Err(text)) = result;
+        self.state.record(Record::FenceResult {
+            id,
+            host: host.clone(),
+            success: result.is_ok(),
+            result: text.to_owned(),
+            at: now.wall.0,
+        });
+    }
+
     /// Handles the result of a call of a fence agent.
     pub(in crate::engine) fn device_answered(&mut self, now: Now, call: CallId, answer: DeviceAnswer) {
         let Some((caller, answer)) = self.fencing.end_call(call, answer) else { return };
@@ -333,18 +345,11 @@ impl Engine {
         self.mark_groups_of_disconnected_hosts();
     }
 
-    /// Stores the result of a run's attempt, if it has an intent. Both a success and a failure have a text
-    /// for the operator.
+    /// Stores the result of a run's attempt, if it has an intent.
     fn end_attempt(&mut self, now: Now, host: &HostId, run: &PowerRun, result: Result<&str, &str>) {
-        let Some(id) = run.attempt().intent else { return };
-        let (Ok(text) | Err(text)) = result;
-        self.state.record(Record::FenceResult {
-            id,
-            host: host.clone(),
-            success: result.is_ok(),
-            result: text.to_owned(),
-            at: now.wall.0,
-        });
+        if let Some(id) = run.attempt().intent {
+            self.record_result(now, host, id, result);
+        }
     }
 
     fn fence_failed(&mut self, now: Now, host: &HostId, run: &PowerRun, why: &str) {

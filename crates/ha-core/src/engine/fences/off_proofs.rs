@@ -217,7 +217,7 @@ impl Engine {
     /// Stores a confirmation as a successful attempt, so that the next manager process restores it.
     pub(super) fn store_confirmation(&mut self, now: Now, host: &HostId, by: &str) {
         let result = format!("{by} confirmed that the host is off");
-        self.store_successful_attempt(now, host, FenceAction::Confirm, by.to_owned(), result);
+        self.store_successful_attempt(now, host, FenceAction::Confirm, by.to_owned(), &result);
     }
 
     /// Stores the boot of a host that is reported as off, so that any manager process notices if the host returns
@@ -230,7 +230,7 @@ impl Engine {
         }
 
         let result = boot.to_string();
-        self.store_successful_attempt(now, host, FenceAction::EndBoot, String::new(), result);
+        self.store_successful_attempt(now, host, FenceAction::EndBoot, String::new(), &result);
     }
 
     /// Stores an attempt that calls no device, together with its result.
@@ -240,16 +240,10 @@ impl Engine {
         host: &HostId,
         action: FenceAction,
         reason: String,
-        result: String,
+        result: &str,
     ) {
         let id = self.record_intent(now, host, action, AttemptLimit::Exempt, reason);
-        self.state.record(Record::FenceResult {
-            id,
-            host: host.clone(),
-            success: true,
-            result,
-            at: now.wall.0,
-        });
+        self.record_result(now, host, id, Ok(result));
     }
 
     pub(super) fn is_ended_boot(&self, host: &HostId, boot: &BootId) -> bool {
@@ -262,14 +256,7 @@ impl Engine {
     pub(super) fn forget_ended_boots(&mut self, now: Now, host: &HostId) {
         let ended = self.state.fence_attempts(host).iter().filter(|attempt| attempt.is(FenceAction::EndBoot));
         for id in ended.map(|attempt| attempt.id).collect::<Vec<_>>() {
-            let result = "no longer needed".to_owned();
-            self.state.record(Record::FenceResult {
-                id,
-                host: host.clone(),
-                success: false,
-                result,
-                at: now.wall.0,
-            });
+            self.record_result(now, host, id, Err("no longer needed"));
         }
     }
 

@@ -11,7 +11,7 @@ use coordinatool_base::time::Now;
 use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::{DeviceAction, Goal};
-use coordinatool_ha_model::state::{FenceAction, Record};
+use coordinatool_ha_model::state::FenceAction;
 
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
@@ -145,13 +145,8 @@ impl Engine {
             }
             // A fencing has succeeded if the host is off. A power-on or an unfencing has succeeded if the
             // host is on.
-            self.state.record(Record::FenceResult {
-                id: attempt.id,
-                host: host.clone(),
-                success: if was_fencing { is_off } else { *outcome == PowerOutcome::On },
-                result: result.clone(),
-                at: now.wall.0,
-            });
+            let has_succeeded = if was_fencing { is_off } else { *outcome == PowerOutcome::On };
+            self.record_result(now, host, attempt.id, if has_succeeded { Ok(&result) } else { Err(&result) });
         }
 
         self.recover_power_on(host);

@@ -134,7 +134,7 @@ impl Engine {
     pub(super) fn close_unverified_switch(&mut self, now: Now, host: &HostId) {
         self.fencing.switch_judged(host);
         if self.state.unverified_off_calls(host).next().is_some() {
-            self.store_successful_attempt(now, host, FenceAction::Judged, String::new(), String::new());
+            self.store_successful_attempt(now, host, FenceAction::Judged, String::new(), "");
         }
     }
 

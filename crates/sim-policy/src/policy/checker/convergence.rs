@@ -1,6 +1,5 @@
 //! The state that the site must reach after the faults have stopped.
 
-use coordinatool_policy_api::rule::RuleState;
 use coordinatool_policy_core::deleted::CopyState;
 use coordinatool_policy_core::file::{Attributes, Entry};
 use coordinatool_sim_common::violation::Violation;
@@ -38,9 +37,7 @@ impl Site {
         }
 
         Check::PausedRuleReportsFullOsts.reached();
-        let text = self.database.documents.get(&RuleState::key("release"));
-        let state: RuleState = text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default();
-        if state.full_osts.is_empty() {
+        if self.stored_state("release").full_osts.is_empty() {
             return Err(Check::PausedRuleReportsFullOsts.violated("a paused rule does not report full OSTs"));
         }
         Ok(())

@@ -1,6 +1,5 @@
 //! The rules for dropping mirrors by watermark, and for emptying an OST.
 
-use coordinatool_policy_api::rule::RuleState;
 use coordinatool_policy_core::Fid;
 use coordinatool_policy_core::layout::{Mirror, Ost};
 use coordinatool_policy_core::ports::Operation;
@@ -77,8 +76,7 @@ impl Site {
         let earlier: Vec<_> =
             watch.dropped_mirrors.iter().filter(|mirror| mirror.step != watch.step.first_call).collect();
 
-        let text = self.database.documents.get(&RuleState::key(DROP_RULE))?;
-        let report = serde_json::from_str::<RuleState>(text).ok()?.current?;
+        let report = self.stored_state(DROP_RULE).current?;
         if report.done.files == earlier.len() as u64 {
             for mirror in earlier {
                 used_bytes[mirror.ost] = used_bytes[mirror.ost].saturating_sub(mirror.bytes);

@@ -122,7 +122,7 @@ impl Site {
         }
     }
 
-    fn stored_state(&self, rule: &str) -> RuleState {
+    pub(super) fn stored_state(&self, rule: &str) -> RuleState {
         let text = self.database.documents.get(&RuleState::key(rule));
         text.and_then(|text| serde_json::from_str(text).ok()).unwrap_or_default()
     }

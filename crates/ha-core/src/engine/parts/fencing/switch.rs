@@ -13,7 +13,8 @@ use super::Fencing;
 pub(crate) const MAX_SWITCH_DELAY: Duration = Duration::from_secs(300);
 
 /// The `off` calls for a host that have not been verified yet. They outlast their power run and the return of
-/// the host, because a device can switch although its call fails. Only a retry or a later query then reports the host as off.
+/// the host, because a device can switch although its call fails. Only a retry or a later query then reports the
+/// host as off.
 #[derive(Debug)]
 pub(crate) struct UnverifiedSwitch {
     last_call_at: Mono,
