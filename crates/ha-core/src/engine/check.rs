@@ -114,7 +114,7 @@ impl Engine {
         for (host, run) in self.fencing.runs() {
             let Some(id) = run.attempt().intent else {
                 assert!(
-                    matches!(run.kind(), PowerKind::Query | PowerKind::AwaitEarlierAttempt),
+                    matches!(run.kind(), PowerKind::Query | PowerKind::AwaitEarlierAttempt(_)),
                     "power run {:?} has no intent",
                     run.kind()
                 );

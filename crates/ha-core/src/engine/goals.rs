@@ -111,7 +111,7 @@ impl Engine {
             PowerKind::Fence { .. } => *outcome == PowerOutcome::Off,
             PowerKind::On => *outcome == PowerOutcome::On,
             // Of these three kinds of run, only a query can come from a command.
-            PowerKind::Query | PowerKind::AwaitEarlierAttempt | PowerKind::Unfence => {
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt(_) | PowerKind::Unfence => {
                 matches!(outcome, PowerOutcome::On | PowerOutcome::Off)
             }
         };

@@ -163,7 +163,7 @@ impl View<'_> {
                 "the running attempt to fence {host} will be cancelled; its fence device may still execute a \
                  command that it has already received"
             )),
-            Some(PowerKind::AwaitEarlierAttempt) => consequences.push(format!(
+            Some(PowerKind::AwaitEarlierAttempt(_)) => consequences.push(format!(
                 "a fence agent that a previous manager started may still power off {host}; to power the \
                  host on, use only `ctool ha power on {host}`, which is refused until that fence agent has \
                  timed out"

@@ -69,7 +69,7 @@ impl Engine {
         let (procedure, intended_action) = match request.kind {
             PowerKind::Fence { .. } => (change(Goal::Off), Some(FenceAction::Off)),
             PowerKind::On => (change(Goal::On), Some(FenceAction::On)),
-            PowerKind::Query | PowerKind::AwaitEarlierAttempt => (change(Goal::Status), None),
+            PowerKind::Query | PowerKind::AwaitEarlierAttempt(_) => (change(Goal::Status), None),
             PowerKind::Unfence => {
                 (AttemptProcedure::Unfence(self.plan_unfencing(host)), Some(FenceAction::Unfence))
             }
@@ -286,12 +286,13 @@ impl Engine {
                 self.fence_failed(now, host, &run, "the fence devices report that the host is still on");
             }
             (PowerKind::Query, _) => self.power_query_finished(now, host, &outcome),
-            (PowerKind::AwaitEarlierAttempt, _) => self.earlier_attempts_expired(now, host, &outcome),
+            (PowerKind::AwaitEarlierAttempt(_), _) => self.earlier_attempts_expired(now, host, &outcome),
             (PowerKind::On, _) => self.power_on_finished(now, host, &run, &outcome),
             // An unfencing normally ends in `unfencing_finished`. It gets here only if it was aborted.
             (PowerKind::Unfence, _) => {
                 self.fencing.clear_unfencing_queries();
                 self.end_attempt(now, host, &run, Err(&outcome.to_string()));
+                self.wait_for_earlier_attempts(now, host);
             }
         }
 
@@ -376,7 +377,10 @@ impl Engine {
     fn abort_power_run(&mut self, now: Now, host: &HostId, why: &str) {
         // A fence call of a dead manager cannot be cancelled. It could still switch the host off after the
         // host has been powered on again. So keep waiting until that call has expired.
-        if self.fencing.runs().get(host).is_some_and(|run| run.kind() == PowerKind::AwaitEarlierAttempt) {
+        if matches!(
+            self.fencing.runs().get(host).map(PowerRun::kind),
+            Some(PowerKind::AwaitEarlierAttempt(_))
+        ) {
             return;
         }
         let Some(run) = self.fencing.end_run(host) else { return };

@@ -108,7 +108,7 @@ impl Engine {
                 FenceWait::AwaitingRetry { error: run.last_failure().to_owned() }
             }
             PowerKind::Fence { .. } => FenceWait::PoweringOff,
-            PowerKind::AwaitEarlierAttempt => FenceWait::AwaitingEarlierAttempt,
+            PowerKind::AwaitEarlierAttempt(_) => FenceWait::AwaitingEarlierAttempt,
             PowerKind::On => FenceWait::PoweringOn,
             PowerKind::Unfence => FenceWait::Unfencing,
             // The power query repeats continually, so it tells the operator little. Show the reason why the

@@ -3,7 +3,7 @@
 //! An attempt is *open* while no result is stored for it. An *off-proof* is the evidence that a host is off:
 //! a report of its fence devices, an operator's confirmation, or the expiry of its watchdog.
 
-use std::collections::{BTreeMap, BTreeSet};
+use std::collections::BTreeSet;
 use std::ops::RangeInclusive;
 use std::time::Duration;
 
@@ -12,12 +12,13 @@ use coordinatool_ha_api::events::{Event, EventKind};
 use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_model::fencing::{DeviceAction, Goal};
 use coordinatool_ha_model::state::FenceAction;
+use coordinatool_ha_model::state::record::FenceAttempt;
 
 use super::RETRY_DELAYS;
 use crate::engine::machine::Engine;
 use crate::engine::parts::fencing::{
-    AttemptProcedure, CallOrigin, MAX_SWITCH_DELAY, OffCall, PowerAttempt, PowerKind, PowerOutcome,
-    PowerReason, PowerRequest, RunActivity,
+    AttemptProcedure, CallOrigin, EarlierCall, MAX_SWITCH_DELAY, OffCall, PowerAttempt, PowerKind,
+    PowerOutcome, PowerReason, PowerRequest, PowerRun, RunActivity,
 };
 use crate::engine::parts::hosts::{OffEvidence, OffProof};
 use crate::engine::timers::Timer;
@@ -29,25 +30,20 @@ impl Engine {
     pub(in crate::engine) fn recover_fencing(&mut self, now: Now) {
         self.find_shared_devices(now);
 
-        let mut open_until: BTreeMap<HostId, i64> = BTreeMap::new();
         for (host, attempts) in &self.state.fences {
-            for attempt in attempts {
-                if attempt.is(FenceAction::Confirm) {
-                    self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
-                } else if attempt.is_open() {
-                    let until = open_until.entry(host.clone()).or_insert(attempt.until);
-                    *until = attempt.until.max(*until);
-                }
+            if attempts.iter().any(|attempt| attempt.is(FenceAction::Confirm)) {
+                self.hosts.record_off_proof(host, OffEvidence::Operator, now.mono);
             }
         }
 
         self.recover_disk_doubts();
         self.keep_refusals_of_renamed_resources(now, None);
 
-        for (host, until) in open_until {
-            self.wait_for_earlier_attempts(now, host, until);
+        let hosts: Vec<HostId> = self.state.fences.keys().cloned().collect();
+        for host in &hosts {
+            self.wait_for_earlier_attempts(now, host);
         }
-        for host in self.state.fences.keys().cloned().collect::<Vec<_>>() {
+        for host in hosts {
             self.recover_unverified_switch(now, &host);
             self.recover_power_on(&host);
         }
@@ -104,10 +100,15 @@ impl Engine {
             && lost_after(*calls.end()) <= settings.detection_time + MAX_SWITCH_DELAY
     }
 
-    /// Blocks all power changes of a host until the wall-clock time `until`. A fence agent of the previous
-    /// manager process may still be running, and could undo any change that is made before that time.
-    fn wait_for_earlier_attempts(&mut self, now: Now, host: HostId, until: i64) {
-        let levels = self.view().trusted_fence_levels(&host);
+    /// Blocks all power changes of a host until its open attempts have expired. A fence agent of the previous
+    /// manager process may still be running, and could undo any change that is made before that time. The host
+    /// must have no power run.
+    pub(super) fn wait_for_earlier_attempts(&mut self, now: Now, host: &HostId) {
+        let attempts = self.state.fence_attempts(host).iter();
+        let open = attempts.filter(|attempt| attempt.is_open() && !attempt.is(FenceAction::Confirm));
+        let until = open.clone().map(|attempt| attempt.until).max();
+        let Some((until, call)) = until.zip(open.map(call_of).max()) else { return };
+        let levels = self.view().trusted_fence_levels(host);
 
         // Limit the wait, in case the wall clock was changed in the meantime.
         let longest =
@@ -115,11 +116,37 @@ impl Engine {
         let remaining = Duration::from_nanos(u64::try_from(until.saturating_sub(now.wall.0)).unwrap_or(0));
         let expires_at = now.mono + remaining.min(longest);
 
-        let request = PowerRequest::by_manager(PowerKind::AwaitEarlierAttempt, PowerReason::EarlierAttempt);
+        let request =
+            PowerRequest::by_manager(PowerKind::AwaitEarlierAttempt(call), PowerReason::EarlierAttempt);
         let procedure = AttemptProcedure::Change(PowerChange::new(levels, Goal::Status));
         let attempt = PowerAttempt { procedure, intent: None };
         self.timers.set(Timer::Power(host.clone()), expires_at);
-        self.fencing.begin_run(host, request, attempt, RunActivity::PausedUntil(expires_at));
+        self.fencing.begin_run(host.clone(), request, attempt, RunActivity::PausedUntil(expires_at));
+    }
+
+    /// Ends the wait for the earlier unfencing of each host whose fence agents have turned out to need none. Such
+    /// an unfencing has only read their metadata, so it cannot undo a fencing.
+    pub(super) fn dismiss_earlier_unfencings(&mut self, now: Now) {
+        let view = self.view();
+        let is_harmless = |(host, run): &(&HostId, &PowerRun)| {
+            run.awaits_earlier_unfencing()
+                && self.fencing.devices_to_unfence(view.configured_fence_levels(host)).is_empty()
+        };
+        let hosts: Vec<HostId> =
+            self.fencing.runs().iter().filter(is_harmless).map(|(host, _)| host.clone()).collect();
+
+        for host in hosts {
+            self.fencing.end_run(&host);
+            let attempts = self.state.fence_attempts(&host).iter();
+            let open = attempts.filter(|attempt| attempt.is_open() && attempt.is(FenceAction::Unfence));
+            for id in open.map(|attempt| attempt.id).collect::<Vec<_>>() {
+                self.record_result(now, &host, id, Ok("not needed"));
+            }
+
+            self.assess_host(now, &host);
+            self.groups.mark_groups_of_host(&host);
+            self.mark_groups_of_disconnected_hosts();
+        }
     }
 
     /// Completes the attempts of a previous manager process, after their calls have expired and the power
@@ -166,5 +193,16 @@ impl Engine {
         if is_off && !has_non_expiring_proof {
             self.handle_off_report(now, host, now.mono, None);
         }
+    }
+}
+
+/// An action that this version does not know counts as a power-off.
+fn call_of(attempt: &FenceAttempt) -> EarlierCall {
+    if attempt.is(FenceAction::Unfence) {
+        EarlierCall::Unfence
+    } else if attempt.is(FenceAction::On) {
+        EarlierCall::PowerOn
+    } else {
+        EarlierCall::PowerOff
     }
 }

@@ -25,7 +25,8 @@ impl Engine {
     /// Begins the unfencing of a connected host, if it needs one and no retry delay is running.
     pub(super) fn unfence_if_needed(&mut self, now: Now, host: &HostId) {
         let view = self.view();
-        if !view.may_act() || self.fencing.runs().contains_key(host) || !view.awaits_unfencing(host) {
+        let is_busy = self.fencing.runs().get(host).is_some_and(|run| !run.awaits_earlier_unfencing());
+        if !view.may_act() || is_busy || !view.awaits_unfencing(host) {
             return;
         }
 
@@ -54,6 +55,8 @@ impl Engine {
         // is already running for another host, wait for the answer. `unfencing_finished` then calls this
         // function again.
         if self.fencing.try_reserve_first_calls(&devices) {
+            // Two unfencings do not conflict. The wait for an earlier one continues after this one.
+            self.fencing.end_run(host);
             self.begin_power(now, host, PowerRequest::by_manager(PowerKind::Unfence, PowerReason::HostJoins));
         }
     }
@@ -77,6 +80,8 @@ impl Engine {
             self.record_event(now, kind, host.as_str(), None, failure);
         }
 
+        self.wait_for_earlier_attempts(now, host);
+        self.dismiss_earlier_unfencings(now);
         self.assess_host(now, host);
         self.groups.mark_groups_of_host(host);
         self.unfence_all(now);

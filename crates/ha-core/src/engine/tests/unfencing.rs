@@ -3,6 +3,7 @@
 use std::sync::Arc;
 use std::time::Duration;
 
+use coordinatool_ha_api::ids::HostId;
 use coordinatool_ha_api::reasons::WaitReason;
 use coordinatool_ha_api::status::{AlertKind, HostState};
 use coordinatool_ha_model::command::Command;
@@ -113,4 +114,39 @@ fn observe_mode_does_not_unfence() {
     harness.submit(Command::Reload { config: Box::new(config) }).unwrap();
     harness.runs_on("h0", "h1");
     assert_eq!(unfences(&harness, "h0"), 1);
+}
+
+/// Restarts the manager during the first call of the fence agent, and returns when both hosts run their groups.
+/// Also returns the host of that call.
+fn restart_during_the_first_unfencing(answer: &DeviceAnswer) -> (Harness, HostId) {
+    let mut harness = Harness::new(pair());
+    harness.hold.insert(DeviceAction::Unfence);
+    harness.until("a host is being unfenced", |harness| !harness.held.is_empty());
+    let (_, host, _) = harness.held[0].clone();
+    let state = harness.engine.state().clone();
+    assert!(state.fences[&host].iter().any(|attempt| attempt.is_open()), "{:?}", state.fences);
+
+    harness.hold.clear();
+    harness.held.clear();
+    for host in ["h0", "h1"] {
+        harness.unfencing.insert(host.into(), answer.clone());
+    }
+    harness.restart(state, LostState::No);
+    harness.run(Duration::from_secs(10));
+    assert!(harness.is_on("pool0", "h0") && harness.is_on("pool1", "h1"), "{:?}", harness.log);
+    assert_eq!(harness.host_status(host.as_str()).state, HostState::Connected);
+    (harness, host)
+}
+
+#[test]
+fn an_interrupted_query_of_a_power_switch_delays_neither_a_start_nor_a_fencing() {
+    let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Unsupported);
+    harness.submit(Command::Fence { host, force: true }).unwrap();
+}
+
+#[test]
+fn an_interrupted_unfencing_delays_only_a_fencing() {
+    let (mut harness, host) = restart_during_the_first_unfencing(&DeviceAnswer::Done);
+    let denied = harness.submit(Command::Fence { host, force: true }).unwrap_err();
+    assert!(denied.message.contains("in progress"), "{denied}");
 }

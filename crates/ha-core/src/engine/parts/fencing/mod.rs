@@ -22,8 +22,8 @@ use self::unfencing::UnfencingNeed;
 pub(crate) use checks::{DeviceCheck, DeviceSlot, MachineIdentity};
 use coordinatool_ha_api::ids::{CallId, HostId};
 pub(crate) use run::{
-    AttemptProcedure, CallOff, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest, PowerRun,
-    PowerStep, RunActivity, RunConditions,
+    AttemptProcedure, CallOff, EarlierCall, PowerAttempt, PowerKind, PowerOutcome, PowerReason, PowerRequest,
+    PowerRun, PowerStep, RunActivity, RunConditions,
 };
 pub(crate) use switch::{MAX_SWITCH_DELAY, OffCall};
 pub(crate) use unfencing::Unfencing;

@@ -27,9 +27,17 @@ pub(crate) enum PowerKind {
     /// Only query the power state.
     Query,
     /// Wait until the calls of an earlier manager have expired, then query the power state.
-    AwaitEarlierAttempt,
+    AwaitEarlierAttempt(EarlierCall),
     /// Undo the fencing of a host that joins again.
     Unfence,
+}
+
+/// What a call of an earlier manager may still do to a host, ordered by the harm that it can cause.
+#[derive(Debug, Clone, Copy, PartialEq, Eq, PartialOrd, Ord)]
+pub(crate) enum EarlierCall {
+    Unfence,
+    PowerOn,
+    PowerOff,
 }
 
 /// How a run ended.
@@ -207,7 +215,15 @@ impl PowerRun {
     }
 
     pub(crate) fn is_fence(&self) -> bool {
-        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt)
+        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt(_))
+    }
+
+    pub(crate) fn may_power_off(&self) -> bool {
+        matches!(self.kind(), PowerKind::Fence { .. } | PowerKind::AwaitEarlierAttempt(EarlierCall::PowerOff))
+    }
+
+    pub(crate) fn awaits_earlier_unfencing(&self) -> bool {
+        self.kind() == PowerKind::AwaitEarlierAttempt(EarlierCall::Unfence)
     }
 
     /// Returns true if this is an automatic fencing that has failed and waits for its next attempt.
