@@ -63,6 +63,27 @@ def refuse_an_unshared_archive(site: Site) -> None:
     require(not site.doctor_failures("hosts"), "the doctor still finds a fault")
 
 
+def blame_the_hosts_without_the_archive(site: Site) -> None:
+    """Only the policy engine's host has the archive mounted."""
+    movers = ["mover1", "mover2"]
+    for host in movers:
+        site.run(host, f"umount --lazy {layout.ARCHIVE}")
+    hosts = {host for finding in site.doctor_failures("hosts") for host in finding["subjects"]}
+    require(hosts == set(movers), f"the doctor blames {hosts}")
+
+    for host in movers:
+        site.run(host, f"mount {layout.ARCHIVE}")
+    check_site(site)
+
+
+def name_a_failed_service(site: Site) -> None:
+    replica = next(host for host in site.managers if host != site.leaders().redis)
+    site.run(replica, "systemctl stop redis-server")
+    require(f"{replica}: redis-server.service" in site.setup("status", code=1), "the status does not name redis")
+    site.setup("apply -y")
+    check_site(site)
+
+
 def start_a_lone_mover_without_its_mount(site: Site) -> None:
     """The archive is new and no other mover uses it, so only fstab shows that a mount is missing."""
     directory = "/new-archive"

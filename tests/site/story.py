@@ -405,6 +405,8 @@ FULL: list[Scenario] = [
     outages.lose_each_host,
     differences.refuse_a_wrong_clock,
     differences.refuse_an_unshared_archive,
+    differences.blame_the_hosts_without_the_archive,
+    differences.name_a_failed_service,
     differences.start_a_lone_mover_without_its_mount,
     differences.find_a_closed_port,
     differences.send_from_a_second_address,

@@ -15,6 +15,10 @@ pub(crate) struct Report {
     pub actions: Vec<UnitAction>,
     /// The units that systemd is still starting, or restarts after a failure.
     pub starting: Vec<String>,
+    /// The units that setup has started before, and that no longer run.
+    pub stopped: Vec<String>,
+    /// The archive directories that are on the root disk, or whose mount is missing.
+    pub doubtful_archives: Vec<String>,
     /// The services whose ports will be opened in firewalld.
     pub firewall: Vec<Service>,
     /// The instances of `coordinatool-mount@` to enable, and to disable.

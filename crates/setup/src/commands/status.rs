@@ -131,6 +131,17 @@ fn findings(rollout: &Rollout) -> Vec<HostFinding> {
         add(&host, NeedsAttention, reason);
     }
 
+    // These come first, because they may be the cause of the faults of other services.
+    for (host, report) in &rollout.reports {
+        for unit in &report.stopped {
+            add(
+                host,
+                NeedsAttention,
+                format!("{unit} has failed or was stopped; see `journalctl -u '{unit}'`"),
+            );
+        }
+    }
+
     let warning_time = (SystemTime::now() + WARNING_PERIOD).duration_since(UNIX_EPOCH).unwrap_or_default();
     for (host, report) in &rollout.reports {
         for obstacle in &report.obstacles {
@@ -190,6 +201,8 @@ fn state(report: &Report) -> String {
     let edited_files = report.files.iter().filter(|file| file.change == Change::KeepEdit).count();
     if !report.obstacles.is_empty() {
         "blocked".to_owned()
+    } else if !report.stopped.is_empty() {
+        "not running".to_owned()
     } else if report.has_changes() {
         "needs apply".to_owned()
     } else if report.has_postponed_start() {

@@ -77,6 +77,7 @@ pub(crate) fn compare<'a>(
     comparison.add_seeds(facts, overwrite);
     comparison.report.actions = units::actions(bundle, &comparison.state, facts);
     comparison.report.starting = units::starting(facts);
+    comparison.report.stopped = units::stopped(&comparison.report.actions, state);
     mounts::add_findings(bundle, &comparison.state, facts, &mut comparison.report);
     comparison.check_units(bundle, facts);
     comparison.check_running_services(bundle, facts);

@@ -57,7 +57,12 @@ pub(super) fn add_findings(bundle: &Bundle, state: &State, facts: &Facts, report
     for directory in archives {
         let is_on_root_disk =
             !facts.mounts.iter().any(|point| point != "/" && Path::new(directory).starts_with(point));
-        if let Some(point) = missing_mount(directory, facts) {
+        let missing = missing_mount(directory, facts);
+        if is_on_root_disk || missing.is_some() {
+            report.doubtful_archives.push(directory.clone());
+        }
+
+        if let Some(point) = missing {
             report.warnings.push(Warning::ArchiveNotMounted(point.clone()));
         } else if starts_mover && is_on_root_disk {
             report.warnings.push(Warning::ArchiveOnRootDisk(directory.clone()));

@@ -58,6 +58,12 @@ pub(super) fn starting(facts: &Facts) -> Vec<String> {
     starting.map(|(name, _)| name.clone()).collect()
 }
 
+/// Returns the names of the units that need a start although setup has started them before.
+pub(super) fn stopped(actions: &[UnitAction], state: &State) -> Vec<String> {
+    let starts = actions.iter().filter(|unit| unit.action == Action::Start);
+    starts.map(|start| start.unit.clone()).filter(|name| state.units.contains_key(name)).collect()
+}
+
 /// `active` is `None` if setup has never started the unit.
 fn actions_of(unit: &Unit, name: &str, active: Option<&ActiveUnit>, facts: &Facts) -> Vec<Action> {
     if facts.seeds.get(&unit.service).is_some_and(|seed| *seed != SeedState::Own) {

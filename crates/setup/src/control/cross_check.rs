@@ -97,8 +97,8 @@ impl Rollout {
         self.reports.iter().map(|(host, _)| probe_of(host)).collect()
     }
 
-    /// Returns the markers that now exist. Each is written by the first host that uses its directory, which
-    /// is a mover if there is one.
+    /// Returns the markers that now exist. A host that does not see a marker gets the blame, so the writer is
+    /// a host that has mounted the directory. Among those it is the first, which is a mover if there is one.
     async fn create_markers(&mut self, hosts: &Hosts<'_>) -> Result<Vec<Marker>> {
         let mut users: BTreeMap<&String, Vec<String>> = BTreeMap::new();
         for bundle in &self.bundles {
@@ -111,6 +111,10 @@ impl Rollout {
         let name = format!("{MARKER_PREFIX}{:016x}", random()?);
         let mut markers = Vec::new();
         for (directory, mut readers) in users.into_iter().filter(|(_, users)| users.len() > 1) {
+            let is_doubtful = |host: &String| {
+                self.report(host).is_some_and(|report| report.doubtful_archives.contains(directory))
+            };
+            readers.sort_by_key(is_doubtful);
             let writer = readers.remove(0);
             markers.push(Marker {
                 directory: directory.clone(),
