@@ -38,7 +38,11 @@ pub(crate) enum EtcdWarning {
     Quota { member: String, percent: f64 },
     #[error("etcd at {member} does not respond: {cause}")]
     Unreachable { member: String, cause: String },
-    #[error("etcd at {member} has no leader; check that it reaches the other members, and read its log")]
+    // etcd tells only its log why it has rejected a peer.
+    #[error(
+        "etcd at {member} has no leader; check that it reaches the other members, and from the address of \
+         its host name: they reject any other address, and log `does not match any of DNSNames`"
+    )]
     NoLeader { member: String },
 }
 
